@@ -21,7 +21,7 @@ import msgspec
 
 from dfs_core.encoding.frame import Kind
 from dfs_core.transport import link_state_machine
-from dfs_core.transport.link_state_machine import Connection
+from dfs_core.transport.link_state_machine import LinkStateMachine
 from tests.simulation.cluster import SimCluster, run_simulated
 from tests.support.memory_network import Pipe
 
@@ -35,9 +35,9 @@ bytes_out = 0
 
 def count() -> None:
     """Patch the transport so that every message, ping, pong and byte sent is counted from now on."""
-    encode, write, encode_frame = Connection._encode, Pipe.write, link_state_machine.encode_frame
+    encode, write, encode_frame = LinkStateMachine._encode, Pipe.write, link_state_machine.encode_frame
 
-    def counting_encode(self: Connection, message: msgspec.Struct) -> bytes:
+    def counting_encode(self: LinkStateMachine, message: msgspec.Struct) -> bytes:
         sent[type(message).__name__] += 1
         return encode(self, message)
 
@@ -52,7 +52,7 @@ def count() -> None:
         return encode_frame(kind, *parts, **named)
 
     link_state_machine.encode_frame = counting_frame
-    Connection._encode, Pipe.write = counting_encode, counting_write  # type: ignore[method-assign, assignment]
+    LinkStateMachine._encode, Pipe.write = counting_encode, counting_write  # type: ignore[method-assign, assignment]
 
 
 def measure(nodes: int) -> str:

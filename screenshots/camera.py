@@ -21,7 +21,7 @@ from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import connect
 from dfs_tui.cluster.source import SystemClock
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.widgets.cells import UNICODE
 
 from .rendering import Screen
@@ -73,7 +73,7 @@ class Camera:
 
     async def drop(self, path: Path) -> None:
         """Drop a path on the window, and wait until the dialog offers to store it."""
-        await self.until(lambda: self.healthy and self.app.bridge.view.connection is Connection.LIVE)
+        await self.until(lambda: self.healthy and self.app.bridge.view.connection is ConnectionState.LIVE)
         self.app.post_message(events.Paste(f"~/{path.relative_to(Path.home())}"))
         await self.until_shown("enter Store")
         await asyncio.sleep(1.0)

@@ -69,7 +69,7 @@ from dfs_core.db.connection import (
 )
 from dfs_core.db.page_usage import PageUsage, page_usage
 from dfs_core.db.unused_space import UnusedSpace
-from dfs_core.db.writer import Writer
+from dfs_core.db.writer import ReconnectingWriter
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.commands import (
     Abandon,
@@ -86,7 +86,7 @@ from dfs_core.encoding.commands import (
     EndVersion,
     Expire,
     Forget,
-    Found,
+    FoundCluster,
     GrantAccess,
     KeepSnapshot,
     LiftHold,
@@ -145,7 +145,7 @@ _TEXTS_WITHOUT_KEY = {
 }
 
 _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
-    Found: apply_cluster.create_cluster,
+    FoundCluster: apply_cluster.create_cluster,
     Admit: apply_cluster.admit,
     SetMember: apply_cluster.set_member,
     SetSetting: apply_cluster.set_setting,
@@ -242,7 +242,7 @@ class Applier:
         self._results: list[ApplyResult] = []  # not returned yet
         self.last_compared = (0, b"")  # the newest (index, digest) at a multiple of COMPARED_EVERY
         connection = open_catalog_for_writing(self._path, durable=False)
-        self._connection = Writer(connection, self._path, durable=False, configure=self._configure)
+        self._connection = ReconnectingWriter(connection, self._path, durable=False, configure=self._configure)
         self.unused_space = UnusedSpace(self._connection, self._applying)
         self._reload()
         self.durable_index = self.applied_index  # opening the file has fsynced its content
@@ -519,7 +519,7 @@ class Applier:
             return self._settle(context, command)
         writes = self._rows.writes
         try:
-            if not self._cluster_exists and not isinstance(command, Found):
+            if not self._cluster_exists and not isinstance(command, FoundCluster):
                 self._cluster_exists = self._rows.get(CLUSTER, 1) is not None
                 if not self._cluster_exists:
                     raise Refused("unfounded", "the cluster has not been created yet")

@@ -58,7 +58,7 @@ from dfs_core.encoding.commands import (
     ConfirmSheet,
     DropSnapshot,
     EndVersion,
-    Found,
+    FoundCluster,
     GrantAccess,
     KeepSnapshot,
     Outcome,
@@ -111,7 +111,7 @@ _ROLE, _STATE = MEMBER.names.index("role"), MEMBER.names.index("state")
 _CERTIFICATE, _JOINED_AT = MEMBER.names.index("certificate"), MEMBER.names.index("joined_at")
 
 
-def create_cluster(context: ApplyContext, command: Found) -> Outcome:
+def create_cluster(context: ApplyContext, command: FoundCluster) -> Outcome:
     """Create the cluster, with `command.founder` as its first member."""
     if context.rows.get(CLUSTER, 1) is not None:
         raise Refused("founded", "the cluster has already been created")

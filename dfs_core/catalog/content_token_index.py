@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dfs_core.catalog.schema import VERSION, Row, Rows
-from dfs_core.db.connection import Connection, batched_in_clauses, transaction
+from dfs_core.db.connection import SqliteConnection, batched_in_clauses, transaction
 
 _PREFIX_BYTES = 8  # only this prefix of a token is indexed
 
@@ -50,7 +50,7 @@ FIND = (
 """The query for the key and number of every version with the token ?1. ?2 comes from `RecentTokens.candidates`."""
 
 
-def prepare(connection: Connection) -> None:
+def prepare(connection: SqliteConnection) -> None:
     """Create the content index if the catalog is new or comes from an older release.
 
     Upgrading a catalog with a million versions takes a few seconds.
@@ -88,7 +88,7 @@ class RecentTokens:
         self._entries: dict[bytes, tuple[int, ...]] = {}  # log indexes, by the prefix of a token
         self._upto = self._read = 0
 
-    def candidates(self, connection: Connection, tokens: Sequence[bytes]) -> list[tuple[bytes, str]]:
+    def candidates(self, connection: SqliteConnection, tokens: Sequence[bytes]) -> list[tuple[bytes, str]]:
         """Return the tokens that a version may have, each with a JSON list of the unindexed log entries to search.
 
         Most contents of an upload are new, and one query rules out many.
@@ -105,7 +105,7 @@ class RecentTokens:
             if start in indexed or start in self._entries
         ]
 
-    def _catch_up(self, connection: Connection) -> None:
+    def _catch_up(self, connection: SqliteConnection) -> None:
         query = "SELECT content_upto.log_index, applied.log_index FROM content_upto, applied"
         ((upto, applied),) = connection.execute(query).fetchall()
         if upto != self._upto or applied < self._read:

@@ -13,7 +13,7 @@ from itertools import pairwise
 from dfs_core.catalog.folder_target_copies import AFTER_SLASH
 from dfs_core.catalog.moves import Moves
 from dfs_core.catalog.schema import IS_FOLDER
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.model.ids import UPLOADS, is_hidden
 
 _END = chr(sys.maxunicode) * 2
@@ -36,14 +36,14 @@ def key_ranges(paths: Collection[str]) -> Iterator[tuple[str, str, str]]:
             yield path, first, end
 
 
-def paths_with_files(connection: Connection, paths: Collection[str]) -> set[str]:
+def paths_with_files(connection: SqliteConnection, paths: Collection[str]) -> set[str]:
     """Return those of `paths` whose number applies to a current file, and "" if the setting `copies` does."""
     query = f"SELECT 1 FROM current WHERE key >= ? AND key < ? AND NOT {IS_FOLDER} LIMIT 1"
     return {path for path, *keys in key_ranges(paths) if connection.execute(query, keys).fetchone()}
 
 
 def chunked_versions_at(
-    connection: Connection, path: str, after: tuple[str, int]
+    connection: SqliteConnection, path: str, after: tuple[str, int]
 ) -> tuple[list[tuple[str, bytes]], tuple[str, int] | None]:
     """Return the next items of `CatalogReader.chunked_versions_at`, and the version to continue after, or None."""
     query = (
@@ -56,7 +56,7 @@ def chunked_versions_at(
     return [each for each in found if f"{each[0]}/".startswith(f"{path}/")], rows[-1][:2] if rows else None
 
 
-def sample_versions(connection: Connection, first: str, end: str, limit: int) -> list[tuple[bytes, int]]:
+def sample_versions(connection: SqliteConnection, first: str, end: str, limit: int) -> list[tuple[bytes, int]]:
     """Return (version id, size) for the first `limit` current files in a range of keys that are stored in chunks."""
     query = (
         "SELECT version_id, size FROM current JOIN version USING (key, number)"

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from dfs_core.catalog import size_index
 from dfs_core.catalog.listing import key_range, select_versions
 from dfs_core.catalog.schema import IS_FOLDER, SELECT_WITH_HEAD
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.model.ids import UPLOADS
 
 BLOCK_KEYS = 20_000  # keys grouped per query; more would take longer to sort
@@ -26,7 +26,7 @@ class FolderSum(NamedTuple):
 
 
 def sum_folders(
-    connection: Connection, prefix: str, after: str, keys: int, at_ms: int = 0
+    connection: SqliteConnection, prefix: str, after: str, keys: int, at_ms: int = 0
 ) -> tuple[list[FolderSum], str]:
     """Return the file count and size of each folder directly below `prefix`, and the key to continue after.
 
@@ -55,7 +55,7 @@ def sum_folders(
     return list(found.values()), after
 
 
-def count_hidden(connection: Connection) -> tuple[int, int]:
+def count_hidden(connection: SqliteConnection) -> tuple[int, int]:
     """Return the number and size of current keys that are not user files: folder entries and multipart upload parts."""
     (folders,) = connection.execute(f"SELECT count(*) FROM current WHERE {IS_FOLDER}").fetchone()
     where, values = key_range(UPLOADS, "")
@@ -65,7 +65,7 @@ def count_hidden(connection: Connection) -> tuple[int, int]:
 
 
 def changes(
-    connection: Connection, prefix: str, after: str, from_ms: int, to_ms: int = 0
+    connection: SqliteConnection, prefix: str, after: str, from_ms: int, to_ms: int = 0
 ) -> Generator[tuple[Row | None, Row | None], None, None]:
     """Yield the (old, new) version rows of each key that was stored or removed between `from_ms` and `to_ms`.
 

@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dfs_core.catalog.apply_context import ApplyContext, CopiesLowered, require, require_level, require_valid
 from dfs_core.catalog.moves import Moves
 from dfs_core.catalog.schema import CHUNK_COPIES, FOLDER_COPIES, PAGE_COPIES, RECOUNT, SETTING, Row, Rows, Table
-from dfs_core.db.connection import Connection, Cursor
+from dfs_core.db.connection import Cursor, SqliteConnection
 from dfs_core.encoding.commands import ManifestPage, Outcome, Recount, SetCopies
 from dfs_core.errors import Refused
 from dfs_core.limits import COPIES_DEFAULT, COPIES_MAX, PAGE_CHUNKS_MAX
@@ -229,7 +229,7 @@ def _write(rows: Rows, table: Table, before: Row | None, after: Row | None) -> N
 
 
 def target_copies(
-    connection: Connection, default: int, where: str, values: Iterable[bytes]
+    connection: SqliteConnection, default: int, where: str, values: Iterable[bytes]
 ) -> Iterator[tuple[bytes, int]]:
     """Yield (address, target number of copies) for the chunks that are referenced from a folder with an override.
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 from contextlib import closing
 
 from dfs_core.catalog.schema import Rows
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.limits import KIB
 
 STEP_BYTES = 512 * KIB  # moved in one transaction, for which writes wait
@@ -42,12 +42,12 @@ def begin(rows: Rows) -> None:
         rows.execute(statement)
 
 
-def is_running(connection: Connection) -> bool:
+def is_running(connection: SqliteConnection) -> bool:
     """Return whether the migration has begun and not ended."""
     return bool(connection.execute("SELECT 1 FROM sqlite_schema WHERE name = 'old_head'").fetchall())
 
 
-def step(connection: Connection) -> None:
+def step(connection: SqliteConnection) -> None:
     """Move the oldest rows in the caller's transaction, or end the migration if none is left."""
     last = _last_of_step(connection)
     if last is None:
@@ -59,7 +59,7 @@ def step(connection: Connection) -> None:
         connection.execute("DELETE FROM old_head WHERE number <= ?", (last,))
 
 
-def _last_of_step(connection: Connection) -> int | None:
+def _last_of_step(connection: SqliteConnection) -> int | None:
     last = None
     total_bytes = 0
     with closing(connection.execute("SELECT number, length(sealed) FROM old_head ORDER BY number")) as rows:

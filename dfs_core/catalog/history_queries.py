@@ -7,7 +7,7 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from dfs_core.catalog.moves import AGE_COLUMNS, NEWEST, Moves, version_age
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.model.file_history import FileHistory, Move, Stretch
 from dfs_core.model.version_retention import VersionAge
 
@@ -21,7 +21,7 @@ class HistoryRow(NamedTuple):
     renamed_to: str = ""
 
 
-def followed_history(connection: Connection, key: str) -> list[HistoryRow]:
+def followed_history(connection: SqliteConnection, key: str) -> list[HistoryRow]:
     """Return the rows of the file at `key` under all its names, and the files that left the key, newest first.
 
     A rename of the file is one row: the version under the new name. A file that left is shown by its tombstone. Its
@@ -49,13 +49,13 @@ def followed_history(connection: Connection, key: str) -> list[HistoryRow]:
     return sorted(found, reverse=True)
 
 
-def earlier_key(connection: Connection, key: str, number: int) -> str:
+def earlier_key(connection: SqliteConnection, key: str, number: int) -> str:
     """Return the key under which the file at `key` has the row `number`, or "" if it has no such row."""
     file = Moves.reading(connection).file(key)
     return next((each.key for each in file if any(row.number == number for row in each.rows)), "")
 
 
-def earlier_keys(connection: Connection, keys: Collection[str]) -> Iterator[str]:
+def earlier_keys(connection: SqliteConnection, keys: Collection[str]) -> Iterator[str]:
     """Yield the names that are not in `keys`, and under which the files at `keys` have versions."""
     moves, seen = Moves.reading(connection), set(keys)
     for key in keys if moves.exist else ():
@@ -65,7 +65,7 @@ def earlier_keys(connection: Connection, keys: Collection[str]) -> Iterator[str]
                 yield stretch.key
 
 
-def moved_away(connection: Connection, paths: Collection[str], *, folders: bool) -> Iterator[tuple[str, str]]:
+def moved_away(connection: SqliteConnection, paths: Collection[str], *, folders: bool) -> Iterator[tuple[str, str]]:
     """Yield each key in `paths` (with `folders`: below them) that has versions of a renamed file, with its new key.
 
     Files whose new key is itself in or below `paths` are left out.
@@ -82,7 +82,7 @@ def moved_away(connection: Connection, paths: Collection[str], *, folders: bool)
                 yield names
 
 
-def later_name(connection: Connection, key: str, number: int, until_ms: int) -> tuple[str, int] | None:
+def later_name(connection: SqliteConnection, key: str, number: int, until_ms: int) -> tuple[str, int] | None:
     """Return the key and version, at the time `until_ms` (0 for now), of the file with version `number` of `key`.
 
     Returns None if the file was not moved until then, or did not exist then.
@@ -95,7 +95,7 @@ def later_name(connection: Connection, key: str, number: int, until_ms: int) -> 
     return _version_at(connection, last.target, last.arrival - 1, NEWEST, until_ms) if last else None
 
 
-def earlier_name(connection: Connection, key: str, number: int, at_ms: int) -> tuple[str, int] | None:
+def earlier_name(connection: SqliteConnection, key: str, number: int, at_ms: int) -> tuple[str, int] | None:
     """Return the key and version, at the time `at_ms`, of a file that was moved since, and became version `number` of
     `key`. Returns None if there is no such file.
     """
@@ -111,12 +111,12 @@ def earlier_name(connection: Connection, key: str, number: int, at_ms: int) -> t
     return None
 
 
-def _moved_ms(connection: Connection, move: Move) -> int:
+def _moved_ms(connection: SqliteConnection, move: Move) -> int:
     query = "SELECT stored_ms FROM version WHERE key = ? AND number = ?"
     return int(connection.execute(query, (move.key, move.number)).fetchone()[0])
 
 
-def _version_at(connection: Connection, key: str, after: int, before: int, at_ms: int) -> tuple[str, int] | None:
+def _version_at(connection: SqliteConnection, key: str, after: int, before: int, at_ms: int) -> tuple[str, int] | None:
     """Return `key` and its version at the time `at_ms` (0 for now), if that lies between `after` and `before`."""
     row = connection.execute(
         "SELECT number, removed FROM version WHERE key = ? AND number > ? AND number < ? AND stored_ms <= ?"
@@ -127,7 +127,7 @@ def _version_at(connection: Connection, key: str, after: int, before: int, at_ms
 
 
 def histories(
-    connection: Connection, after: str, rows: int, renamed_after_ms: int
+    connection: SqliteConnection, after: str, rows: int, renamed_after_ms: int
 ) -> tuple[Sequence[FileHistory], str]:
     """Return the histories of the files whose keys follow `after`, and the key to continue after ("" at the end).
 
@@ -152,7 +152,7 @@ def histories(
     return [file for file in files if file and _has_old_rows(file)], last if is_cut else ""
 
 
-def histories_of(connection: Connection, keys: Sequence[str]) -> Sequence[FileHistory]:
+def histories_of(connection: SqliteConnection, keys: Sequence[str]) -> Sequence[FileHistory]:
     """Return the histories of the files at `keys`, which are in order. Files with a single row are omitted."""
     moves = Moves.reading(connection)
     if not keys:
@@ -174,7 +174,7 @@ class RowPosition(NamedTuple):
     number: int
 
 
-def last_row_until(connection: Connection, log_ms: int) -> RowPosition:
+def last_row_until(connection: SqliteConnection, log_ms: int) -> RowPosition:
     """Return the position of the last row that was stored at the log time `log_ms` or earlier."""
     query = "SELECT log_index, number, log_ms FROM version WHERE log_index <= ?"
     query += " ORDER BY log_index DESC, number DESC LIMIT 1"
@@ -191,7 +191,7 @@ def last_row_until(connection: Connection, log_ms: int) -> RowPosition:
 
 
 def rows_until(
-    connection: Connection, after: RowPosition, log_ms: int, limit: int
+    connection: SqliteConnection, after: RowPosition, log_ms: int, limit: int
 ) -> list[tuple[RowPosition, bool, str]]:
     """Return up to `limit` rows that follow `after`, and were stored at the log time `log_ms` or earlier.
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from dfs_core.catalog.link_rule import Execute, LinkState, at_path, from_history
 from dfs_core.catalog.listing import prefix_upper_bound
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.model.shared_links import ID_PREFIX, LINK
 
 _SELECT = """
@@ -31,12 +31,12 @@ class LinkRecord(NamedTuple):
     sealed_path: bytes
 
 
-def links(connection: Connection, id_start: str = ID_PREFIX) -> list[LinkRecord]:
+def links(connection: SqliteConnection, id_start: str = ID_PREFIX) -> list[LinkRecord]:
     """Return the links whose ids begin with `id_start`, newest first, including those that have expired."""
     return [LinkRecord(*row) for row in connection.execute(_SELECT, (id_start, prefix_upper_bound(id_start), LINK))]
 
 
-def link_state(connection: Connection, id_: str, path: str, *, has_table: bool) -> LinkState | None:
+def link_state(connection: SqliteConnection, id_: str, path: str, *, has_table: bool) -> LinkState | None:
     """Return the state of a link, or None if it has no record. An untracked link is judged by the history."""
     if has_table:
         for _, _, *state in connection.execute("SELECT * FROM link_state WHERE id = ?", (id_,)).fetchall():

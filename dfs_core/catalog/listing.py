@@ -12,7 +12,7 @@ from collections.abc import Generator
 from typing import Any
 
 from dfs_core.catalog.schema import VERSION
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.model.ids import HIDDEN_STATE, IMPORT_RECORDS, UPLOADS
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
@@ -43,7 +43,7 @@ def key_range(prefix: str, after: str) -> tuple[str, tuple[str, ...]]:
 
 
 def rows_with_delimiter(
-    connection: Connection, query: str, prefix: str, after: str, delimiter: str
+    connection: SqliteConnection, query: str, prefix: str, after: str, delimiter: str
 ) -> Generator[str | tuple[Any, ...], None, None]:
     """Yield the rows and folder names of a listing with a delimiter, following `after` in UTF-8 byte order.
 
@@ -86,7 +86,7 @@ def prefix_upper_bound(prefix: str) -> str | None:
     return kept[:-1] + chr(_SURROGATES.stop if following in _SURROGATES else following)
 
 
-def stale_multipart_parts(connection: Connection, latest_ms: int, limit: int, *, with_state: bool) -> list[str]:
+def stale_multipart_parts(connection: SqliteConnection, latest_ms: int, limit: int, *, with_state: bool) -> list[str]:
     """Return up to `limit` part keys of multipart uploads that got no new part after `latest_ms` (in log time).
 
     Gateways and synced folders keep their state in hidden keys too. `with_state` includes those that are as old.

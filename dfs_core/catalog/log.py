@@ -32,7 +32,7 @@ from blake3 import blake3
 
 from dfs_core.catalog.log_end_marker import EndMarker, LogEndMarker, LogPosition
 from dfs_core.db.connection import (
-    Connection,
+    SqliteConnection,
     check_pages,
     open_readonly,
     open_writable,
@@ -43,7 +43,7 @@ from dfs_core.db.connection import (
 )
 from dfs_core.db.page_usage import page_usage
 from dfs_core.db.unused_space import UnusedSpace
-from dfs_core.db.writer import Writer
+from dfs_core.db.writer import ReconnectingWriter
 from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreError, StoreFull
@@ -115,7 +115,7 @@ class LoadedLog:
 _WAL_PAGES, _SHORT_WAL_PAGES = 1000, 240  # SQLite's default, and a little less than 1 MiB
 
 
-def open_log_for_writing(path: Path) -> Connection:
+def open_log_for_writing(path: Path) -> SqliteConnection:
     """Open or create a log's database with `open_writable`, which describes the errors."""
     return open_writable(
         path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=SCHEMA, durable=True, shrinkable=True
@@ -135,8 +135,10 @@ class LogStore:
         self._end_markers: list[EndMarker] = [own_marker]
         is_new = not presence.exists(self._path)
         self._wal_pages = _WAL_PAGES
-        self._writer = Writer(open_log_for_writing(self._path), self._path, durable=True, configure=self._configure)
-        self._open_reader: Connection | None = self._connect_reader()
+        self._writer = ReconnectingWriter(
+            open_log_for_writing(self._path), self._path, durable=True, configure=self._configure
+        )
+        self._open_reader: SqliteConnection | None = self._connect_reader()
         self._is_closed = False
         self._writing, self._reading = threading.Lock(), threading.Lock()
         self.unused_space = UnusedSpace(self._writer, self._writing)
@@ -160,14 +162,14 @@ class LogStore:
         if before is None:
             self._write_end_markers(reached)
 
-    def _configure(self, writer: Connection) -> None:
+    def _configure(self, writer: SqliteConnection) -> None:
         writer.execute(f"PRAGMA wal_autocheckpoint = {self._wal_pages}").fetchall()
 
-    def _connect_reader(self) -> Connection:
+    def _connect_reader(self) -> SqliteConnection:
         return open_readonly(self._path, marker=MARKER, schema_version=SCHEMA_VERSION)
 
     @property
-    def _reader(self) -> Connection:
+    def _reader(self) -> SqliteConnection:
         if self._open_reader is None:
             if self._is_closed:
                 raise StoreError(f"cannot read {self._path}: the log was already closed")
@@ -578,7 +580,7 @@ def hash_of(entry: LogEntry) -> bytes:
     return hasher.update(entry.data).digest(_SEAL_BYTES)
 
 
-def _lost(connection: Connection) -> tuple[int, frozenset[bytes]]:
+def _lost(connection: SqliteConnection) -> tuple[int, frozenset[bytes]]:
     """Return what is recorded about lost entries, or 0 and an empty set if none were ever lost.
 
     The values are the term from which the log is complete again (`HardState.whole_from`), and the nodes that may have

@@ -12,7 +12,7 @@ from typing import Any
 
 from dfs_core.catalog.listing import key_range
 from dfs_core.catalog.schema import MOVE, Rows
-from dfs_core.db.connection import Connection, Cursor
+from dfs_core.db.connection import Cursor, SqliteConnection
 from dfs_core.model.file_history import FileHistory, Move, Stretch
 from dfs_core.model.version_retention import VersionAge
 
@@ -69,7 +69,7 @@ class Moves:
         self._execute, self.exist = execute, count > 0
 
     @classmethod
-    def reading(cls, connection: Connection) -> Moves:
+    def reading(cls, connection: SqliteConnection) -> Moves:
         """Return the moves that a reader's transaction sees."""
         row = connection.execute("SELECT value FROM counter WHERE name = ?", (MOVE.name,)).fetchone()
         return cls(connection.execute, row[0] if row else 0)

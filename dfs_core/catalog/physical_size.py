@@ -14,7 +14,7 @@ from typing import NamedTuple
 from dfs_core.catalog import size_index
 from dfs_core.catalog.listing import key_range, prefix_upper_bound, select_versions
 from dfs_core.catalog.size_index import ADDRESS_START_BYTES
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.encoding.commands import ManifestPage
 from dfs_core.model.ids import UPLOADS, Address, split_addresses
 
@@ -33,7 +33,7 @@ class PhysicalSize(NamedTuple):
     inline_bytes: int
 
 
-def of_all_versions(connection: Connection) -> tuple[int, int]:
+def of_all_versions(connection: SqliteConnection) -> tuple[int, int]:
     """Return the logical and the physical size of all retained versions."""
     counters = dict(connection.execute("SELECT name, value FROM counter"))
     inline = size_index.inline_bytes(connection)
@@ -48,7 +48,7 @@ def of_all_versions(connection: Connection) -> tuple[int, int]:
     return logical, counters.get("chunk_bytes", 0) - _bytes_outside_versions(connection) + inline
 
 
-def _bytes_outside_versions(connection: Connection) -> int:
+def _bytes_outside_versions(connection: SqliteConnection) -> int:
     """Return the size of the chunks that only catalog snapshots and uploads in progress refer to."""
     uses = Counter(root for (root,) in connection.execute("SELECT root FROM snapshot"))
     owners = "SELECT snapshot_id FROM snapshot UNION SELECT version_id FROM upload"
@@ -58,7 +58,7 @@ def _bytes_outside_versions(connection: Connection) -> int:
     return sum(size for use in uses.items() for (size,) in connection.execute(query, use))
 
 
-def of_key_ranges(connection: Connection, ranges: Iterable[tuple[str, str]]) -> PhysicalSize:
+def of_key_ranges(connection: SqliteConnection, ranges: Iterable[tuple[str, str]]) -> PhysicalSize:
     """Return the physical size of the current files in these ranges of keys, each a first key and an end."""
     seen: set[bytes] = set()
     chunk_bytes = inline_bytes = 0
@@ -74,7 +74,7 @@ def of_key_ranges(connection: Connection, ranges: Iterable[tuple[str, str]]) -> 
     return PhysicalSize(chunk_bytes, inline_bytes)
 
 
-def of_folders(connection: Connection, prefix: str, at_ms: int = 0) -> dict[str, int]:
+def of_folders(connection: SqliteConnection, prefix: str, at_ms: int = 0) -> dict[str, int]:
     """Return the physical size of the folder `prefix`, including its subfolders, and of each folder directly in it.
 
     If there is too much to read, only the smallest folders are read, and the savings of the others are estimated.
@@ -91,7 +91,7 @@ def of_folders(connection: Connection, prefix: str, at_ms: int = 0) -> dict[str,
             samples[prefix][start, size] += uses
             if folder != prefix:
                 samples[folder][start, size] += uses
-    sizes, whole, allowance = {}, size_index.Totals(), READ_MAX
+    sizes, whole, allowance = {}, size_index.SizeTotals(), READ_MAX
     for folder in sorted(costs, key=costs.__getitem__):
         whole.add(*tally.totals[folder].values)
         allowance -= costs[folder] + _QUERY_COST
@@ -102,14 +102,14 @@ def of_folders(connection: Connection, prefix: str, at_ms: int = 0) -> dict[str,
     return {**sizes, prefix: max([_estimate(whole, samples[prefix]), *sizes.values()])}
 
 
-def _estimate(totals: size_index.Totals, sample: Counter[tuple[bytes, int]]) -> int:
+def _estimate(totals: size_index.SizeTotals, sample: Counter[tuple[bytes, int]]) -> int:
     """Return a physical size, assuming that all chunks are repeated as much as the sampled ones."""
     distinct = sum(size for _, size in sample)
     used = sum(size * uses for (_, size), uses in sample.items())
     return totals.inline_bytes + (totals.chunk_bytes * distinct // used if used else totals.chunk_bytes)
 
 
-def _read_folders(connection: Connection, prefix: str, at_ms: int) -> dict[str, int]:
+def _read_folders(connection: SqliteConnection, prefix: str, at_ms: int) -> dict[str, int]:
     where, values = key_range(prefix, "")
     subfolder = f"substr(key, 1, {len(prefix)} + instr(substr(key, {len(prefix) + 1}), '/'))"
     files = f"{select_versions(_FILE.format(folder=subfolder), at_ms=at_ms)}{where}"
@@ -132,7 +132,7 @@ def _read_folders(connection: Connection, prefix: str, at_ms: int) -> dict[str, 
     return {**sizes, prefix: total}
 
 
-def _contents(connection: Connection, files: str, values: tuple[str, ...]) -> Iterator[tuple[str, bytes, int]]:
+def _contents(connection: SqliteConnection, files: str, values: tuple[str, ...]) -> Iterator[tuple[str, bytes, int]]:
     """Yield (folder, start of the address, size) for each chunk of the files that the query `files` selects.
 
     The address is empty for the content of a folder's files without chunks.

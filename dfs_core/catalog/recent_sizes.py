@@ -5,13 +5,13 @@ from __future__ import annotations
 from contextlib import closing
 
 from dfs_core.catalog.moves import NEWEST, Moves
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.model.quotas import RecentSizes
 
 _NAMES_MAX = 16  # earlier names of one file
 
 
-def recent_sizes(connection: Connection, key: str, since_ms: int) -> RecentSizes:
+def recent_sizes(connection: SqliteConnection, key: str, since_ms: int) -> RecentSizes:
     """Return the sizes of `key` since the wall time `since_ms`, and of the files that were renamed to it since."""
     rows = _rows_since(connection, key, since_ms, 0, NEWEST)
     if not rows:
@@ -30,7 +30,9 @@ def recent_sizes(connection: Connection, key: str, since_ms: int) -> RecentSizes
     return RecentSizes(rows[0][1], largest, backup, backup_bytes)
 
 
-def _rows_since(connection: Connection, key: str, since_ms: int, after: int, before: int) -> list[tuple[int, int]]:
+def _rows_since(
+    connection: SqliteConnection, key: str, since_ms: int, after: int, before: int
+) -> list[tuple[int, int]]:
     """Return the number and size of each row that was the newest at some time since `since_ms`, newest first."""
     query = (
         "SELECT number, size, stored_ms FROM version WHERE key = ? AND number > ? AND number < ? ORDER BY number DESC"
@@ -44,7 +46,7 @@ def _rows_since(connection: Connection, key: str, since_ms: int, after: int, bef
     return rows
 
 
-def _backup(connection: Connection, moves: Moves, key: str, after: int) -> tuple[str, int]:
+def _backup(connection: SqliteConnection, moves: Moves, key: str, after: int) -> tuple[str, int]:
     """Return the key and size of the last file that left `key` after row `after`, if it still exists."""
     for move in moves.of_key(key)[-1:]:
         query = "SELECT size FROM current JOIN version USING (key, number) WHERE key = ?"

@@ -15,7 +15,7 @@ import msgspec
 
 from dfs_core.catalog.folder_target_copies import target_copies
 from dfs_core.catalog.schema import ReferenceRow
-from dfs_core.db.connection import Connection, batched_in_clauses
+from dfs_core.db.connection import SqliteConnection, batched_in_clauses
 from dfs_core.limits import COPIES_DEFAULT
 from dfs_core.model.expected_summary import UNREFERENCED, ReferenceChange
 from dfs_core.model.ids import partition_bounds, partition_of, split_addresses
@@ -46,7 +46,7 @@ class ReferenceJournal:
         self._size = self._index = 0
         self._complete_after: int | None = None  # the log index after which no change is missing
         self._is_wanted = False
-        self._connection: Connection | None = None  # set while a transaction is being recorded
+        self._connection: SqliteConnection | None = None  # set while a transaction is being recorded
         self._pending: list[ReferenceChange] = []
         self._copies_before: dict[bytes, int] = {}
 
@@ -55,7 +55,7 @@ class ReferenceJournal:
         """Whether no reference has changed since the last call of `take`."""
         return not self._committed and self._complete_after is None
 
-    def begin(self, connection: Connection) -> None:
+    def begin(self, connection: SqliteConnection) -> None:
         """Begin a transaction, and forget one that was rolled back."""
         self._connection = connection if self._is_wanted else None
         self._pending, self._copies_before = [], {}
@@ -128,7 +128,7 @@ def _entry(address: bytes, row: ReferenceRow | None, copies: Mapping[bytes, int]
     return None if row is None else (address, row[1], copies.get(address, 0) if row[0] else UNREFERENCED)
 
 
-def _copies_setting(connection: Connection) -> int:
+def _copies_setting(connection: SqliteConnection) -> int:
     row = connection.execute("SELECT value FROM setting WHERE name = 'copies'").fetchone()
     return int(row[0]) if row else COPIES_DEFAULT
 
@@ -150,7 +150,7 @@ class CatalogPosition(msgspec.Struct, frozen=True, array_like=True):
 class ReferenceView:
     """The references at one moment. It is valid only within the read transaction of its connection."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: SqliteConnection) -> None:
         self._connection = connection
         self.index: int
         self.index, self._digest = connection.execute("SELECT log_index, digest FROM applied").fetchone()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from dfs_core.catalog.moves import Moves
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.encoding.trash_messages import PlannedRemoval
 from dfs_core.errors import Refused, VersionChanged
 from dfs_core.model.file_history import changed_text, locked_text
@@ -14,14 +14,14 @@ from dfs_core.model.locked_version import LockedVersion
 VERSIONS_LISTED_MAX = 100_000  # of one file, so that it fits in a message
 
 
-def current_versions(connection: Connection, keys: Iterable[str]) -> Iterator[PlannedRemoval]:
+def current_versions(connection: SqliteConnection, keys: Iterable[str]) -> Iterator[PlannedRemoval]:
     """Yield those of `keys` that exist, with their current versions."""
     for key in keys:
         if row := connection.execute("SELECT number FROM current WHERE key = ?", (key,)).fetchone():
             yield PlannedRemoval(key, row[0])
 
 
-def locked_version(connection: Connection, key: str, number: int, now_ms: int) -> LockedVersion | None:
+def locked_version(connection: SqliteConnection, key: str, number: int, now_ms: int) -> LockedVersion | None:
     """Return version `number` of `key` if it is locked at the log time `now_ms`, and otherwise None."""
     query = "SELECT mode, until_ms, ends_ms, hold FROM locked WHERE number = ? AND (hold = 1 OR ends_ms > ?)"
     if (row := connection.execute(query, (number, now_ms)).fetchone()) is None:
@@ -31,7 +31,7 @@ def locked_version(connection: Connection, key: str, number: int, now_ms: int) -
 
 
 def purged_versions(
-    connection: Connection, keys: Iterable[str], locks_at_ms: int | None, up_to: int
+    connection: SqliteConnection, keys: Iterable[str], locks_at_ms: int | None, up_to: int
 ) -> Iterator[PlannedRemoval]:
     """Yield those of `keys` that have a history, with the versions that a purge deletes.
 

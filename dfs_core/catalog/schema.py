@@ -18,7 +18,7 @@ from typing import Any, Protocol
 import msgspec
 from blake3 import blake3
 
-from dfs_core.db.connection import Connection, batched_in_clauses, open_readonly, open_writable
+from dfs_core.db.connection import SqliteConnection, batched_in_clauses, open_readonly, open_writable
 from dfs_core.errors import StoreError
 from dfs_core.model.ids import FOLDER_PART, partition_of
 from dfs_core.model.layout import (
@@ -49,12 +49,12 @@ CHECKPOINT_PAGES = 64 * 1024  # 64 MiB of write-ahead log, so that pages which c
 SHORT_CHECKPOINT_PAGES = 1024  # the same on a nearly full disk
 
 
-def open_catalog(path: Path) -> Connection:
+def open_catalog(path: Path) -> SqliteConnection:
     """Open an existing catalog read-only. Raises StoreError if the file is not a catalog, or is from a newer dfs."""
     return open_readonly(path, marker=MARKER, schema_version=SCHEMA_VERSION, newest_version=NEWEST_VERSION)
 
 
-def open_catalog_for_writing(path: Path, *, durable: bool) -> Connection:
+def open_catalog_for_writing(path: Path, *, durable: bool) -> SqliteConnection:
     """Open or create a catalog with `open_writable`, which describes `durable` and the errors."""
     return open_writable(
         path,
@@ -322,7 +322,7 @@ class Rows:
     rows depend only on the applied entries.
     """
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: SqliteConnection) -> None:
         self._connection = connection
         self.execute, self.executemany = connection.execute, connection.executemany
         index, term, digest = connection.execute("SELECT log_index, term, digest FROM applied").fetchone()
@@ -607,7 +607,7 @@ def to_bytes(digest: int) -> bytes:
     return (digest % MODULUS).to_bytes(32, "big")
 
 
-def logical_rows(connection: Connection) -> Iterator[tuple[Table, tuple[Any, ...]]]:
+def logical_rows(connection: SqliteConnection) -> Iterator[tuple[Table, tuple[Any, ...]]]:
     """Yield (table, row) for all logical rows of the catalog, ordered by table and primary key."""
     existing = {
         name for (name,) in connection.execute("SELECT name FROM sqlite_master WHERE type IN ('table', 'view')")
@@ -620,12 +620,12 @@ def logical_rows(connection: Connection) -> Iterator[tuple[Table, tuple[Any, ...
             yield table, row
 
 
-def recompute(connection: Connection) -> bytes:
+def recompute(connection: SqliteConnection) -> bytes:
     """Compute the catalog's digest from scratch by reading all rows."""
     return to_bytes(sum(row_digest(table, row) for table, row in logical_rows(connection)))
 
 
-def check_rows(connection: Connection, name: str) -> None:
+def check_rows(connection: SqliteConnection, name: str) -> None:
     """Verify all pages and rows of a catalog. Raises StoreError if it is damaged or does not match its digest."""
     (result,) = connection.execute("PRAGMA quick_check(1)").fetchone()
     if result != "ok":

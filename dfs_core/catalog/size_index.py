@@ -19,7 +19,7 @@ from typing import Any
 
 from dfs_core.catalog.listing import key_range
 from dfs_core.catalog.schema import IS_FOLDER, VERSION, Row, Rows
-from dfs_core.db.connection import Connection, transaction
+from dfs_core.db.connection import SqliteConnection, transaction
 from dfs_core.encoding.commands import ManifestPage
 from dfs_core.limits import MIB
 from dfs_core.model.ids import split_addresses
@@ -54,7 +54,7 @@ _INLINE_AFTER = "SELECT coalesce(sum(size), 0) FROM version WHERE page_count = 0
 
 
 @dataclass(slots=True)
-class Totals:
+class SizeTotals:
     """The totals of some current versions. A chunk counts once for each manifest page that lists it."""
 
     keys: int = 0  # files and folder entries
@@ -83,7 +83,7 @@ class Tally:
     """Totals by folder, and how often each folder uses each sampled chunk."""
 
     def __init__(self) -> None:
-        self.totals: defaultdict[str, Totals] = defaultdict(Totals)
+        self.totals: defaultdict[str, SizeTotals] = defaultdict(SizeTotals)
         self.sample: Counter[tuple[str, bytes, int]] = Counter()  # by folder, start of the address, and size
 
     def count(self, pages: Iterable[tuple[Any, ...]], sign: int = 1) -> None:
@@ -102,7 +102,7 @@ class Tally:
                         self.sample[folder, address[:ADDRESS_START_BYTES], stored] += sign
 
 
-def prepare(connection: Connection) -> None:
+def prepare(connection: SqliteConnection) -> None:
     """Create the tables, or empty them if the catalog was changed without them, as a recovery does."""
     if _counted_upto(connection) is None:
         with nullcontext() if connection.in_transaction else transaction(connection):
@@ -112,14 +112,14 @@ def prepare(connection: Connection) -> None:
             connection.execute("INSERT INTO size_upto SELECT 1, digest, 0, 0, 0 FROM applied")
 
 
-def is_behind(connection: Connection) -> bool:
+def is_behind(connection: SqliteConnection) -> bool:
     """Return whether more than a small batch of versions is not counted."""
     counted = _counted_upto(connection)
     newest = connection.execute("SELECT coalesce(max(value), 0) FROM counter WHERE name = 'version'").fetchall()[0][0]
     return counted is None or newest - counted[1] > BATCH_MIN
 
 
-def _counted_upto(connection: Connection) -> tuple[int, int, int] | None:
+def _counted_upto(connection: SqliteConnection) -> tuple[int, int, int] | None:
     """Return the log index and version number up to which the tables are valid, and the inline bytes up to there."""
     if not connection.execute("SELECT 1 FROM sqlite_schema WHERE name = 'size_upto'").fetchall():
         return None
@@ -168,7 +168,7 @@ class SizeIndex:
             self._shortened.clear()
         if changes.totals:
             self._changes = Tally()
-            sums = ", ".join(f"{name} = {name} + excluded.{name}" for name in Totals.__slots__)
+            sums = ", ".join(f"{name} = {name} + excluded.{name}" for name in SizeTotals.__slots__)
             rows.executemany(
                 f"INSERT INTO folder_size VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET {sums}",
                 [(folder, *totals.values) for folder, totals in changes.totals.items()],
@@ -205,13 +205,13 @@ class SizeIndex:
         self._index, self._number = index, number
 
 
-def inline_bytes(connection: Connection) -> int:
+def inline_bytes(connection: SqliteConnection) -> int:
     """Return the size of all retained versions whose content is in the catalog."""
     index, _, counted = _counted_upto(connection) or (0, 0, 0)
     return int(counted + connection.execute(_INLINE_AFTER, (index,)).fetchall()[0][0])
 
 
-def may_have_size(connection: Connection, size: int) -> bool:
+def may_have_size(connection: SqliteConnection, size: int) -> bool:
     """Return whether a version has `size` bytes. From `LARGE_BYTES` on, this is quick, and deleted versions count."""
     counted = _counted_upto(connection) if size >= LARGE_BYTES else None
     if counted and connection.execute("SELECT 1 FROM large_size WHERE size = ?", (size,)).fetchall():
@@ -220,7 +220,7 @@ def may_have_size(connection: Connection, size: int) -> bool:
     return bool(connection.execute(query, (size, counted[0] if counted else 0)).fetchall())
 
 
-def keys_with_history(connection: Connection, after: str, limit: int) -> list[str] | None:
+def keys_with_history(connection: SqliteConnection, after: str, limit: int) -> list[str] | None:
     """Return the next keys after `after` that have an old version or a tombstone, or that a file was moved to.
 
     Returns None if they are not known yet.
@@ -235,7 +235,7 @@ def keys_with_history(connection: Connection, after: str, limit: int) -> list[st
     return sorted(keys)[:limit]
 
 
-def subfolders(connection: Connection, prefix: str, *, sampled: bool = False) -> Tally | None:
+def subfolders(connection: SqliteConnection, prefix: str, *, sampled: bool = False) -> Tally | None:
     """Return the tally of each folder directly in `prefix`, with its subfolders, or None if it is not known yet.
 
     Files directly in `prefix` are counted under the name `prefix`. The sample is read only if `sampled` is set.
@@ -251,7 +251,7 @@ def subfolders(connection: Connection, prefix: str, *, sampled: bool = False) ->
     def subfolder_of(folder: str) -> str:
         return folder[: folder.find("/", len(prefix)) + 1] or prefix
 
-    sums = ", ".join(f"sum({name})" for name in Totals.__slots__)
+    sums = ", ".join(f"sum({name})" for name in SizeTotals.__slots__)
     for folder, *totals in connection.execute(
         f"SELECT {subfolder}, {sums} FROM folder_size WHERE {where} GROUP BY 1", values
     ):

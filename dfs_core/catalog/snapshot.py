@@ -31,7 +31,7 @@ from dfs_core.catalog.schema import References, Rows, check_rows, open_catalog, 
 from dfs_core.catalog.untrusted_snapshot import add_checksums
 from dfs_core.db import portable
 from dfs_core.db.connection import (
-    Connection,
+    SqliteConnection,
     copy_content,
     fsync_directory,
     snapshot,
@@ -69,7 +69,7 @@ def catalog_state(path: Path) -> CatalogState:
         return read_state(connection, path)
 
 
-def read_state(connection: Connection, path: Path) -> CatalogState:
+def read_state(connection: SqliteConnection, path: Path) -> CatalogState:
     """Return the state of the catalog at `path` within the caller's transaction."""
     info = _read_info(connection, path)
     size_bytes = page_usage(connection, path).used_bytes
@@ -149,7 +149,7 @@ def erase_deleted_rows(catalog: Path) -> None:
             rewrite.advance()
 
 
-def _read_info(connection: Connection, path: Path) -> SnapshotInfo:
+def _read_info(connection: SqliteConnection, path: Path) -> SnapshotInfo:
     with translate_errors(path):
         index, term, digest = connection.execute("SELECT log_index, term, digest FROM applied").fetchone()
     size_bytes = content_size(path) if path.suffix == portable.SUFFIX and key_for(path) else path.stat().st_size

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import NamedTuple
 
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.model.ids import split_addresses
 
 _PAGES = "SELECT addresses FROM snapshot JOIN page ON version_id = snapshot_id WHERE snapshot.number <> ?"
@@ -22,7 +22,9 @@ class SnapshotChunks(NamedTuple):
     has_unreferenced: bool  # versions were deleted since, so chunks that were condemned meanwhile would be missing
 
 
-def chunks_between(connection: Connection, number: int, first: bytes, last: bytes, since_ms: int | None) -> list[bytes]:
+def chunks_between(
+    connection: SqliteConnection, number: int, first: bytes, last: bytes, since_ms: int | None
+) -> list[bytes]:
     """Return the referenced chunks from `first` to `last`, without those that only other snapshots than `number` need.
 
     Chunks that lost their last reference at the log time `since_ms` or later are included too.

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from dfs_core.catalog.listing import key_range
 from dfs_core.catalog.moves import NEWEST, Moves, not_moved
 from dfs_core.catalog.schema import IS_FOLDER
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.model.ids import UPLOADS
 
 _IS_FILE = f"NOT {IS_FOLDER} AND substr(key, 1, {len(UPLOADS)}) != '{UPLOADS}'"
@@ -37,7 +37,7 @@ class DeletedRow(NamedTuple):
 
 
 def deleted(
-    connection: Connection, prefix: str, before: int, *, flat: bool, by_subfolder: bool = False
+    connection: SqliteConnection, prefix: str, before: int, *, flat: bool, by_subfolder: bool = False
 ) -> Generator[DeletedRow, None, None]:
     """Yield the deleted files that start with `prefix` and have a tombstone below `before` (0 for all), newest first.
 
@@ -62,7 +62,7 @@ def deleted(
                 yield folder
 
 
-def has_deleted(connection: Connection, path: str) -> bool:
+def has_deleted(connection: SqliteConnection, path: str) -> bool:
     """Return whether `path` is a deleted file, or a folder that contains one."""
     has_moves = Moves.reading(connection).exist
     return any(
@@ -83,7 +83,9 @@ def _select_deleted(where: str, has_moves: bool) -> str:
     )
 
 
-def _deleted_folder(connection: Connection, folder: str, has_moves: bool, by_subfolder: bool) -> DeletedRow | None:
+def _deleted_folder(
+    connection: SqliteConnection, folder: str, has_moves: bool, by_subfolder: bool
+) -> DeletedRow | None:
     """Return the entry of `folder`, which contains a deleted file, or None if its files are listed instead."""
     where, values = key_range(folder, "")
     exists = connection.execute(f"SELECT 1 FROM current WHERE {where} LIMIT 1", values).fetchone()

@@ -20,7 +20,7 @@ from dfs_core.catalog import content_token_index, head_migration, size_index
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.schema import ADDED_TABLES, FOLDER_INDEX, GIVEN_UP_BEFORE, IS_FOLDER, SCHEMA, open_catalog
 from dfs_core.db import page_checksums
-from dfs_core.db.connection import Connection, attach, copy_content, translate_errors
+from dfs_core.db.connection import SqliteConnection, attach, copy_content, translate_errors
 from dfs_core.db.portable import portable_path
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import IntegrityError
@@ -214,7 +214,7 @@ def delete_catalog(path: Path) -> None:
 
 
 @contextmanager
-def _opened(path: Path) -> Iterator[Connection]:
+def _opened(path: Path) -> Iterator[SqliteConnection]:
     with closing(open_catalog(path)) as connection, translate_errors(path):
         connection.execute("PRAGMA trusted_schema = OFF")
         connection.execute("PRAGMA cell_size_check = ON")

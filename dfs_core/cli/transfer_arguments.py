@@ -39,7 +39,7 @@ STREAM = "-"  # standard input or output
 _SIMILAR = 0.8  # the share of equal characters from which a name counts as a typo of another
 
 
-class Role(Enum):
+class LastArgumentRole(Enum):
     """The meaning of the last argument."""
 
     INTO = auto()  # a folder or directory, in which the sources keep their names
@@ -58,16 +58,20 @@ class LastArgument(NamedTuple):
     may_be_source: bool
 
 
-def possible_roles(last: LastArgument) -> list[Role]:
+def possible_roles(last: LastArgument) -> list[LastArgumentRole]:
     """Return the possible roles of the last argument. As in cp, an existing folder receives the sources."""
     if last.says_folder or last.sources > 1:
-        found = [Role.INTO]
+        found = [LastArgumentRole.INTO]
     elif last.is_folder:
-        found = [Role.INTO, Role.AS] if last.is_file or last.has_source_content else [Role.INTO]
+        found = (
+            [LastArgumentRole.INTO, LastArgumentRole.AS]
+            if last.is_file or last.has_source_content
+            else [LastArgumentRole.INTO]
+        )
     else:
-        found = [Role.AS]
+        found = [LastArgumentRole.AS]
     is_unexplained = last.sources > 1 and not (last.says_folder or last.is_folder)  # a new folder, or a typo
-    return [*found, Role.SOURCE] if last.may_be_source or is_unexplained else found
+    return [*found, LastArgumentRole.SOURCE] if last.may_be_source or is_unexplained else found
 
 
 def _says_folder(text: str) -> bool:
@@ -100,7 +104,7 @@ async def _have_common_entry(client: Client, folder: str, directory: str, at: da
 # -- put
 
 
-class Upload(NamedTuple):
+class UploadArgument(NamedTuple):
     """A local path and where it goes: to `key`, or else under its own name into the folder `prefix`."""
 
     path: str
@@ -108,7 +112,7 @@ class Upload(NamedTuple):
     prefix: str = ""
 
 
-async def plan_upload(client: Client, words: Sequence[str], *, recursive: bool, is_put: bool) -> list[Upload]:
+async def plan_upload(client: Client, words: Sequence[str], *, recursive: bool, is_put: bool) -> list[UploadArgument]:
     """Return the uploads that the arguments of `put` or `store` ask for, if no option names the destination.
 
     Scripts rely on `store` to fail if a source is missing. So unless `is_put`, a last argument that can be a missing
@@ -116,7 +120,7 @@ async def plan_upload(client: Client, words: Sequence[str], *, recursive: bool, 
     """
     *sources, last = words
     if not sources or await _is_source(client, sources, last, recursive=recursive):
-        return [Upload(word) for word in words]
+        return [UploadArgument(word) for word in words]
     key = plain_key(typed_key(last)).rstrip("/")
     stored_folder = await is_folder(client, key and check_key(key))
     only = sources[0] if len(sources) == 1 else ""
@@ -130,15 +134,18 @@ async def plan_upload(client: Client, words: Sequence[str], *, recursive: bool, 
     )
     found = possible_roles(facts)
     if key and only and (_means_content(only) or (only == STREAM and not facts.says_folder)):
-        found = [Role.AS, *(role for role in found if role is Role.SOURCE)]
+        found = [LastArgumentRole.AS, *(role for role in found if role is LastArgumentRole.SOURCE)]
     if len(found) > 1:
         raise _uncertain_upload(sources, last, found)
     if recursive and not key and (whole := [path for path in sources if _means_content(path) and is_directory(path)]):
         error = InvalidInput(f"the content of {whole[0]} needs a folder other than the top one; nothing was stored")
         raise with_commands(error, {"store the directory under its name": retyped(*sources, add=("--prefix", "/"))})
-    into = found == [Role.INTO]
+    into = found == [LastArgumentRole.INTO]
     await refuse_file_as_folder(client, key if into or is_directory(only) else key.rpartition("/")[0])
-    return [Upload(path, prefix=key) if into and not _means_content(path) else Upload(path, key) for path in sources]
+    return [
+        UploadArgument(path, prefix=key) if into and not _means_content(path) else UploadArgument(path, key)
+        for path in sources
+    ]
 
 
 def is_directory(path: str) -> bool:
@@ -205,16 +212,16 @@ def refuse_queued_destination(words: Sequence[str]) -> None:
         raise _uncertain_upload(sources, last, found)
 
 
-def _uncertain_upload(sources: Sequence[str], last: str, found: Sequence[Role]) -> DfsError:
+def _uncertain_upload(sources: Sequence[str], last: str, found: Sequence[LastArgumentRole]) -> DfsError:
     key = plain_key(typed_key(last)).rstrip("/")
     commands = {}
-    if Role.INTO in found:
+    if LastArgumentRole.INTO in found:
         commands[f"store into the folder {key}/"] = retyped(*sources, add=("--prefix", f"{key}/"))
-    if Role.AS in found:
+    if LastArgumentRole.AS in found:
         commands[f"store {sources[0]} as {key}"] = retyped(*sources, add=("--key", key))
-    if Role.SOURCE in found:
+    if LastArgumentRole.SOURCE in found:
         commands |= _as_source(sources, last)
-    if Role.SOURCE in found and (not is_on_disk(last) or is_directory(last)):
+    if LastArgumentRole.SOURCE in found and (not is_on_disk(last) or is_directory(last)):
         problem = "is a local directory" if is_on_disk(last) else "no such file or directory"
         return with_commands(FileUnusable(last, f"{problem}, and may be the destination; nothing was stored"), commands)
     return with_commands(InvalidInput(f"{last} can be read in two ways; nothing was stored"), commands)
@@ -250,7 +257,7 @@ class Download(NamedTuple):
     is_folder: bool
 
 
-class _Source(NamedTuple):
+class _DownloadSource(NamedTuple):
     key: str
     is_folder: bool
     is_content: bool = False
@@ -294,14 +301,14 @@ async def _plan_with_destination(
     is_repeat = is_named and only.is_folder and await _have_common_entry(client, only.key, path, options.at)
     count = 1 if is_named else max(2, len(sources))  # a pattern stands for several files, however many match today
     found = possible_roles(LastArgument(count, _says_folder(last), is_directory(path), False, is_repeat, is_key))
-    if is_named and only.is_content and Role.SOURCE not in found:
+    if is_named and only.is_content and LastArgumentRole.SOURCE not in found:
         return [Download(only.key, path, is_folder=True)]
     if len(found) > 1:
         raise _uncertain_download(words, last, found, is_key=is_key)
-    return _into(sources, path) if found == [Role.INTO] else [Download(only.key, path, only.is_folder)]
+    return _into(sources, path) if found == [LastArgumentRole.INTO] else [Download(only.key, path, only.is_folder)]
 
 
-def _remote_destination_error(words: Sequence[str], last: str, sources: Sequence[_Source]) -> DfsError:
+def _remote_destination_error(words: Sequence[str], last: str, sources: Sequence[_DownloadSource]) -> DfsError:
     key, commands = plain_key(last), {}
     if key and len(sources) == 1:
         commands["copy within the cluster"] = retyped(sources[0].key, key, command="cp")
@@ -310,20 +317,22 @@ def _remote_destination_error(words: Sequence[str], last: str, sources: Sequence
     return with_commands(InvalidInput(problem), commands)
 
 
-def _uncertain_download(words: Sequence[str], last: str, found: Sequence[Role], *, is_key: bool) -> DfsError:
+def _uncertain_download(
+    words: Sequence[str], last: str, found: Sequence[LastArgumentRole], *, is_key: bool
+) -> DfsError:
     commands, path = {}, str(expand_path(last))
-    if Role.INTO in found:
+    if LastArgumentRole.INTO in found:
         commands[f"retrieve into the directory {last}"] = retyped(*words, _as_directory(Path(path)))
-    if Role.AS in found:
+    if LastArgumentRole.AS in found:
         verb = "replace the local" if is_on_disk(path) and not is_directory(path) else "write it as"
         commands[f"{verb} {last}"] = retyped(*words, add=("-o", path))
-    if Role.SOURCE in found:
+    if LastArgumentRole.SOURCE in found:
         others = retyped(*words, *[last] * is_key, ".")
         commands[f"retrieve {last} too" if is_key else f"leave out {last}"] = others
     return with_commands(InvalidInput(f"{last} can be read in two ways; nothing was retrieved"), commands)
 
 
-async def _is_key(client: Client, sources: Sequence[_Source], last: str, options: KeyOptions) -> bool:
+async def _is_key(client: Client, sources: Sequence[_DownloadSource], last: str, options: KeyOptions) -> bool:
     """Return whether the last argument names something in the cluster that could be retrieved with `sources`."""
     if last.startswith((".", "/", "~")) and _says_folder(last.partition("/")[0].removeprefix("~")):
         return False
@@ -339,12 +348,12 @@ async def _is_key(client: Client, sources: Sequence[_Source], last: str, options
 
 async def _sources(
     client: Client, words: Sequence[str], options: KeyOptions, *, check: bool
-) -> tuple[list[_Source], bool]:
+) -> tuple[list[_DownloadSource], bool]:
     """Return the files and folders that `words` name, and whether that is one key rather than several or a pattern.
 
     With `check`, a missing key raises NotFound. Without it, the download finds that out, which saves requests.
     """
-    found: list[_Source] = []
+    found: list[_DownloadSource] = []
     is_named = len(words) == 1
     for word in words:
         key = await meant_key(client, typed_key(word))
@@ -354,15 +363,15 @@ async def _sources(
                 raise await no_match_error(client, key, options.at)
             if not options.recursive:
                 await note_skipped_folders(client, key, options.at)
-            found += [_Source(item.key.rstrip("/"), item.entry is None) for item in items]
+            found += [_DownloadSource(item.key.rstrip("/"), item.entry is None) for item in items]
             is_named = False
         elif options.recursive and (not check or await is_folder(client, key, options.at)):
-            found.append(_Source(key.rstrip("/"), is_folder=True, is_content=not key or _means_content(word)))
+            found.append(_DownloadSource(key.rstrip("/"), is_folder=True, is_content=not key or _means_content(word)))
         else:
             refuse_folders(key)
             if check:
                 await _require_file(client, key, options)
-            found.append(_Source(key, is_folder=False))
+            found.append(_DownloadSource(key, is_folder=False))
     return found, is_named
 
 
@@ -377,7 +386,7 @@ async def _require_file(client: Client, key: str, options: KeyOptions) -> None:
             pass
 
 
-def _into(sources: Sequence[_Source], directory: str) -> list[Download]:
+def _into(sources: Sequence[_DownloadSource], directory: str) -> list[Download]:
     """Return the downloads that put `sources` into `directory`. Raises InvalidInput if two have the same name."""
     if is_on_disk(directory.rstrip("/")) and not is_directory(directory):
         raise FileUnusable(directory, "is not a directory; nothing was retrieved")

@@ -43,16 +43,16 @@ _CHECK = "dfs v1 check value of a secrets document"
 _CHECK_BYTES = 8
 
 
-class _Document(msgspec.Struct, frozen=True):
+class _SecretsDocument(msgspec.Struct, frozen=True):
     current: int
     epochs: list[tuple[int, bytes]]  # ascending
     check: bytes
 
     def __repr__(self) -> str:  # keeps the secrets out of error messages and debuggers
-        return f"_Document(current={self.current})"
+        return f"_SecretsDocument(current={self.current})"
 
 
-_decoder = msgspec.msgpack.Decoder(_Document)
+_decoder = msgspec.msgpack.Decoder(_SecretsDocument)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -155,7 +155,7 @@ class ClusterSecrets:
     def encode(self) -> bytes:
         """Encode the secrets as a document to store on disk. The result is not encrypted."""
         epochs = list(self.epochs.items())
-        return MARKER + msgspec.msgpack.encode(_Document(self.current, epochs, _checksum(self.current, epochs)))
+        return MARKER + msgspec.msgpack.encode(_SecretsDocument(self.current, epochs, _checksum(self.current, epochs)))
 
     @classmethod
     def decode(cls, document: bytes) -> ClusterSecrets:

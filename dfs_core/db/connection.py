@@ -77,7 +77,7 @@ class Cursor(Protocol):
     def __next__(self) -> Any: ...
 
 
-class Connection(Protocol):
+class SqliteConnection(Protocol):
     """The subset of a SQLite connection's interface that dfs uses."""
 
     @property
@@ -139,7 +139,7 @@ def has_free_space(directory: Path) -> bool:
 
 
 @contextmanager
-def transaction(connection: Connection) -> Iterator[None]:
+def transaction(connection: SqliteConnection) -> Iterator[None]:
     """Run the block in a write transaction: commit at the end, or roll back on an exception."""
     connection.execute("BEGIN IMMEDIATE")
     try:
@@ -152,7 +152,7 @@ def transaction(connection: Connection) -> Iterator[None]:
 
 
 @contextmanager
-def snapshot(connection: Connection) -> Iterator[None]:
+def snapshot(connection: SqliteConnection) -> Iterator[None]:
     """Run the block in a read transaction, so that all its queries see the same snapshot of the database."""
     connection.execute("BEGIN")
     try:
@@ -172,7 +172,7 @@ def open_writable(
     page_bytes: int = 4096,
     newest_version: int = 0,
     shrinkable: bool = False,
-) -> Connection:
+) -> SqliteConnection:
     """Open the database at `path` for writing, creating it with `schema` if necessary.
 
     If `durable` is true, committed transactions survive a power cut (`synchronous=FULL`). Otherwise they survive a
@@ -219,7 +219,7 @@ def open_writable(
     return connection
 
 
-def reopen_writable(path: Path, *, durable: bool) -> Connection:
+def reopen_writable(path: Path, *, durable: bool) -> SqliteConnection:
     """Open a database that this process has had open with `open_writable`. Raises StoreError if that fails."""
     fsync_directory(path.parent)  # the file may have been replaced, and the old one must not get the new one's commits
     with translate_errors(path), translate_os_errors(path):
@@ -232,7 +232,7 @@ def reopen_writable(path: Path, *, durable: bool) -> Connection:
     return connection
 
 
-def _set_durability(connection: Connection, durable: bool) -> None:
+def _set_durability(connection: SqliteConnection, durable: bool) -> None:
     connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
     if durable:  # `_check_wal` would mistake spilled pages of an open transaction for lost commits
         connection.execute("PRAGMA cache_spill = OFF")
@@ -254,7 +254,7 @@ def _check_apsw() -> None:
     raise StoreError(f"the Python package apsw {version} in {Path(apsw.__file__).parent} {problem}: {advice}")
 
 
-def close_writable(connection: Connection, path: Path) -> None:
+def close_writable(connection: SqliteConnection, path: Path) -> None:
     """Close a connection from `open_writable`. Idempotent.
 
     On a full disk the write-ahead log stays, as after a crash. Another program could otherwise take its space, which
@@ -271,7 +271,7 @@ def _is_disk_full(path: Path) -> bool:
     return shutil.disk_usage(path.parent).free < _FULL_BELOW_BYTES
 
 
-def checkpoint(connection: Connection, path: Path) -> None:
+def checkpoint(connection: SqliteConnection, path: Path) -> None:
     """Copy the write-ahead log into the database file, as far as readers and the free disk space allow.
 
     If all of it was copied, the next transaction overwrites the log and needs no new space for it.
@@ -371,7 +371,7 @@ def fsync_committed(path: Path) -> None:
         fsync_directory(path.parent)
 
 
-def open_readonly(path: Path, *, marker: int, schema_version: int, newest_version: int = 0) -> Connection:
+def open_readonly(path: Path, *, marker: int, schema_version: int, newest_version: int = 0) -> SqliteConnection:
     """Open an existing database read-only.
 
     Raises StoreError if the file is of another kind, has a newer schema, is damaged or cannot be opened.
@@ -386,13 +386,13 @@ def open_readonly(path: Path, *, marker: int, schema_version: int, newest_versio
     return connection
 
 
-def attach(connection: Connection, path: Path, name: str) -> None:
+def attach(connection: SqliteConnection, path: Path, name: str) -> None:
     """Let the connection's queries read the database at `path` as the schema `name`."""
     assert isinstance(connection, apsw.Connection)
     page_checksums.attach(connection, path, name)
 
 
-def check_pages(connection: Connection, path: Path) -> None:
+def check_pages(connection: SqliteConnection, path: Path) -> None:
     """Read and check all pages of an open database.
 
     Raises FileDamaged if it is corrupt, and StoreError for other SQLite errors.
@@ -403,7 +403,7 @@ def check_pages(connection: Connection, path: Path) -> None:
         raise record_damage(path, str(found))
 
 
-def replace_content(connection: Connection, source: Path) -> None:
+def replace_content(connection: SqliteConnection, source: Path) -> None:
     """Replace the whole content of an open database with the database `source`, in one transaction.
 
     `source` must not be in use. Pages are copied unchanged, so it must have page checksums.
@@ -446,19 +446,21 @@ def _connect(path: Path, mode: str) -> apsw.Connection:
     return connection
 
 
-def _header(connection: Connection) -> tuple[int, int]:
+def _header(connection: SqliteConnection) -> tuple[int, int]:
     (marker,) = connection.execute("PRAGMA application_id").fetchone()
     (schema_version,) = connection.execute("PRAGMA user_version").fetchone()
     return marker, schema_version
 
 
-def _is_blank(connection: Connection) -> bool:
+def _is_blank(connection: SqliteConnection) -> bool:
     """Return whether the database is new, or its creation was interrupted before the schema was written."""
     tables = connection.execute("SELECT 1 FROM sqlite_schema LIMIT 1").fetchone()
     return tables is None and _header(connection) == (0, 0)
 
 
-def _check_header(connection: Connection, path: Path, marker: int, schema_version: int, newest_version: int) -> None:
+def _check_header(
+    connection: SqliteConnection, path: Path, marker: int, schema_version: int, newest_version: int
+) -> None:
     found_marker, found_version = _header(connection)
     if found_marker != marker:
         raise StoreError(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
-from dfs_core.db.connection import Connection
+from dfs_core.db.connection import SqliteConnection
 
 
 class PageUsage(NamedTuple):
@@ -16,7 +16,7 @@ class PageUsage(NamedTuple):
     uncopied_bytes: int  # new pages in the write-ahead log, by which the next checkpoint grows the file
 
 
-def page_usage(connection: Connection, path: Path) -> PageUsage:
+def page_usage(connection: SqliteConnection, path: Path) -> PageUsage:
     """Return the page usage of the database at `path`, which `connection` has open. Does blocking I/O."""
     page_bytes, pages, unused = (
         connection.execute(f"PRAGMA {name}").fetchall()[0][0] for name in ("page_size", "page_count", "freelist_count")

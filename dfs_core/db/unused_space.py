@@ -19,7 +19,7 @@ from typing import NamedTuple
 from dfs_core.db import page_checksums
 from dfs_core.db.connection import replace_content, transaction, translate_errors
 from dfs_core.db.page_usage import PageUsage, page_usage
-from dfs_core.db.writer import Writer
+from dfs_core.db.writer import ReconnectingWriter
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreFull
 from dfs_core.limits import KIB, MIB
@@ -53,7 +53,7 @@ class UnusedSpace:
     All methods do blocking I/O, and raise StoreError if the file is unusable.
     """
 
-    def __init__(self, writer: Writer, lock: AbstractContextManager[object]) -> None:
+    def __init__(self, writer: ReconnectingWriter, lock: AbstractContextManager[object]) -> None:
         self.writer = writer
         self._path = writer.path
         self._lock = lock

@@ -8,19 +8,19 @@ from typing import Any
 
 import apsw
 
-from dfs_core.db.connection import Connection, Cursor, close_writable, reopen_writable, translate_errors
+from dfs_core.db.connection import Cursor, SqliteConnection, close_writable, reopen_writable, translate_errors
 from dfs_core.errors import StoreError
 
 
-class Writer:
-    """A `Connection` that connects again when it is used after `disconnect`. The caller provides the lock.
+class ReconnectingWriter:
+    """A `SqliteConnection` that connects again when it is used after `disconnect`. The caller provides the lock.
 
     If that fails, for example on a full disk, the statement raises StoreError, and the next one tries again.
     """
 
     def __init__(
         self,
-        connection: Connection,
+        connection: SqliteConnection,
         path: Path,
         *,
         durable: bool,
@@ -33,7 +33,7 @@ class Writer:
         self._is_closed = False
         self._connection: apsw.Connection | None = self._configured(connection)
 
-    def _configured(self, connection: Connection) -> apsw.Connection:
+    def _configured(self, connection: SqliteConnection) -> apsw.Connection:
         assert isinstance(connection, apsw.Connection)
         with translate_errors(self.path):
             self._configure(connection)

@@ -31,7 +31,7 @@ class Command(msgspec.Struct, frozen=True):
     id: bytes
 
 
-class Found(Command, frozen=True, tag="found"):
+class FoundCluster(Command, frozen=True, tag="found"):
     """Create a cluster with its id, its first node and its settings. This is the first command in every log."""
 
     cluster: bytes
@@ -507,7 +507,7 @@ class Tick(Command, frozen=True, tag="tick"):
 
 
 AnyCommand = (
-    Found
+    FoundCluster
     | Admit
     | SetMember
     | SetSetting

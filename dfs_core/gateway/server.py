@@ -97,7 +97,7 @@ _WITHOUT_BODY = ("GET", "HEAD", "DELETE")
 NO_BODY = Body(EmptyContent(), {})
 
 
-class Connection(web.RequestHandler):
+class S3Connection(web.RequestHandler):
     """A client's HTTP connection. Malformed HTTP requests get an S3 error response and are not logged."""
 
     __slots__ = ()
@@ -121,9 +121,9 @@ class Connection(web.RequestHandler):
         return response
 
 
-def connection_to(server: web.Server) -> Connection:
+def connection_to(server: web.Server) -> S3Connection:
     """Return the asyncio protocol for a new connection. `server` tracks all connections and calls their handler."""
-    return limited_connection(Connection, server, linger_s=2.0)
+    return limited_connection(S3Connection, server, linger_s=2.0)
 
 
 def limited_connection(kind: type[Handler], server: web.Server, *, linger_s: float) -> Handler:

@@ -22,7 +22,7 @@ from yarl import URL
 
 from dfs_core.client import Client
 from dfs_core.gateway.idle_connections import LimitedServer
-from dfs_core.gateway.server import Connection, S3Gateway, connection_to
+from dfs_core.gateway.server import S3Connection, S3Gateway, connection_to
 from dfs_core.gateway.share_links import link_to
 
 TOKEN_BYTES = 16
@@ -67,7 +67,7 @@ class TemporaryGateway:
         self._links[token] = URL(f"{signed.path}?{signed.query}", encoded=True)
         return f"{self.url}/{token}/{_download_name(key)}"
 
-    def _connection(self) -> Connection:
+    def _connection(self) -> S3Connection:
         return connection_to(self._server)
 
     async def _handle(self, request: BaseRequest) -> web.StreamResponse:

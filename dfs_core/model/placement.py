@@ -60,7 +60,7 @@ _LOG_BITS = 40  # fractional bits of a logarithm
 _MASK = 2**64 - 1
 
 
-class _Candidate(NamedTuple):
+class _CandidateNode(NamedTuple):
     hashed: int  # first 8 bytes of the node id
     rarity: int  # 2^128 ÷ weight: a higher value gives higher scores
     node: NodeId
@@ -70,10 +70,10 @@ class _Candidate(NamedTuple):
 _Scored = tuple[int, NodeId, int]  # score, node and the number of its zone
 
 
-class _Plan(NamedTuple):
+class _PreparedLayout(NamedTuple):
     """The values that placement precomputes once for each layout."""
 
-    candidates: tuple[_Candidate, ...]
+    candidates: tuple[_CandidateNode, ...]
     zones: int
     # The kind of nodes (vaults or full nodes) that chooses first; empty if kinds do not matter
     first: frozenset[NodeId]
@@ -188,7 +188,7 @@ def _holders(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
     return _ranked(address, layout, copies)[: layout.target_copies(copies)]
 
 
-def _scored(address: bytes, plan: _Plan) -> list[_Scored]:
+def _scored(address: bytes, plan: _PreparedLayout) -> list[_Scored]:
     """Score all candidates for this chunk and return them best first.
 
     The arithmetic is inlined because it runs for each chunk and node.
@@ -223,7 +223,7 @@ def _spread(order: Sequence[_Scored], used: list[int]) -> list[_Scored]:
     return [order[place] for _, place in rounds]
 
 
-def _by_kind(order: Sequence[_Scored], plan: _Plan) -> tuple[list[NodeId], list[int]]:
+def _by_kind(order: Sequence[_Scored], plan: _PreparedLayout) -> tuple[list[NodeId], list[int]]:
     """Choose a chunk's holders when vaults and full nodes each get a fixed number of copies.
 
     Each holder is the best remaining node of its kind in the least used zones. Returns the holders, and how many of
@@ -246,7 +246,7 @@ def _by_kind(order: Sequence[_Scored], plan: _Plan) -> tuple[list[NodeId], list[
 
 
 @lru_cache(maxsize=16)
-def _plan(layout: Layout) -> _Plan:
+def _plan(layout: Layout) -> _PreparedLayout:
     members = sorted(layout.storing(), key=lambda member: member.node)
     zone_numbers: dict[str | NodeId, int] = {}  # number of each zone, assigned in the order of node ids
     for member in members:
@@ -254,7 +254,9 @@ def _plan(layout: Layout) -> _Plan:
     vaults = [member for member in members if member.role == "vault"]
     if not layout.vault_copies or not vaults or len(vaults) == len(members):
         candidates = _candidates(members, zone_numbers, layout.target_copies())
-        return _Plan(candidates, len(zone_numbers), frozenset(), (0, 0), frozenset(), _sizes(members, candidates))
+        return _PreparedLayout(
+            candidates, len(zone_numbers), frozenset(), (0, 0), frozenset(), _sizes(members, candidates)
+        )
     full = [member for member in members if member.role != "vault"]
     on_vaults, on_full = layout.copies_by_kind()
     candidates = (
@@ -268,7 +270,7 @@ def _plan(layout: Layout) -> _Plan:
     ]
     (_, quota, first), (_, other_quota, _) = sorted(kinds, key=lambda each: each[:2])
     named = frozenset(member.node for member in first)
-    return _Plan(
+    return _PreparedLayout(
         candidates,
         len(zone_numbers),
         named,
@@ -278,21 +280,21 @@ def _plan(layout: Layout) -> _Plan:
     )
 
 
-def _sizes(members: Sequence[Member], candidates: Sequence[_Candidate]) -> dict[NodeId, tuple[int, int]]:
+def _sizes(members: Sequence[Member], candidates: Sequence[_CandidateNode]) -> dict[NodeId, tuple[int, int]]:
     rarities = {each.node: each.rarity for each in candidates}
     return {member.node: (rarities[member.node], 2**64 // _size(member)) for member in members}
 
 
 def _candidates(
     members: Sequence[Member], zone_numbers: Mapping[str | NodeId, int], copies: int
-) -> tuple[_Candidate, ...]:
+) -> tuple[_CandidateNode, ...]:
     """Return these members as candidates, weighted to distribute `copies` copies of each chunk among them."""
     zones: dict[str | NodeId, list[Member]] = {}
     for member in members:
         zones.setdefault(member.failure_domain, []).append(member)
     weights = _weights(list(zones.values()), copies)
     return tuple(
-        _Candidate(int.from_bytes(member.node.digest[:8], "big"), 2**128 // weight, member.node, zone_numbers[zone])
+        _CandidateNode(int.from_bytes(member.node.digest[:8], "big"), 2**128 // weight, member.node, zone_numbers[zone])
         for (zone, inside), of_zone in zip(zones.items(), weights, strict=True)
         for member, weight in zip(inside, of_zone, strict=True)
     )

@@ -69,9 +69,9 @@ def next_configuration(
 
     There should be 1, 3 or 5 voters (2 if there are two nodes), in as many zones as possible. The other nodes are
     learners, and are promoted only after they have caught up (`ready`). Learners may change freely, voters one at a
-    time. The first rule of `_Rules` that applies decides.
+    time. The first rule of `_VoterRules` that applies decides.
     """
-    rules = _Rules(current, members, ready, leader, without_room)
+    rules = _VoterRules(current, members, ready, leader, without_room)
     if rules.removed:
         wanted = rules.demote_removed()
     else:
@@ -85,7 +85,7 @@ def next_configuration(
     return checked(wanted, current, members, ready | {leader})
 
 
-class _Rules:
+class _VoterRules:
     """Each public method is one rule. It returns the next configuration, or None if the rule does not apply."""
 
     def __init__(

@@ -55,11 +55,11 @@ def os_error(number: int) -> OSError:
 
 
 def is_offline_error(error: OSError) -> bool:
-    """Return whether `Connection.call` raised `error` because no node responded."""
+    """Return whether `ReconnectingClient.call` raised `error` because no node responded."""
     return error.errno == errno.EHOSTDOWN
 
 
-class Connection:
+class ReconnectingClient:
     """A client that reconnects for as long as the mount exists.
 
     `on_change` receives each changed key, and `on_gap` is called when changes may have been missed.

@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
 from dfs_core.client.local_files.symlink_following import MARK_NS
-from dfs_core.mount.connection import Connection, os_error
+from dfs_core.mount.connection import ReconnectingClient, os_error
 from dfs_core.mount.inodes import InodeTable
 from dfs_core.mount.reader import BLOCK_BYTES, OpenFile, Reader
 from dfs_core.mount.tree import NAME_BYTES_MAX, Directory, DirectoryEntry, File, Node
@@ -87,7 +87,7 @@ class _OpenDirectory:
 class FuseServer:
     """Serves one mount from the descriptor `device`."""
 
-    def __init__(self, device: int, inodes: InodeTable, reader: Reader, connection: Connection) -> None:
+    def __init__(self, device: int, inodes: InodeTable, reader: Reader, connection: ReconnectingClient) -> None:
         self._device, self._inodes, self._reader, self._connection = device, inodes, reader, connection
         self._files: dict[int, OpenFile] = {}
         self._directories: dict[int, _OpenDirectory] = {}

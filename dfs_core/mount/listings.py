@@ -17,7 +17,7 @@ import msgspec
 
 from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import FOLDER_PART
-from dfs_core.mount.connection import Connection, is_offline_error, os_error
+from dfs_core.mount.connection import ReconnectingClient, is_offline_error, os_error
 from dfs_core.mount.disk_cache import DiskCache
 from dfs_core.mount.page_requests import PAGE_ITEMS, fetch_level, fetch_modes, fetch_subtree, fetch_versions, mode_in
 from dfs_core.mount.pages import (
@@ -50,7 +50,7 @@ class _SavedPage(msgspec.Struct):
 class Listings:
     """The listings of one mount. Its methods raise OSError."""
 
-    def __init__(self, connection: Connection, cache: DiskCache) -> None:
+    def __init__(self, connection: ReconnectingClient, cache: DiskCache) -> None:
         self._connection, self._cache = connection, cache
         self._table = PageTable()
         self.dates = self._table.dates

@@ -18,7 +18,7 @@ from blake3 import blake3
 
 from dfs_core.client import Client, KeyEntry, VersionNotFound
 from dfs_core.client.transfers.download import check_received
-from dfs_core.mount.connection import Connection, is_offline_error, os_error
+from dfs_core.mount.connection import ReconnectingClient, is_offline_error, os_error
 from dfs_core.mount.disk_cache import DiskCache
 from dfs_core.mount.listings import Listings
 from dfs_core.mount.pages import Place, Version
@@ -59,7 +59,7 @@ class OpenFile:
 class Reader:
     """Returns the bytes of versions. Each block is fetched only once, however many programs wait for it."""
 
-    def __init__(self, connection: Connection, cache: DiskCache, listings: Listings) -> None:
+    def __init__(self, connection: ReconnectingClient, cache: DiskCache, listings: Listings) -> None:
         self._connection, self._cache, self._listings = connection, cache, listings
         self._blocks: OrderedDict[_Block, bytes] = OrderedDict()
         self._memory = 0

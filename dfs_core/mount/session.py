@@ -25,7 +25,7 @@ from dfs_core.client.connections.connection import repeated_requests
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.disk.mounts import DFS_FOLDER_LENGTH_MAX
 from dfs_core.mount import mount_point
-from dfs_core.mount.connection import Connect, Connection
+from dfs_core.mount.connection import Connect, ReconnectingClient
 from dfs_core.mount.disk_cache import DiskCache
 from dfs_core.mount.fuse import FuseServer
 from dfs_core.mount.history import PresentFolder
@@ -68,7 +68,7 @@ async def run_mount(
     DfsError if the mount cannot start.
     """
     cache = await asyncio.to_thread(DiskCache, options.cache_directory, options.cache_bytes)
-    connection = Connection(connect)
+    connection = ReconnectingClient(connect)
     async with contextlib.AsyncExitStack() as cleanup:
         cleanup.push_async_callback(cache.close)
         cleanup.push_async_callback(connection.close)
@@ -108,7 +108,7 @@ async def _serve(server: FuseServer, directory: Path, stop: asyncio.Event, on_re
 
 
 async def _connect_or_recall(
-    options: MountOptions, connection: Connection, cache: DiskCache
+    options: MountOptions, connection: ReconnectingClient, cache: DiskCache
 ) -> tuple[str, DfsError | None]:
     """Connect, and return the prefix of the mounted keys and None.
 

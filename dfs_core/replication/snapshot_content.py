@@ -63,7 +63,7 @@ def combine(blocks: Iterable[bytes | bytearray | memoryview], length: int) -> by
     return total.to_bytes(length, "little")
 
 
-class Root(msgspec.Struct, frozen=True, omit_defaults=True):
+class RootChunk(msgspec.Struct, frozen=True, omit_defaults=True):
     """The decrypted root chunk of a catalog snapshot, which lists all the other chunks and their secrets.
 
     Each item of `pages` holds the concatenated addresses of one manifest page, and that page without its addresses.
@@ -80,8 +80,8 @@ class Root(msgspec.Struct, frozen=True, omit_defaults=True):
     spares: list[tuple[bytes, bytes, int]] = []  # the address, secret and length of each parity chunk
     group: int = 0  # the number of consecutive chunks that share a parity chunk
     taken_ms: int = 0  # the creation time, by the creating node's clock
-    base: Root | None = None  # unless the snapshot is whole
-    segments: list[Root] = []  # between the base and its own segment, oldest first
+    base: RootChunk | None = None  # unless the snapshot is whole
+    segments: list[RootChunk] = []  # between the base and its own segment, oldest first
     effects: bytes = b""  # of the commands in its own segment
     reverted: list[RecordedVersion] = []
 
@@ -100,14 +100,16 @@ class Root(msgspec.Struct, frozen=True, omit_defaults=True):
         return sum(ref.length for _, ref in self.chunks())
 
 
-_decoder = msgspec.msgpack.Decoder(Root)
+_decoder = msgspec.msgpack.Decoder(RootChunk)
 
 
 # Fetches an encrypted chunk and verifies it against its address. Raises ChunkNotFound or PeerError if it cannot.
 Fetch = Callable[[Address], Awaitable[bytes | bytearray]]
 
 
-def open_snapshot_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cluster: ClusterId, number: int) -> Root:
+def open_snapshot_root(
+    sealed: bytes | bytearray, *, secrets: ClusterSecrets, cluster: ClusterId, number: int
+) -> RootChunk:
     """Decrypt and decode the root chunk of snapshot `number`.
 
     Raises SealBroken if it cannot be decrypted, and InvalidInput if it is malformed or has a newer format.
@@ -122,7 +124,7 @@ def open_snapshot_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cl
     return root
 
 
-async def unpack_snapshot(root: Root, fetch: Fetch, path: Path, *, cluster: ClusterId) -> None:
+async def unpack_snapshot(root: RootChunk, fetch: Fetch, path: Path, *, cluster: ClusterId) -> None:
     """Download the snapshot that `root` describes into the catalog file `path`, verifying each chunk and the result.
 
     A missing chunk is reconstructed from its parity chunk and the rest of its group. Raises ChunkNotFound or PeerError
@@ -152,7 +154,7 @@ async def unpack_snapshot(root: Root, fetch: Fetch, path: Path, *, cluster: Clus
         raise IntegrityError("the catalog snapshot assembled from its segments does not match its digest")
 
 
-async def _fetch_file(root: Root, fetch: Fetch, target: BinaryIO, cluster: ClusterId) -> None:
+async def _fetch_file(root: RootChunk, fetch: Fetch, target: BinaryIO, cluster: ClusterId) -> None:
     content = StoredContent(root, fetch, cluster)
     parts = decode_delta(content.read, StoredContent(root.base, fetch, cluster).read) if root.base else content.stream()
     whole, size = blake3(), 0
@@ -169,7 +171,7 @@ async def _fetch_file(root: Root, fetch: Fetch, target: BinaryIO, cluster: Clust
 class StoredContent:
     """The decrypted chunks that a root lists: a whole catalog, a segment or a delta."""
 
-    def __init__(self, root: Root, fetch: Fetch, cluster: ClusterId) -> None:
+    def __init__(self, root: RootChunk, fetch: Fetch, cluster: ClusterId) -> None:
         self._root, self._fetch, self._cluster = root, fetch, cluster
         self._reconstructs = root.group > 0  # snapshots of earlier releases have no parity chunks
         self._chunks = root.chunks()
@@ -209,7 +211,7 @@ async def _fetch_plaintext(ref: ChunkRef, epoch: int, fetch: Fetch, cluster: Clu
 
 
 async def _reconstruct(
-    root: Root, chunks: Sequence[tuple[Page, ChunkRef]], position: int, fetch: Fetch, cluster: ClusterId
+    root: RootChunk, chunks: Sequence[tuple[Page, ChunkRef]], position: int, fetch: Fetch, cluster: ClusterId
 ) -> bytes:
     """Reconstruct the chunk at `position` from its parity chunk and the other chunks of its group."""
     number = position // root.group

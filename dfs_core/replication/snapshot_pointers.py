@@ -24,7 +24,7 @@ _log = logging.getLogger(__name__)
 RECOVERY_NAME = "recovery"  # in state.sqlite
 
 
-class _SavedState(msgspec.Struct):
+class _PointersDocument(msgspec.Struct):
     epoch: int = 0
     authority: bytes = b""
     pointers: list[bytes] = []
@@ -66,7 +66,9 @@ class PointerRegistry:
         self._state, self._cluster, self._members = state, cluster, members
         self._on_authority_changed = on_authority_changed
         document = state.get(RECOVERY_NAME)
-        found = msgspec.msgpack.decode(document, type=_SavedState) if document is not None else _SavedState()
+        found = (
+            msgspec.msgpack.decode(document, type=_PointersDocument) if document is not None else _PointersDocument()
+        )
         self.epoch, self.authority = found.epoch, found.authority
         self._pointers = [SnapshotPointer.decode(pointer) for pointer in found.pointers]
         self._saved = self.epoch, self.pointers
@@ -173,7 +175,7 @@ class PointerRegistry:
         Raises StoreFull if the disk is full, or another StoreError.
         """
         epoch, authority, pointers = self.epoch, self.authority, self.pointers
-        saved = _SavedState(epoch, authority, [pointer.encode() for pointer in pointers])
+        saved = _PointersDocument(epoch, authority, [pointer.encode() for pointer in pointers])
         await self._state.put_using_reserve(RECOVERY_NAME, msgspec.msgpack.encode(saved))
         self._saved = epoch, pointers
 

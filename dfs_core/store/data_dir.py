@@ -734,7 +734,7 @@ _PREFIX = b"dfsF"
 _CHECK_BYTES = 16
 
 
-class _Document(msgspec.Struct):
+class _MarkerDocument(msgspec.Struct):
     cluster: bytes
     node: bytes
     role: str
@@ -776,7 +776,7 @@ class Marker:
 
     def encode(self) -> bytes:
         """Return the bytes of the marker file."""
-        body = msgspec.msgpack.encode(_Document(self.cluster.digest, self.node.digest, self.role, self.capacity))
+        body = msgspec.msgpack.encode(_MarkerDocument(self.cluster.digest, self.node.digest, self.role, self.capacity))
         return _PREFIX + str(self.format).encode() + _checksum(body, self.format) + body
 
     @classmethod
@@ -799,7 +799,7 @@ class Marker:
         if data[len(_PREFIX) + 1 :][:_CHECK_BYTES] != _checksum(body, number):
             raise damaged
         try:
-            found = msgspec.msgpack.decode(body, type=_Document)
+            found = msgspec.msgpack.decode(body, type=_MarkerDocument)
             return cls(ClusterId(found.cluster), NodeId(found.node), check_role(found.role), found.capacity, number)
         except (msgspec.MsgspecError, InvalidInput) as error:
             raise damaged from error

@@ -73,7 +73,7 @@ def directory_state(path: str) -> DirectoryState | None:
     return DirectoryState(info.st_mtime_ns, info.st_ctime_ns, info.st_blocks * STAT_BLOCK_BYTES)
 
 
-class _Summary(NamedTuple):
+class _PartitionSummary(NamedTuple):
     """The chunk files of one partition. The figures are estimates unless the directory has the state `state`."""
 
     sum: PartitionSum = EMPTY_SUM
@@ -87,7 +87,7 @@ class _Summary(NamedTuple):
         return self.sum.chunks, self.stored_bytes, self.slack_bytes + (self.state or _ABSENT).size_bytes
 
 
-_EMPTY = _Summary()
+_EMPTY = _PartitionSummary()
 
 
 class PartitionSummaries:
@@ -105,7 +105,7 @@ class PartitionSummaries:
         self._file = _SlotFile(f"{data_dir}/{SUMS_NAME}")
         self._lock = threading.Lock()  # never held during I/O; guards the attributes below
         self._partition_locks: defaultdict[int, threading.RLock] = defaultdict(threading.RLock)
-        self._summaries: dict[int, _Summary] = {}
+        self._summaries: dict[int, _PartitionSummary] = {}
         self._inherited: set[int] = set()  # partitions that have not been listed since the start
         self._unsaved: dict[int, int] = {}  # with relaxed durability: the ctime of changed partitions, oldest first
         self._sample_left = SAMPLE_FILES
@@ -134,7 +134,7 @@ class PartitionSummaries:
             else (seen * len(partitions) // known for seen in self.count)
         )
         for left, partition in zip(range(len(partitions), 0, -1), partitions, strict=True):
-            share = _Summary(PartitionSum(0, chunks // left), size_bytes // left, state=None)
+            share = _PartitionSummary(PartitionSum(0, chunks // left), size_bytes // left, state=None)
             chunks, size_bytes = chunks - share.sum.chunks, size_bytes - share.stored_bytes
             self._set(partition, share)
 
@@ -181,9 +181,9 @@ class PartitionSummaries:
             stored_bytes=max(0, before.stored_bytes + sign * size.size_bytes),
             slack_bytes=max(0, before.slack_bytes + sign * size.slack_bytes),
         )
-        self._set(address.partition, after if changed.chunks > 0 else _Summary(state=before.state))
+        self._set(address.partition, after if changed.chunks > 0 else _PartitionSummary(state=before.state))
 
-    def _set(self, partition: int, summary: _Summary) -> None:
+    def _set(self, partition: int, summary: _PartitionSummary) -> None:
         with self._lock:
             before = self._summaries.get(partition, _EMPTY)
             self._summaries[partition] = summary
@@ -246,7 +246,7 @@ class PartitionSummaries:
         if is_unchanged and not reread and not (is_inherited and self._sample_left > 0):
             return 0
         files = self._list_files(partition)
-        found = _Summary(
+        found = _PartitionSummary(
             sum_of(address.digest for address, _ in files),
             sum(size.size_bytes for _, size in files),
             sum(size.slack_bytes for _, size in files),
@@ -275,7 +275,7 @@ class _SlotFile:
         self._path, self._disk = path, Disk()
         self._is_usable, self._unflushed = True, 0
 
-    def read(self, partitions: Collection[int]) -> dict[int, _Summary]:
+    def read(self, partitions: Collection[int]) -> dict[int, _PartitionSummary]:
         """Return the valid slots among those of `partitions`. A file that cannot be read is deleted."""
         try:
             is_file = stat.S_ISREG(os.lstat(self._path).st_mode)
@@ -295,10 +295,10 @@ class _SlotFile:
             if slot[:_CHECK_BYTES] == _check(partition, slot[_CHECK_BYTES:]):
                 digest, chunks, size_bytes, slack, *state = _FIELDS.unpack(slot[_CHECK_BYTES:])
                 checksum = PartitionSum(int.from_bytes(digest, "big"), chunks)
-                found[partition] = _Summary(checksum, size_bytes, slack, DirectoryState(*state))
+                found[partition] = _PartitionSummary(checksum, size_bytes, slack, DirectoryState(*state))
         return found
 
-    def write(self, partition: int, summary: _Summary) -> None:
+    def write(self, partition: int, summary: _PartitionSummary) -> None:
         assert summary.state is not None
         digest = summary.sum.digest.to_bytes(DIGEST_BYTES, "big")
         with suppress(OSError, struct.error):  # a damaged inode may have any size

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.db.connection import Connection, open_readonly, translate_errors
+from dfs_core.db.connection import SqliteConnection, open_readonly, translate_errors
 from dfs_core.model.address_prefixes import bounds, with_prefix
 from dfs_core.model.ids import partition_bounds, runs_of
 from dfs_core.model.receipt import Receipt
@@ -174,7 +174,7 @@ class RestorePointIndex:
                 connection.execute("DELETE FROM point WHERE serial < ?", (serial,))
 
 
-def _complete_points(connection: Connection) -> list[tuple[int, Receipt]]:
+def _complete_points(connection: SqliteConnection) -> list[tuple[int, Receipt]]:
     """Return the newest complete restore points, newest first, and the oldest: all partner vaults have that one."""
     rows = connection.execute(
         "SELECT * FROM (SELECT serial, receipt FROM point WHERE is_complete ORDER BY serial DESC LIMIT ?)"
@@ -185,12 +185,12 @@ def _complete_points(connection: Connection) -> list[tuple[int, Receipt]]:
     return [(serial, msgspec.msgpack.decode(data, type=Receipt)) for serial, data in rows]
 
 
-def _is_intact(connection: Connection, serial: int) -> bool:
+def _is_intact(connection: SqliteConnection, serial: int) -> bool:
     query = f"SELECT 1 FROM needed WHERE found = 0 AND {_IN_POINT} LIMIT 1"
     return not connection.execute(query, (serial,)).fetchall()
 
 
-def _receipts(connection: Connection) -> list[Receipt]:
+def _receipts(connection: SqliteConnection) -> list[Receipt]:
     return [
         msgspec.structs.replace(receipt, is_intact=_is_intact(connection, serial))
         for serial, receipt in _complete_points(connection)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from dfs_core.db.connection import (
-    Connection,
+    SqliteConnection,
     check_pages,
     checkpoint,
     open_writable,
@@ -18,7 +18,7 @@ from dfs_core.db.connection import (
     translate_errors,
 )
 from dfs_core.db.unused_space import UnusedSpace
-from dfs_core.db.writer import Writer
+from dfs_core.db.writer import ReconnectingWriter
 from dfs_core.errors import StoreFull
 from dfs_core.store.durable_io import DiskReserve, using_reserve
 
@@ -42,17 +42,17 @@ class SharedDatabase:
         self.reserve: DiskReserve | None = None  # set by a running node
         self._lock = threading.RLock()
         connection = open_writable(path, marker=marker, schema_version=schema_version, schema=schema, durable=synced)
-        self._connection = Writer(connection, path, durable=synced)
+        self._connection = ReconnectingWriter(connection, path, durable=synced)
         self.unused_space = UnusedSpace(self._connection, self._lock)
 
     @contextmanager
-    def reading(self) -> Iterator[Connection]:
+    def reading(self) -> Iterator[SqliteConnection]:
         """Lock and yield the connection for a query. SQLite errors are raised as StoreError."""
         with self._lock, translate_errors(self.path):
             yield self._connection
 
     @contextmanager
-    def writing(self) -> Iterator[Connection]:
+    def writing(self) -> Iterator[SqliteConnection]:
         """Lock and yield the connection in a transaction, which commits on exit or rolls back on an exception.
 
         Raises StoreFull, without changing anything, if the disk is full, and StoreError for other SQLite errors.

@@ -44,13 +44,13 @@ from dfs_core.transport.hello import CODECS as CODEC_NAMES
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link_state_machine import (
     LOCAL_TIMING,
-    Connection,
     CreditReceived,
     Event,
     ExchangeOver,
     GoodbyeReceived,
     HelloReceived,
     InterimReceived,
+    LinkStateMachine,
     OneWayReceived,
     OpenExchange,
     ReplyReceived,
@@ -101,7 +101,7 @@ class Link:
         loop = asyncio.get_running_loop()
         self._timing = timing or Timing()
         self.wire = wire
-        self.connection = Connection(
+        self.connection = LinkStateMachine(
             hello,
             dialled=dialled,
             codecs=CODECS,

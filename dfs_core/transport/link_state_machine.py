@@ -505,7 +505,7 @@ _INPUTS = {Kind.HELLO: Input.HELLO, Kind.GOODBYE: Input.GOODBYE}
 _CREDIT_MAX = 2**40
 
 
-class Connection:
+class LinkStateMachine:
     """The protocol state machine for one end of a link, without I/O. Callers must not modify its attributes."""
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Socket I/O: open connections, and move bytes between an asyncio transport and a `protocol.Connection`.
+"""Socket I/O: open connections, and move bytes between an asyncio transport and a `LinkStateMachine`.
 
 Data is received directly into the buffer that the connection provides. While the transport's write buffer is full,
 nothing more is taken from the connection, so a slow peer costs only one such buffer. If messages pile up because the
@@ -30,7 +30,7 @@ from dfs_core.problems.advice import RUN_AS, explained
 from dfs_core.problems.macos_privacy import network_note
 from dfs_core.system_node import may_use, refusal, shared_socket, system_node, uid_of
 from dfs_core.transport.control_socket import find_control_socket
-from dfs_core.transport.link_state_machine import Connection, Event, Piece
+from dfs_core.transport.link_state_machine import Event, LinkStateMachine, Piece
 
 _WRITE_HIGH_BYTES = 1024 * 1024  # limit of the transport's write buffer; one write may exceed it by as much again
 _WRITE_BYTES = 512 * 1024  # taken from the connection per write
@@ -44,7 +44,7 @@ FLUSH_S = 2.0  # time to send a GOODBYE
 
 
 class Wire(asyncio.BufferedProtocol):
-    """The asyncio protocol that connects one socket to a `protocol.Connection`.
+    """The asyncio protocol that connects one socket to a `LinkStateMachine`.
 
     Bytes that arrive before `start` are buffered, up to the size of a HELLO; a peer that sends more is disconnected.
     """
@@ -54,7 +54,7 @@ class Wire(asyncio.BufferedProtocol):
         self.reason: str | None = None  # why the link ended; None while it is open
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
-        self._connection: Connection | None = None
+        self._connection: LinkStateMachine | None = None
         self._early = memoryview(bytearray(HELLO_BYTES_MAX + HEADER_BYTES + 1))
         self._early_bytes = 0
         self._on_events: Callable[[list[Event]], None] = lambda _: None
@@ -78,7 +78,7 @@ class Wire(asyncio.BufferedProtocol):
     def start(
         self,
         transport: asyncio.Transport,
-        connection: Connection,
+        connection: LinkStateMachine,
         *,
         on_events: Callable[[list[Event]], None],
         on_closed: Callable[[str], None],
@@ -179,7 +179,7 @@ class Wire(asyncio.BufferedProtocol):
 
     # -- internal
 
-    def _received(self, connection: Connection, size: int) -> None:
+    def _received(self, connection: LinkStateMachine, size: int) -> None:
         try:
             connection.received(size, self._loop.time())
         except RemoteProtocolError as error:
@@ -226,7 +226,7 @@ class Wire(asyncio.BufferedProtocol):
             piece = bytes(piece)  # the transport may keep a reference, and the sender may reuse its memory
         transport.write(piece)
 
-    def _emit(self, connection: Connection) -> None:
+    def _emit(self, connection: LinkStateMachine) -> None:
         if events := connection.events():
             self._on_events(events)
 

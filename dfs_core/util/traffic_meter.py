@@ -33,7 +33,7 @@ class ClientTraffic(msgspec.Struct, frozen=True):
     sources: list[SourceTraffic] = []
 
 
-class _Source:
+class _TrafficSource:
     def __init__(self, now: float) -> None:
         self.rate = Rate.begin(now - FIRST_INTERVAL_S)
         self.total = 0
@@ -47,7 +47,7 @@ class TrafficMeter:
     def __init__(self) -> None:
         self._stored = 0
         self._retrieved = 0
-        self._sources: dict[tuple[str, str], _Source] = {}
+        self._sources: dict[tuple[str, str], _TrafficSource] = {}
 
     def count(self, direction: str, size: int, source: str, key: str, now: float) -> None:
         """Count `size` bytes of the file `key`. `source` is empty for bytes that belong to none, as those of a job."""
@@ -56,7 +56,7 @@ class TrafficMeter:
         elif direction == "retrieve":
             self._retrieved += size
         if source and (source, direction) not in self._sources and len(self._sources) < SOURCES_MAX:
-            self._sources[source, direction] = _Source(now)
+            self._sources[source, direction] = _TrafficSource(now)
         if known := self._sources.get((source, direction)):
             known.total += size
             known.key = key

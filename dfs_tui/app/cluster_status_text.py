@@ -15,7 +15,7 @@ from dfs_tui.cluster.empty_view_placeholders import how_to_unlock
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.known_clusters import JOINED_LABEL, title_of
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.state import ClusterView, Connection
+from dfs_tui.cluster.state import ClusterView, ConnectionState
 from dfs_tui.home.health import HEALTH_TONES, current_problems
 from dfs_tui.logs.state import LEVELS
 from dfs_tui.nodes.state import GONE, HEALTH_LAG_S, RESPONDING, UNRESPONSIVE, NodeState, node_rows
@@ -70,15 +70,15 @@ def _cluster_title(view: ClusterView) -> tuple[str, str]:
 def _state(view_model: ViewModel) -> list[Cell]:
     view, now, glyphs = view_model.view, view_model.now, view_model.glyphs
     match view.connection:
-        case Connection.OPENING:
+        case ConnectionState.OPENING:
             return [((f"{glyphs.starting} {'STARTING' if view.can_run_nodes else 'CONNECTING'}", "accent"),)]
-        case Connection.STOPPED:
+        case ConnectionState.STOPPED:
             return [((f"{glyphs.stopped} STOPPED", "dim"),)]
-        case Connection.LOCKED:
+        case ConnectionState.LOCKED:
             return [((f"{glyphs.attention} LOCKED", "warn"),)]
-        case Connection.FAILED:
+        case ConnectionState.FAILED:
             return [((f"{glyphs.down} NOT RUNNING", "bad"),)]
-        case Connection.LOST:
+        case ConnectionState.LOST:
             link = view.next_try()
             tries = f", try {link.tries}" if link is not None and link.tries > 1 else ""
             cells: list[Cell] = [((f"{glyphs.starting} RECONNECTING{tries}", "warn"),)]
@@ -89,7 +89,7 @@ def _state(view_model: ViewModel) -> list[Cell]:
             if view.reports:
                 cells.append(((f"data is {fmt.age(view.age_s(now))} old", "warn"),))
             return cells
-        case Connection.LIVE:
+        case ConnectionState.LIVE:
             report = view.reference
             health = report.health if report is not None else ""
             tone = HEALTH_TONES.get(health, "warn")
@@ -119,12 +119,12 @@ def _statistics(view_model: ViewModel, *, on_home: bool) -> list[Cell]:
     up = sum(row.state in RESPONDING for row in rows)
     report = view.reference
     tone: Tone = "" if up == len(rows) else "warn"
-    if view.connection is not Connection.LIVE:
+    if view.connection is not ConnectionState.LIVE:
         tone = "dim"
     cells: list[Cell] = [(("nodes ", "dim"), (f"{up}/{len(rows)}", tone))] if rows else []
     if report is None:
         return cells
-    figure: Tone = "" if view.connection is Connection.LIVE else "dim"
+    figure: Tone = "" if view.connection is ConnectionState.LIVE else "dim"
     if report.role != "vault":  # a vault has no catalog
         cells.append((("files ", "dim"), (fmt.count(report.keys), figure)))
         cells.append(((fmt.size(report.logical_bytes), figure),))
@@ -215,16 +215,16 @@ def banner(view_model: ViewModel) -> Cell:
     """Render the warning about a lost, failed or stopped cluster for the message line. Empty if there is no problem."""
     view = view_model.view
     match view.connection:
-        case Connection.LIVE | Connection.OPENING:
+        case ConnectionState.LIVE | ConnectionState.OPENING:
             return ()
-        case Connection.STOPPED:
+        case ConnectionState.STOPPED:
             starts = "  S starts the selected one." if view_model.changeable else ""
             return ((f"{view_model.glyphs.stopped} All nodes are stopped.", "warn"), (starts, ""))
-        case Connection.LOCKED:
+        case ConnectionState.LOCKED:
             return ((f"{view_model.glyphs.attention} This machine is locked.  ", "warn"), *how_to_unlock(view_model))
-        case Connection.FAILED:
+        case ConnectionState.FAILED:
             return ((f"{view_model.glyphs.down} {fmt.printable(view.failure)}", "bad"),)
-        case Connection.LOST:
+        case ConnectionState.LOST:
             link = view.next_try()
             if link is None:
                 return ((f"{view_model.glyphs.attention} No node answers.", "warn"),)
@@ -248,7 +248,7 @@ def idle_text(view: ClusterView, *, storing: bool, read_only: bool) -> str:
     """
     if read_only:
         return "Nothing can be changed: dfs-tui was started with --read-only or --replay."
-    if view.connection is not Connection.LIVE:
+    if view.connection is not ConnectionState.LIVE:
         return "Files can be stored as soon as a node answers."
     if view.is_of_vault:
         return "A vault keeps encrypted copies. Store and read files on another machine."
@@ -258,7 +258,7 @@ def idle_text(view: ClusterView, *, storing: bool, read_only: bool) -> str:
 def unreachable_warning(view_model: ViewModel, *, in_nodes_view: bool) -> Cell:
     """Render a warning that names the unreachable nodes while others respond. Nodes stopped on purpose are ignored."""
     view = view_model.view
-    if view.connection is not Connection.LIVE:
+    if view.connection is not ConnectionState.LIVE:
         return ()
     rows = node_rows(view)
     silent = [row.name for row in rows if row.state in UNRESPONSIVE]

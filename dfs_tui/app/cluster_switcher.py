@@ -20,8 +20,8 @@ from dfs_tui.cluster.connect import DEMO, check_reachable, poll_status, source_a
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.known_clusters import Cluster
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.source import Source, SourceError
-from dfs_tui.cluster.state import Connection, KnownCluster
+from dfs_tui.cluster.source import ClusterSource, SourceError
+from dfs_tui.cluster.state import ConnectionState, KnownCluster
 from dfs_tui.keymap import CLUSTERS, RECONNECTING, UNCONNECTED, overlay
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -32,16 +32,16 @@ from dfs_tui.widgets.path_dialogs import ask_address
 class Clusters(Controller):
     """The controller for switching clusters, reconnecting and quitting.
 
-    `known` maps the label of each known cluster to a function that creates a `Source`, the dashboard's connection to
-    that cluster. Every switch creates a new one.
+    `known` maps the label of each known cluster to a function that creates a `ClusterSource`, the dashboard's
+    connection to that cluster. Every switch creates a new one.
     """
 
     def prepare(self) -> None:
-        self.known: dict[str, Callable[[], Source]] = {}
+        self.known: dict[str, Callable[[], ClusterSource]] = {}
         self.operator_folder = ""  # directory of the certificate for remote nodes; empty for the default
         self.nodes_on_exit = ""  # "leave" or "stop" the nodes that were started here; empty to ask the user
         self.quit_message = ""  # shown in the message line while the dashboard quits
-        self.earlier_sources: list[Source] = []  # sources of earlier clusters that have nodes started by this dashboard
+        self.earlier_sources: list[ClusterSource] = []  # of earlier clusters whose nodes this dashboard started
         self.locations: dict[str, str] = {}  # location of each known cluster by label; defaults to the label
         self._statuses: dict[str, NodeStatus | str] = {}  # latest status or error message, by label
         self._shown = ""
@@ -202,9 +202,9 @@ class Clusters(Controller):
         While the dashboard is disconnected, the set includes the bindings for reconnecting, which take precedence.
         """
         view = self.bridge.view
-        if view.connection is Connection.FAILED and not view.opened:
+        if view.connection is ConnectionState.FAILED and not view.opened:
             return overlay(UNCONNECTED, below)
-        if view.connection is not Connection.LOST or not view.attached:
+        if view.connection is not ConnectionState.LOST or not view.attached:
             return below
         link = view.next_try()
         return overlay(RECONNECTING if link is None or link.retry_at >= 0 else UNCONNECTED, below)
@@ -286,7 +286,7 @@ class Clusters(Controller):
             then(bool(nodes) and self.nodes_on_exit == "stop")
             return
         verb = "was" if len(nodes) == 1 else "were"
-        if self.bridge.view.connection is Connection.OPENING:
+        if self.bridge.view.connection is ConnectionState.OPENING:
             verb = "is being" if len(nodes) == 1 else "are being"
         text = [f"{some_names(nodes)} {verb} started by this dashboard."]
         keep = Answer("Keep running", partial(then, False), harmless=True, key="k")
@@ -314,7 +314,7 @@ class Clusters(Controller):
     def _leave(self, stop_nodes: bool, exit_code: int = 0) -> None:
         self._exit_code = exit_code
         self.quit_message = "Stopping the nodes ..." if stop_nodes else "Quitting ..."
-        if not stop_nodes and self.bridge.view.connection is Connection.OPENING and self._nodes_to_stop():
+        if not stop_nodes and self.bridge.view.connection is ConnectionState.OPENING and self._nodes_to_stop():
             self.quit_message = "Quitting when the nodes have started; q quits now and stops them ..."
         self.app.draw()
         self.run(self._close(stop_nodes=stop_nodes), "leave", "leave")

@@ -41,7 +41,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import SourceFailed
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.files.actions import KeyActions
 from dfs_tui.files.actions_menu import FileMenu
 from dfs_tui.files.folder_listing import PARENT
@@ -448,7 +448,7 @@ class DfsApp(BaseApp):
 
     def _dim_stale(self) -> None:
         """Dim the last known data while no node responds, and show its age in the box titles."""
-        stale = self.bridge.view.connection in (Connection.LOST, Connection.FAILED)
+        stale = self.bridge.view.connection in (ConnectionState.LOST, ConnectionState.FAILED)
         self.main_screen.set_class(stale and not self.no_color, "-stale")
         self.pane.show_staleness(self.bridge.view_model(self.glyphs))
 
@@ -542,7 +542,7 @@ class DfsApp(BaseApp):
         view = self.bridge.view
         if action in NEEDS_MAJORITY and not view.can_store:
             return False
-        if action in NEEDS_NODE and view.connection is not Connection.LIVE:
+        if action in NEEDS_NODE and view.connection is not ConnectionState.LIVE:
             return False
         return self.is_available(action) and bool(self._call(f"can_{action}", True))
 

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from dfs_tui.app.view_model import DATA_FIELDS, ClusterData, Sample, ViewModel
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.source import Clock, Source, SourceError
+from dfs_tui.cluster.source import Clock, ClusterSource, SourceError
 from dfs_tui.cluster.state import node_names, reduce
 from dfs_tui.cluster.trends import copy_counts
 from dfs_tui.files.copy_counter import CopyCounter
@@ -93,7 +93,7 @@ class Bridge(ClusterData):
     A running operation keeps using its own bridge, even after the dashboard has switched to another cluster.
     """
 
-    def __init__(self, source: Source, clock: Clock, *, read_only: bool = False) -> None:
+    def __init__(self, source: ClusterSource, clock: Clock, *, read_only: bool = False) -> None:
         super().__init__()
         self.source = source
         if read_only:

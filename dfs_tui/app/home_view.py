@@ -20,7 +20,7 @@ from dfs_core.problems.released_texts import decode_event, says_invited
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.pane_base import Pane
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.home.health import health_lines, health_tone
 from dfs_tui.home.layouts import CARDS_MAX, HEIGHT_MAX, HEIGHT_MIN, has_cards, height_for
 from dfs_tui.home.newest_files import NewestFiles
@@ -207,7 +207,7 @@ class ClusterPane(Pane):
     def _show_nodes(self, view_model: ViewModel) -> None:
         rows = node_rows(view_model.view)
         marked = self.show_marks(self.table, view_model, {row.id for row in rows})
-        live = view_model.view.connection is Connection.LIVE
+        live = view_model.view.connection is ConnectionState.LIVE
         connections = self.table.show(rows, view_model)
         legend = leader_legend(view_model.glyphs) * any(row.leader for row in rows)
         parts = [*filter(None, (connections * live, legend))]

@@ -33,7 +33,7 @@ _CHECK_POLL_S = 0.05
 _CANCEL_KEYS = ("escape", "ctrl+c", "ctrl+q")
 
 
-class _Step:
+class _KeyCallback:
     """A callback with a known signature. Textual inspects a `partial` at each call, which is most of a step's cost."""
 
     __signature__ = Signature()
@@ -47,7 +47,7 @@ class _Step:
 
 def _queue(receiver: DOMNode, step: Callable[[], object]) -> bool:
     """Run `step` after the messages that wait for `receiver`. Returns False if that is closed."""
-    return receiver.post_message(events.Callback(callback=cast("Callable[[], None]", _Step(step))))
+    return receiver.post_message(events.Callback(callback=cast("Callable[[], None]", _KeyCallback(step))))
 
 
 class KeyQueue:

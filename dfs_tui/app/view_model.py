@@ -11,11 +11,11 @@ from dfs_core.client.texts.missing_space import small_file_copies_max
 from dfs_core.problems.cluster_kinds import UNREACHABLE
 from dfs_core.problems.health_kinds import COUNTING, NO_MAJORITY
 from dfs_core.problems.problem import Problem
-from dfs_tui.cluster.state import ClusterView, Connection
+from dfs_tui.cluster.state import ClusterView, ConnectionState
 from dfs_tui.cluster.trends import CounterId, CounterTrends
 from dfs_tui.files.folder_listing import FolderList
 from dfs_tui.files.state import KeyIndex, PastListing
-from dfs_tui.files.target_copies_lookup import TargetCopies
+from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 from dfs_tui.logs.action_history import Activity
 from dfs_tui.logs.state import EventLog
 from dfs_tui.logs.timeline import Incident, Timeline
@@ -103,13 +103,13 @@ class ViewModel(ClusterData):
     @property
     def catalog_note(self) -> str:
         """The warning for lists that come from the catalog, which is stale if no connected node has a leader."""
-        no_leader = self.view.connection is Connection.LIVE and self.view.live and not self.view.can_store
+        no_leader = self.view.connection is ConnectionState.LIVE and self.view.live and not self.view.can_store
         return "may be out of date" if no_leader else "catching up" if self.keys.behind else self.note
 
     @property
     def age_note(self) -> str:
         """A label with the age of the data, such as "stale 5s", while no node responds. Otherwise empty."""
-        if self.view.connection in (Connection.LIVE, Connection.OPENING) or not self.view.reports:
+        if self.view.connection in (ConnectionState.LIVE, ConnectionState.OPENING) or not self.view.reports:
             return ""
         return f"stale {fmt.age(self.view.age_s(self.now))}"
 
@@ -118,7 +118,7 @@ class ViewModel(ClusterData):
 
         The label warns that the data of those nodes is missing from the lists.
         """
-        if self.view.connection is not Connection.LIVE:
+        if self.view.connection is not ConnectionState.LIVE:
             return ""
         rows = node_rows(self.view)
         silent = sum(row.state in UNRESPONSIVE for row in rows)
@@ -160,7 +160,7 @@ class ViewModel(ClusterData):
         return report.copies if report is not None else 3
 
     @property
-    def wanted(self) -> TargetCopies:
+    def wanted(self) -> TargetCopiesLookup:
         """The target number of copies of each file: the cluster's setting and the overrides for folders."""
         peers = report.peers if (report := self.view.reference) is not None else ()
-        return TargetCopies(self.copies_wanted, self.view.copies_chosen, small_file_copies_max(peers))
+        return TargetCopiesLookup(self.copies_wanted, self.view.copies_chosen, small_file_copies_max(peers))

@@ -25,7 +25,7 @@ from dfs_core.paths import default_node, is_recorded, operator_dir
 from dfs_tui.cluster.empty_view_placeholders import CERTIFICATE
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.recording import ReplaySource, is_recording
-from dfs_tui.cluster.source import CALL_S, Clock, Emit, Source, SourceError
+from dfs_tui.cluster.source import CALL_S, Clock, ClusterSource, Emit, SourceError
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -40,11 +40,11 @@ class StoppedNodeError(SourceError):
     """A node of this machine is not running. The dashboard can attach to it, and then shows what to do."""
 
 
-class LazySource(Source):
+class LazySource(ClusterSource):
     """A proxy that creates the real source on the first call of `watch`, and refuses requests until then."""
 
-    def __init__(self, make: Callable[[], Source]) -> None:
-        self._make, self._source = make, Source()
+    def __init__(self, make: Callable[[], ClusterSource]) -> None:
+        self._make, self._source = make, ClusterSource()
 
     async def watch(self, emit: Emit) -> None:
         self._source = self._make()
@@ -82,13 +82,13 @@ class LazySource(Source):
         await self._source.close(stop_nodes=stop_nodes)
 
 
-def lazy(make: Callable[P, Source]) -> Callable[P, Source]:
+def lazy(make: Callable[P, ClusterSource]) -> Callable[P, ClusterSource]:
     """Decorate a source factory so that it returns a `LazySource`, which calls the factory when first watched."""
     return lambda *arguments, **options: LazySource(partial(make, *arguments, **options))
 
 
 @lazy
-def demo(clock: Clock) -> Source:
+def demo(clock: Clock) -> ClusterSource:
     """Return a source for a demo cluster of five nodes in a temporary directory."""
     from dfs_tui.cluster.demo import DemoSource
 
@@ -96,7 +96,7 @@ def demo(clock: Clock) -> Source:
 
 
 @lazy
-def local(clock: Clock, *, nodes: int | None = None, base_port: int | None = None, start: bool = True) -> Source:
+def local(clock: Clock, *, nodes: int | None = None, base_port: int | None = None, start: bool = True) -> ClusterSource:
     """Return a source for the local cluster in DFS_HOME or the user's data directory.
 
     If `start` is false, no nodes are started. An existing cluster gets new nodes only if `nodes` asks for more; see
@@ -119,7 +119,7 @@ def _default_node() -> Path | None:
 
 
 @lazy
-def attached(clock: Clock, *, control: str = "", data_dir: str = "", label: str = "") -> Source:
+def attached(clock: Clock, *, control: str = "", data_dir: str = "", label: str = "") -> ClusterSource:
     """Return a source for a running node on this machine, given its control socket or data directory.
 
     `label` is the name shown on screen. It defaults to the path of the socket.
@@ -144,7 +144,7 @@ def attached(clock: Clock, *, control: str = "", data_dir: str = "", label: str 
 
 
 @lazy
-def connected(clock: Clock, address: str, operator_folder: str = "", label: str = "") -> Source:
+def connected(clock: Clock, address: str, operator_folder: str = "", label: str = "") -> ClusterSource:
     """Return a source for a remote cluster, reached with an operator certificate through the node at HOST:PORT.
 
     After the first successful connection, the source falls back to the other nodes if this one is unreachable.
@@ -191,7 +191,7 @@ async def _operator_name(client: Client, directory: Path) -> str:
 
 
 @lazy
-def source_at(clock: Clock, location: str, operator_folder: str = "") -> Source:
+def source_at(clock: Clock, location: str, operator_folder: str = "") -> ClusterSource:
     """Return a source for the cluster or the recording at `location`."""
     if location == DEMO:
         return demo(clock)

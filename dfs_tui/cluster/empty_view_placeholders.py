@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dfs_core.problems.advice import GET_CERTIFICATE
-from dfs_tui.cluster.state import ClusterView, Connection
+from dfs_tui.cluster.state import ClusterView, ConnectionState
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, cell
 
@@ -30,21 +30,21 @@ def why_empty(view_model: ViewModel, what: str) -> list[Cell]:
     """
     view = view_model.view
     match view.connection:
-        case Connection.LIVE:
+        case ConnectionState.LIVE:
             return []
-        case Connection.FAILED:
+        case ConnectionState.FAILED:
             return failed(view)
-        case Connection.STOPPED:
+        case ConnectionState.STOPPED:
             return [
                 cell("All nodes are stopped. The stored files are safe on their disks."),
                 (),
                 _START if view_model.changeable else _READ_ONLY,
             ]
-        case Connection.LOCKED:
+        case ConnectionState.LOCKED:
             return [cell("This machine is locked. Nothing is damaged.", "warn"), (), how_to_unlock(view_model)]
-        case Connection.LOST:
+        case ConnectionState.LOST:
             return lost(view, view_model.now)
-        case Connection.OPENING:
+        case ConnectionState.OPENING:
             return [opening(view), (), cell(f"{what} are shown as soon as a node answers.", "dim")]
 
 
@@ -106,15 +106,15 @@ def _key_hint(*words: str) -> Cell:
 def brief(view: ClusterView, what: str) -> list[Cell]:
     """Return a one-line explanation of why a list is empty, for boxes next to the one that shows the full text."""
     match view.connection:
-        case Connection.LIVE:
+        case ConnectionState.LIVE:
             return []
-        case Connection.FAILED:
+        case ConnectionState.FAILED:
             return [cell(f"No cluster is open, so no {what.casefold()} are shown.", "dim")]
-        case Connection.STOPPED:
+        case ConnectionState.STOPPED:
             return [cell(f"All nodes are stopped, so no {what.casefold()} are shown.", "dim")]
-        case Connection.LOCKED:
+        case ConnectionState.LOCKED:
             return [cell(f"This machine is locked, so no {what.casefold()} are shown.", "dim")]
-        case Connection.LOST:
+        case ConnectionState.LOST:
             return [cell(f"No node answers; {what.casefold()} are shown as soon as one does.", "dim")]
-        case Connection.OPENING:
+        case ConnectionState.OPENING:
             return [()]  # this takes a moment, so one explanation on the screen is enough

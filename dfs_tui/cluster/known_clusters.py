@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from dfs_core.client import NodeStatus
-    from dfs_tui.cluster.source import Clock, Source
+    from dfs_tui.cluster.source import Clock, ClusterSource
 
 LOCAL = "local"  # label of the cluster of `dfs-core local`
 OWN_NODE_LABEL = "this machine"  # label of the cluster of the node that 'dfs-core init' or 'join' created here
@@ -29,7 +29,7 @@ class Cluster:
     """
 
     label: str
-    make: Callable[[Clock], Source]
+    make: Callable[[Clock], ClusterSource]
     location: str | None = None
 
 

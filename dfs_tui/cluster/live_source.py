@@ -35,9 +35,9 @@ from dfs_tui.cluster.shared_value_types import DrainReport, Level, LocalNode, Pr
 from dfs_tui.cluster.source import (
     CALL_S,
     Clock,
+    ClusterSource,
     Emit,
     NoResponse,
-    Source,
     SourceError,
     fetch_folder_copies,
     to_source_error,
@@ -140,7 +140,7 @@ TARGETS_PAUSE_S = 1.0  # minimum time between two requests for the folders' numb
 ATTACHED = "node"  # name of the only connection to a cluster whose nodes this dashboard does not manage
 
 
-class LiveSource(Source):
+class LiveSource(ClusterSource):
     """The dashboard's access to a running cluster. The functions in the `connect` module create it."""
 
     def __init__(

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 from dfs_tui.cluster.connect import LazySource
-from dfs_tui.cluster.source import Source, SourceError
+from dfs_tui.cluster.source import ClusterSource, SourceError
 
 R = TypeVar("R")
 REFUSAL = "this dashboard was opened with --read-only"
@@ -36,7 +36,7 @@ class ReadOnlySource(LazySource):
 
     started_here = ()
 
-    def __init__(self, source: Source) -> None:
+    def __init__(self, source: ClusterSource) -> None:
         super().__init__(lambda: source)
         self._source = source
 

@@ -27,7 +27,7 @@ from dfs_tui.cluster import events
 from dfs_tui.cluster.events import SourceEvent
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.shared_value_types import Level, zero_values
-from dfs_tui.cluster.source import Clock, Emit, Source, SourceError
+from dfs_tui.cluster.source import Clock, ClusterSource, Emit, SourceError
 from dfs_tui.widgets import format as fmt
 
 FORMAT = 2  # dfs 0.3 and older wrote format 1
@@ -169,7 +169,7 @@ def _upgrade_field(field: str, value: Any) -> Any:
     return found
 
 
-class ReplaySource(Source):
+class ReplaySource(ClusterSource):
     """A source that replays a recording at `speed` times its original speed."""
 
     refusal = "this is a recording: nothing can be changed"

@@ -1,4 +1,4 @@
-"""`Source`, the interface through which the dashboard uses a cluster, live or recorded.
+"""`ClusterSource`, the interface through which the dashboard uses a cluster, live or recorded.
 
 `watch` reports every event through one callback, and the other methods carry out the user's actions. Every request to a
 node has a timeout. Expected failures are raised as `SourceError` with a message for the user; sources translate the
@@ -57,7 +57,7 @@ async def fetch_folder_copies(client: Client) -> dict[str, int]:
     return {one.path: one.copies for one in (await client.copies(sizes=False)).folders if one.path}
 
 
-class Source:
+class ClusterSource:
     """The dashboard's access to one cluster. This base class refuses every call that a subclass does not override."""
 
     refusal = "not connected yet"

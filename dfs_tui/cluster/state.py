@@ -115,7 +115,7 @@ class RequestedLimit(msgspec.Struct, frozen=True):
     at: float = 0.0
 
 
-class Connection(StrEnum):
+class ConnectionState(StrEnum):
     """The overall state of the dashboard's connection to the cluster, which shows how current its data is."""
 
     OPENING = "opening"  # nothing has arrived yet
@@ -196,7 +196,7 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
     def leader(self) -> str:
         """The leader's id according to `reference`. Empty if there is no leader or no node responds."""
         report = self.reference
-        return report.leader if report is not None and self.connection is Connection.LIVE else ""
+        return report.leader if report is not None and self.connection is ConnectionState.LIVE else ""
 
     @property
     def can_store(self) -> bool:
@@ -217,32 +217,32 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
         return self.requested_limit.bytes_s if self.requested_limit.bytes_s >= 0 else reported
 
     @property
-    def connection(self) -> Connection:
+    def connection(self) -> ConnectionState:
         if self.locked:
-            return Connection.LOCKED
+            return ConnectionState.LOCKED
         if self.live:
-            return Connection.LIVE
+            return ConnectionState.LIVE
         if {node.state for node in self.local.values()} - NOT_RUNNING == {ProcessState.LOCKED}:
-            return Connection.LOCKED
+            return ConnectionState.LOCKED
         if self.failure:
-            return Connection.FAILED
+            return ConnectionState.FAILED
         if self.local and all(node.state in NOT_RUNNING for node in self.local.values()):
-            return Connection.STOPPED
+            return ConnectionState.STOPPED
         lost = self.links and not any(link.up for link in self.links.values())
-        return Connection.LOST if self.reports or lost else Connection.OPENING
+        return ConnectionState.LOST if self.reports or lost else ConnectionState.OPENING
 
     @property
     def status_or_error(self) -> NodeStatus | str | None:
         """The newest status report, an error message if no node responds, or None while the cluster is being opened."""
         newest, link = self.freshest, self.next_try()
         match self.connection:
-            case Connection.LIVE:
+            case ConnectionState.LIVE:
                 return newest.report if newest is not None else None
-            case Connection.OPENING:
+            case ConnectionState.OPENING:
                 return None
-            case Connection.STOPPED:
+            case ConnectionState.STOPPED:
                 return "all its nodes are stopped"
-            case Connection.LOCKED:
+            case ConnectionState.LOCKED:
                 return "this machine is locked"
         return self.failure or (link.reason if link is not None else "no node answers")
 

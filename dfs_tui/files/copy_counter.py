@@ -23,7 +23,7 @@ from dfs_tui.cluster.events import CopiesCounted, CopiesReset
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.key_index import end_of
-from dfs_tui.files.target_copies_lookup import TargetCopies
+from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
@@ -209,7 +209,7 @@ class CopyCounter:
                 return None
             self._sweep_after, self._sweep_all, self._next_sweep = "", self._next_sweep, None
         view, table = self._bridge.view, self._bridge.keys.entries
-        targets = TargetCopies(view.reference.copies if view.reference else 0, view.copies_chosen)
+        targets = TargetCopiesLookup(view.reference.copies if view.reference else 0, view.copies_chosen)
         rest = range(table.position_after(self._sweep_after), len(table))
         span = self._first_batch(
             chain.from_iterable(

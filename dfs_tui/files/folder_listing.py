@@ -8,11 +8,11 @@ from dfs_core.natural_order import sorted_naturally
 from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.folder_rows import PARENT as PARENT
 from dfs_tui.files.folder_rows import Level, LevelRows, RowTotals, Totals
-from dfs_tui.files.key_index import KeyTable
+from dfs_tui.files.key_index import KeyEntryTable
 from dfs_tui.files.lazy_order import sorted_by
 from dfs_tui.files.render import CHANGED_COLUMN
 from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
-from dfs_tui.files.target_copies_lookup import TargetCopies
+from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
@@ -44,8 +44,8 @@ class FolderList:
         self.flat = False
         self.path = ""  # the open folder, with a trailing slash; "" for the top level
         self.order = Order()
-        self.target_copies = TargetCopies()
-        self.totals = RowTotals(KeyTable(), self.target_copies)  # by row id
+        self.target_copies = TargetCopiesLookup()
+        self.totals = RowTotals(KeyEntryTable(), self.target_copies)  # by row id
         self.all = Totals()  # totals of the whole open folder
         self._rows: Sequence[str] = ()
         self._matching: tuple[object, object, Sequence[str]] = ((), (), ())  # all rows, the matching files, the result

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple, overload
 
-from dfs_tui.files.key_index import KeyTable, end_of, row_in
-from dfs_tui.files.target_copies_lookup import TargetCopies
+from dfs_tui.files.key_index import KeyEntryTable, end_of, row_in
+from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 
 PARENT = ".."  # row id of the link to the parent folder; no key has this name
 
@@ -31,7 +31,7 @@ class Totals(NamedTuple):
 class RowTotals:
     """The totals of any file, or folder with a trailing slash, computed on first use. Valid until `table` changes."""
 
-    def __init__(self, table: KeyTable, targets: TargetCopies) -> None:
+    def __init__(self, table: KeyEntryTable, targets: TargetCopiesLookup) -> None:
         self._table, self._targets, self._borders = table, targets, targets.borders(table)
         self._known: dict[str, Totals] = {}
 
@@ -58,7 +58,7 @@ class RowTotals:
 class Level:
     """The subfolders and files directly in `folder`, as ranges of positions. Valid until a key is added or removed."""
 
-    def __init__(self, table: KeyTable, folder: str) -> None:
+    def __init__(self, table: KeyEntryTable, folder: str) -> None:
         self.table, self.folder = table, folder
         self.subfolders: list[range] = []
         self.files: list[range] = []  # runs of consecutive files

@@ -54,7 +54,7 @@ class _Aggregates(dict[tuple[Aggregate, str], int]):
         return self.setdefault(key, function(self._numbers[name]))
 
 
-class _Page:
+class _EntryPage:
     """Up to 2 * PAGE_KEYS consecutive keys: their names joined by NUL characters, and an array per numeric field."""
 
     __slots__ = ("aggregates", "counts", "numbers", "text", "writers")
@@ -83,15 +83,15 @@ class _Page:
         self.aggregates.pop((min, "copies"), None)
         self.aggregates.pop((max, "copies"), None)
 
-    def part(self, names: Sequence[str], start: int, end: int) -> _Page:
+    def part(self, names: Sequence[str], start: int, end: int) -> _EntryPage:
         """Return a new page with the keys from `start` to `end`. `names` is the list of all names in this page."""
         numbers = {name: column[start:end] for name, column in self.numbers.items()}
-        return _Page("\0".join(names[start:end]), numbers, self.writers[start:end])
+        return _EntryPage("\0".join(names[start:end]), numbers, self.writers[start:end])
 
 
-def _page_of(entries: Sequence[KeyEntry]) -> _Page:
+def _page_of(entries: Sequence[KeyEntry]) -> _EntryPage:
     numbers = {name: _column(list(map(attrgetter(name), entries))) for name in NUMBERS}
-    return _Page("\0".join(map(_NAME, entries)), numbers, list(map(sys.intern, map(_WRITER, entries))))
+    return _EntryPage("\0".join(map(_NAME, entries)), numbers, list(map(sys.intern, map(_WRITER, entries))))
 
 
 def _column(values: list[int]) -> array[int]:
@@ -101,7 +101,7 @@ def _column(values: list[int]) -> array[int]:
         return array("q", [min(value, _INT64_MAX) for value in values])
 
 
-class KeyTable(MutableMapping[str, KeyEntry]):
+class KeyEntryTable(MutableMapping[str, KeyEntry]):
     """A sorted mapping from keys to entries that also supports access by position.
 
     Only the fields that lists show are stored; the others are 0 or empty in returned entries. Adding or removing a key
@@ -109,10 +109,10 @@ class KeyTable(MutableMapping[str, KeyEntry]):
     """
 
     def __init__(self) -> None:
-        self._pages: list[_Page] = []
+        self._pages: list[_EntryPage] = []
         self._firsts: list[str] = []  # the first name of each page
         self._starts: list[int] = []  # the start position of each page, then the end; empty if it needs recomputing
-        self._cached_page: tuple[_Page | None, list[str]] = (None, [])  # the page accessed last, split into names
+        self._cached_page: tuple[_EntryPage | None, list[str]] = (None, [])  # the page accessed last, split into names
 
     # -- by key
 
@@ -381,7 +381,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
             self._starts = list(accumulate(map(len, map(_WRITERS, self._pages)), initial=0))
         return self._starts
 
-    def _parts(self, positions: range) -> Iterator[tuple[_Page, int, int]]:
+    def _parts(self, positions: range) -> Iterator[tuple[_EntryPage, int, int]]:
         """Yield each page that overlaps `positions`, with the start and end of the range relative to that page."""
         number = bisect_right(self._page_starts, positions.start) - 1
         starts, first, stop = self._page_starts, positions.start, positions.stop
@@ -389,7 +389,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
             yield self._pages[number], max(first - start, 0), min(stop, starts[number + 1]) - start
             number += 1
 
-    def _cover(self, positions: range) -> tuple[list[_Page], list[tuple[_Page, int, int]]]:
+    def _cover(self, positions: range) -> tuple[list[_EntryPage], list[tuple[_EntryPage, int, int]]]:
         """Return the pages that lie within `positions`, and the parts of the pages at its two ends, as in `_parts`."""
         starts = self._page_starts
         first, end = bisect_left(starts, positions.start), bisect_right(starts, positions.stop) - 1
@@ -430,12 +430,12 @@ class KeyTable(MutableMapping[str, KeyEntry]):
 
 
 class KeySequence(Sequence[str]):
-    """A lazy sequence of the keys at the given positions of a `KeyTable`.
+    """A lazy sequence of the keys at the given positions of a `KeyEntryTable`.
 
     It is valid only until a key is added to or removed from the table, because that shifts the positions.
     """
 
-    def __init__(self, table: KeyTable, positions: Sequence[int]) -> None:
+    def __init__(self, table: KeyEntryTable, positions: Sequence[int]) -> None:
         self._table, self._positions = table, positions
 
     def __len__(self) -> int:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from bisect import insort
 
 from dfs_core.client import KeyEntry
-from dfs_tui.files.key_index import KeyTable
+from dfs_tui.files.key_index import KeyEntryTable
 
 
 class NewestKeys:
     """A cache of the keys of `table` that were stored last. The table's owner must report every change."""
 
-    def __init__(self, table: KeyTable) -> None:
+    def __init__(self, table: KeyEntryTable) -> None:
         self._table = table
         self._count = 0  # the length of the cached list if the table has enough keys; 0 if nothing is cached
         self._ranks: list[tuple[int, int, str]] = []  # ascending

@@ -20,15 +20,15 @@ from dfs_tui.cluster.events import (
     KeyStored,
 )
 from dfs_tui.files.folder_entries import FolderEntries
-from dfs_tui.files.key_index import KeySequence, KeyTable, end_of
+from dfs_tui.files.key_index import KeyEntryTable, KeySequence, end_of
 from dfs_tui.files.lazy_order import sorted_by
 from dfs_tui.files.newest_keys import NewestKeys
-from dfs_tui.files.target_copies_lookup import TargetCopies
+from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.filter import Filter, Ordering
 
 COLUMNS = ("key", "size", "copies", "age")
-# For each sortable column: whether it sorts in descending order by default, and its field in `KeyTable`.
+# For each sortable column: whether it sorts in descending order by default, and its field in `KeyEntryTable`.
 _VALUES = {"size": (True, "size"), "copies": (False, "copies"), "age": (True, "stored_ms")}
 
 
@@ -73,7 +73,7 @@ class Order(Ordering, frozen=True):
         number = _VALUES.get(self.column, (False, "key"))[1]
         return bool(getattr(before, number) != getattr(entry, number))
 
-    def positions(self, entries: KeyTable, among: Sequence[int] | None = None) -> Sequence[int]:
+    def positions(self, entries: KeyEntryTable, among: Sequence[int] | None = None) -> Sequence[int]:
         """Return the ascending positions `among`, by default those of all keys in `entries`, sorted in this order."""
         every = range(len(entries)) if among is None else among
         if self.reverse:
@@ -148,7 +148,7 @@ class KeyIndex:
     """
 
     def __init__(self) -> None:
-        self.entries = KeyTable()
+        self.entries = KeyEntryTable()
         self.folders = FolderEntries()
         self.visible: Sequence[str] = ()
         self.filter = Filter()
@@ -294,7 +294,7 @@ class KeyIndex:
             self._note_copies_changed()
 
     def _reset_copies(self, event: CopiesReset) -> None:
-        table, targets = self.entries, TargetCopies(event.usual, event.chosen)
+        table, targets = self.entries, TargetCopiesLookup(event.usual, event.chosen)
         self._inline_copies = event.inline
         for part, target in targets.parts(table, range(len(table)), targets.borders(table)):
             table.fill_copies(part, inline=event.inline, chunked=target if event.usual else -1)

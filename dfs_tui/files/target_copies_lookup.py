@@ -10,10 +10,10 @@ from itertools import pairwise
 import msgspec
 
 from dfs_core.client import KeyEntry
-from dfs_tui.files.key_index import KeyTable
+from dfs_tui.files.key_index import KeyEntryTable
 
 
-class TargetCopies(msgspec.Struct, frozen=True):
+class TargetCopiesLookup(msgspec.Struct, frozen=True):
     """The target number of copies for any key or folder.
 
     `usual` is the cluster-wide setting. `chosen` maps folders and keys (without a trailing slash) to their overrides.
@@ -39,7 +39,7 @@ class TargetCopies(msgspec.Struct, frozen=True):
         """Return the target number of copies of a stored file."""
         return self.of(entry.key) if entry.chunks else min(self.of(entry.key), self.inline_max)
 
-    def weakest(self, entries: KeyTable, part: range, target: int) -> tuple[int, int]:
+    def weakest(self, entries: KeyEntryTable, part: range, target: int) -> tuple[int, int]:
         """Return the actual and the target number of copies of the most under-replicated key in one of the `parts`."""
         copies = entries.aggregate(min, "copies", part)
         if not self.inline_max <= copies < target:
@@ -47,7 +47,7 @@ class TargetCopies(msgspec.Struct, frozen=True):
         chunked = entries.count_by_copies(part, chunked=True)
         return (min(chunked), target) if chunked else (copies, self.inline_max)
 
-    def lacking(self, entries: KeyTable, part: range, target: int) -> dict[int, int]:
+    def lacking(self, entries: KeyEntryTable, part: range, target: int) -> dict[int, int]:
         """Count the keys in one of the `parts` that have too few copies, or uncounted ones, by their copies."""
         enough = min(target, self.inline_max)
         found = {copies: keys for copies, keys in entries.count_by_copies(part).items() if copies < enough}
@@ -59,7 +59,7 @@ class TargetCopies(msgspec.Struct, frozen=True):
         source = self.source(path)
         return "cluster setting" if not source else "set here" if source == path.rstrip("/") else f"from {source}/"
 
-    def borders(self, entries: KeyTable) -> list[int]:
+    def borders(self, entries: KeyEntryTable) -> list[int]:
         """Return the sorted positions in `entries` at which the target number of copies may change."""
         found = set[int]()
         for path in self.chosen:
@@ -67,7 +67,7 @@ class TargetCopies(msgspec.Struct, frozen=True):
             found |= {below.start, below.stop, at, at + (path in entries)}
         return sorted(found)
 
-    def parts(self, entries: KeyTable, keys: range, borders: list[int]) -> Iterator[tuple[range, int]]:
+    def parts(self, entries: KeyEntryTable, keys: range, borders: list[int]) -> Iterator[tuple[range, int]]:
         """Split the range of positions `keys` into runs whose keys have the same target number of copies.
 
         Yields each run with its target. `borders` is the result of the `borders` method for the same `entries`.

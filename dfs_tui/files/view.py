@@ -11,7 +11,7 @@ from rich.cells import cell_len
 from textual.binding import Binding, BindingType
 
 from dfs_tui.cluster.pane_base import Pane
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.files.detail import key_detail, key_preview, settings_lines, stacked
 from dfs_tui.files.folder_listing import FOLDER_COLUMNS, PARENT, folder_cells, folder_summary
 from dfs_tui.files.key_index import end_of
@@ -122,7 +122,7 @@ class KeysPane(Pane):
     def show(self, view_model: ViewModel) -> None:
         index, folders = view_model.listed, view_model.folders
         wanted = folders.target_copies = view_model.wanted
-        stale = view_model.view.connection is not Connection.LIVE
+        stale = view_model.view.connection is not ConnectionState.LIVE
         one_folder = folders.is_shown(index)
         rows = folders.rows(index) if one_folder else folders.flat_rows(index)
         self._arrange(one_folder=one_folder)
@@ -194,7 +194,7 @@ class KeysPane(Pane):
             return (key_detail if self.is_expanded else key_preview)(entry, view_model, width, height)
         if not row.endswith("/") or not index.has(row):
             return []
-        stale = view_model.view.connection is not Connection.LIVE
+        stale = view_model.view.connection is not ConnectionState.LIVE
         changeable = view_model.changeable and view_model.past is None
         summary = folder_summary(row, view_model.folders, glyphs, stale=stale, changeable=changeable)
         summary[-1:-1] = settings_lines(view_model.folder_settings, width, height - len(summary) - 1, glyphs)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from textual.binding import Binding, BindingType
 
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.follow_up.plans import Plan, Progress, heading, next_step
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, Tone, cell
@@ -100,7 +100,7 @@ class StepsPage(ListDialog[Callable[[], object]]):
 
     def _matter_line(self, *, is_finished: bool) -> Cell:
         view = self._follow_up.bridge.view
-        if view.connection is not Connection.LIVE or not view.can_store:  # a node then lists no steps
+        if view.connection is not ConnectionState.LIVE or not view.can_store:  # a node then lists no steps
             return cell("The steps are unknown until enough nodes answer.", "warn")
         return cell("No step is left.", "good") if is_finished else cell(self._plan.matter, "warn")
 

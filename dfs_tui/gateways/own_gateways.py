@@ -11,7 +11,7 @@ import importlib
 import logging
 from typing import TYPE_CHECKING
 
-from dfs_tui.cluster.source import Source, SourceError
+from dfs_tui.cluster.source import ClusterSource, SourceError
 from dfs_tui.gateways.state import Gateway
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ class OwnGateways:
             for host, each in self._running.items()
         ]
 
-    async def link(self, source: Source, host: str, key: str, for_s: float) -> str:
+    async def link(self, source: ClusterSource, host: str, key: str, for_s: float) -> str:
         """Return a link to the file `key` on the gateway at `host`, which is started if necessary.
 
         Raises SourceError if there is no link. A gateway that was started for it is then stopped again.
@@ -46,7 +46,7 @@ class OwnGateways:
             if not gateway.has_links:
                 await self.stop(gateway.url)
 
-    async def _start(self, source: Source, host: str) -> TemporaryGateway:
+    async def _start(self, source: ClusterSource, host: str) -> TemporaryGateway:
         # Importing the HTTP server takes long enough to freeze the screen.
         await asyncio.to_thread(importlib.import_module, "dfs_core.gateway.temporary_gateway")
         from dfs_core.gateway.temporary_gateway import TemporaryGateway

@@ -38,7 +38,7 @@ PAIR_TONES: dict[PairState, Tone] = {
 }
 
 
-class Wire(msgspec.Struct, frozen=True):
+class WireStyle(msgspec.Struct, frozen=True):
     """The appearance of one connection. `backwards` is true if its arrows point against its path."""
 
     state: PairState
@@ -46,20 +46,20 @@ class Wire(msgspec.Struct, frozen=True):
     backwards: bool = False
 
 
-def wire(pair: Pair, *, detailed: bool) -> Wire:
+def wire(pair: Pair, *, detailed: bool) -> WireStyle:
     """Return the appearance of a connection. An idle one shows its round-trip time only if `detailed` is true."""
     if pair.state is PairState.BUSY:
-        return Wire(pair.state, fmt.rate(abs(pair.bytes_s)), pair.bytes_s < 0)
+        return WireStyle(pair.state, fmt.rate(abs(pair.bytes_s)), pair.bytes_s < 0)
     if pair.relayed:
-        return Wire(pair.state, "relayed")
+        return WireStyle(pair.state, "relayed")
     if not detailed or pair.rtt_ms < 0:
-        return Wire(pair.state)
-    return Wire(pair.state, "<1 ms" if pair.rtt_ms < 1 else f"{pair.rtt_ms:.0f} ms")
+        return WireStyle(pair.state)
+    return WireStyle(pair.state, "<1 ms" if pair.rtt_ms < 1 else f"{pair.rtt_ms:.0f} ms")
 
 
 @lru_cache(maxsize=2)
 def diagram(
-    layout: Layout, cards: tuple[Card, ...], wires: tuple[Wire, ...], size: Point, glyphs: Glyphs, frame: int
+    layout: Layout, cards: tuple[Card, ...], wires: tuple[WireStyle, ...], size: Point, glyphs: Glyphs, frame: int
 ) -> Sequence[Cell]:
     """Return the lines of the diagram. `wires` has one item per path, and each `frame` moves the arrows by a cell."""
     canvas = Canvas(*size)
@@ -96,7 +96,7 @@ def _points(path: Path) -> list[Point]:
     return points
 
 
-def _draw_line(canvas: Canvas, points: list[Point], shown: Wire, glyphs: Glyphs, frame: int) -> None:
+def _draw_line(canvas: Canvas, points: list[Point], shown: WireStyle, glyphs: Glyphs, frame: int) -> None:
     plain = glyphs.box == "ascii"
     pieces = _PIECES_ASCII.get(shown.state, _DASHED_ASCII) if plain else _PIECES.get(shown.state, _DASHED)
     points, tone = points[::-1] if shown.backwards else points, PAIR_TONES[shown.state]
@@ -110,7 +110,7 @@ def _draw_line(canvas: Canvas, points: list[Point], shown: Wire, glyphs: Glyphs,
             canvas.put(*here, pieces[piece], "faint" if shown.state is PairState.BROKEN else tone)
 
 
-def _draw_break(canvas: Canvas, path: Path, shown: Wire, glyphs: Glyphs) -> None:
+def _draw_break(canvas: Canvas, path: Path, shown: WireStyle, glyphs: Glyphs) -> None:
     """Interrupt a line in the middle of its longest straight part."""
     (x, y), (to_x, to_y) = max(pairwise(path.corners), key=lambda ends: dist(*ends))
     sign = glyphs.down if shown.state is PairState.BROKEN else "?"
@@ -118,7 +118,7 @@ def _draw_break(canvas: Canvas, path: Path, shown: Wire, glyphs: Glyphs) -> None
     canvas.write((x + to_x) // 2 - len(gap), (y + to_y) // 2, cell(gap + sign + gap, PAIR_TONES[shown.state]))
 
 
-def _draw_label(canvas: Canvas, path: Path, shown: Wire) -> None:
+def _draw_label(canvas: Canvas, path: Path, shown: WireStyle) -> None:
     """Write a connection's label into its line if that is long, else next to it. Without space, leave it out."""
     tone: Tone = "accent" if shown.state is PairState.BUSY else "dim"
     length = len(shown.label) + 2

@@ -19,7 +19,7 @@ from dfs_core.problems.cluster_kinds import LINK_BROKEN, NODE_FULL, SHEET_UNCONF
 from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.empty_view_placeholders import brief, opening
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.home.health_layout import Entry, Statement, fitted
 from dfs_tui.home.outage import files_sentence, nodes_sentence, subject
 from dfs_tui.home.problem_list import all_problems, short_advice
@@ -46,7 +46,7 @@ _OUTDATING = {health_kinds.NO_MAJORITY.name, health_kinds.NO_LEADER.name, health
 def health_tone(view_model: ViewModel) -> Tone:
     """Return "good", "warn" or "bad" for the cluster's health, or "dim" while it is not known."""
     report = view_model.view.reference
-    if report is None or view_model.view.connection is not Connection.LIVE:
+    if report is None or view_model.view.connection is not ConnectionState.LIVE:
         return "dim"
     tone = HEALTH_TONES.get(report.health, "warn")
     return "dim" if tone != "good" and view_model.starting else tone
@@ -61,8 +61,8 @@ def health_lines(
     """
     view, glyphs = view_model.view, view_model.glyphs
     if (report := view.reference) is None:
-        return [opening(view)] if view.connection is Connection.OPENING else brief(view, "Details")
-    if view.connection is not Connection.LIVE:
+        return [opening(view)] if view.connection is ConnectionState.OPENING else brief(view, "Details")
+    if view.connection is not ConnectionState.LIVE:
         age = fmt.age(view.age_s(view_model.now))
         return [cell(f"{glyphs.suspect} Health is unknown: the last report is {age} old.", "dim")]
 

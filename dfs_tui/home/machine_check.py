@@ -14,7 +14,7 @@ from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.local_fs import with_deadline
 from dfs_tui.cluster.source import CALL_S, SourceError, with_names
-from dfs_tui.cluster.state import Connection, node_names
+from dfs_tui.cluster.state import ConnectionState, node_names
 
 if TYPE_CHECKING:
     from textual.worker import Worker
@@ -40,7 +40,7 @@ class MachineCheck(Controller):
 
     def check_when_due(self) -> None:
         bridge = self.bridge
-        if bridge.view.connection is not Connection.LIVE:
+        if bridge.view.connection is not ConnectionState.LIVE:
             self._connected = None
         elif self._connected is not bridge:
             self._connected = bridge

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from rich.cells import cell_len
 
 from dfs_tui.cluster.empty_view_placeholders import brief
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.render import CHANGED_COLUMN, key_cells
 from dfs_tui.keymap import NEWEST
@@ -45,7 +45,7 @@ class NewestFiles(VirtualTable):
         self.marked = marks or None
         roomy = self.size.width >= _NAME_MIN + 33
         self.set_columns(_COLUMNS if roomy else _COLUMNS[:-1])
-        width, stale = self.column_width("key"), view_model.view.connection is not Connection.LIVE
+        width, stale = self.column_width("key"), view_model.view.connection is not ConnectionState.LIVE
 
         def cells(key: str) -> Row:
             entry, name = entries[key], fmt.printable(key)

@@ -32,7 +32,7 @@ from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import NO_FUSE, SHARED_LINK_PAUSED
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.source import with_names
-from dfs_tui.cluster.state import ClusterView, Connection, node_names
+from dfs_tui.cluster.state import ClusterView, ConnectionState, node_names
 from dfs_tui.follow_up.plans import with_steps_joined
 from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
 
@@ -53,7 +53,7 @@ def all_problems(view: ClusterView, of_machine: Sequence[Problem] = ()) -> list[
 
     While no node answers, only the failures of local processes are known.
     """
-    if view.connection is not Connection.LIVE:
+    if view.connection is not ConnectionState.LIVE:
         return [*_failed_processes(view)]
     problems = problems_of(view.reference) if view.reference is not None else []
     for link in filter(view.is_up, sorted(view.reports)):

@@ -11,7 +11,7 @@ from dfs_core.problems.released_texts import decode_vault_summary
 from dfs_core.problems.suggestion_kinds import NO_VAULT
 from dfs_core.problems.wordings import fill_progress
 from dfs_core.util.format import short_id
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
@@ -26,7 +26,7 @@ def storage_lines(view_model: ViewModel, width: int, height: int) -> list[Cell]:
     view, glyphs = view_model.view, view_model.glyphs
     if (report := view.reference) is None:
         return []
-    quiet: Tone = "" if view.connection is Connection.LIVE else "dim"
+    quiet: Tone = "" if view.connection is ConnectionState.LIVE else "dim"
 
     def figure(name: str, value: str, tone: Tone = "") -> Cell:
         return (name, "dim"), (value.rjust(width - len(name)), quiet or tone)

@@ -14,7 +14,7 @@ from dfs_core.client import problems_of
 from dfs_core.problems.dated_text import dated_text
 from dfs_core.problems.kinds import NEVER_MUTED
 from dfs_core.problems.problem import ERROR, SUGGESTION, WARNING, Problem
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.home.health import current_problems
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, Tone, cell
@@ -129,7 +129,7 @@ class ToDoDialog(ListDialog[Item]):
     def show(self) -> None:
         """Draw the current list."""
         view_model = self._view_model()
-        is_live = view_model.view.connection is Connection.LIVE
+        is_live = view_model.view.connection is ConnectionState.LIVE
         problems = current_problems(view_model)
         self._problems = _by_row([*problems, *(each.problem for each in self._next_steps())])
         empty = "There is nothing to do." if is_live else "The problems are unknown until a node answers."

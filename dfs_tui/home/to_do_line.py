@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, ClassVar
 from textual.binding import Binding, BindingType
 
 from dfs_core.problems.problem import SUGGESTION
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.home.health import current_problems
 from dfs_tui.home.problem_list import is_for_practice
 from dfs_tui.widgets import format as fmt
@@ -44,7 +44,7 @@ def to_do_text(view_model: ViewModel, *, has_enter: bool = False) -> Cell:
     if problems := count_problems(view_model):
         more = f", {fmt.plural(len(suggestions), 'suggestion')}" if suggestions else ""
         return (*start, (fmt.plural(problems, "problem"), "warn"), (more, "dim"))
-    if view_model.view.connection is not Connection.LIVE:
+    if view_model.view.connection is not ConnectionState.LIVE:
         return (*start, ("unknown until a node answers", "dim"))
     if is_for_practice(view_model.view):
         return (*start, ("this cluster is for practice; create, join or restore a real one", "dim"))

@@ -20,7 +20,7 @@ from dfs_core.natural_order import sorted_naturally
 from dfs_core.problems.released_texts import LoggedEvent, decode_event
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.state import ClusterView, Connection, node_names
+from dfs_tui.cluster.state import ClusterView, ConnectionState, node_names
 from dfs_tui.logs.state import LogLine
 from dfs_tui.nodes.state import HEALTH_LAG_S, NodeRow, NodeState, count_writable, is_creating_nodes, node_rows
 from dfs_tui.repair.render import is_unreadable, readability
@@ -177,7 +177,7 @@ class Timeline:
         """Compare `view` with the previous one, and open, extend or close an incident accordingly."""
         self._now, self._wall_s = now, wall_s
         rows = node_rows(view)
-        if view.connection is Connection.LIVE and (self.current is not None or not is_creating_nodes(view)):
+        if view.connection is ConnectionState.LIVE and (self.current is not None or not is_creating_nodes(view)):
             self._watch_nodes(view, rows)
             self._watch_health(view, rows)
         elif self.current is not None:

@@ -15,7 +15,7 @@ from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
 from dfs_tui.cluster.events import OperatorsListed
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, Level, NewNode, NodeProposal
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.keymap import BOARD
 from dfs_tui.nodes.new_node_form import AddRequested
 from dfs_tui.nodes.render import (
@@ -145,7 +145,7 @@ class NodeActions(Controller):
 
     def can_start(self) -> bool:
         if self.app.own_node.is_selected:
-            return self.bridge.view.connection is not Connection.LIVE and not self.app.machine_page.prevents_start
+            return self.bridge.view.connection is not ConnectionState.LIVE and not self.app.machine_page.prevents_start
         return any(row.has_ended for row in self._local(self._to_start()))
 
     def do_start(self) -> None:

@@ -11,7 +11,7 @@ from rich.cells import cell_len
 from dfs_core.client import DiskReport, LayoutPreviewed, NodeStatus, OperatorStatus
 from dfs_core.client.texts.change_preview_text import Effect, changed_shares, effects_of
 from dfs_tui.cluster.empty_view_placeholders import why_empty
-from dfs_tui.cluster.state import ClusterView, Connection
+from dfs_tui.cluster.state import ClusterView, ConnectionState
 from dfs_tui.nodes.metrics_history import NodeRates
 from dfs_tui.nodes.state import GONE, NodeRow, NodeState
 from dfs_tui.widgets import charts
@@ -385,6 +385,6 @@ def operator_history(operator: OperatorStatus) -> str:
 
 def nodes_empty(view_model: ViewModel) -> list[Cell]:
     """Return the placeholder text for an empty node table."""
-    if view_model.view.connection is Connection.OPENING and view_model.view.can_run_nodes:
+    if view_model.view.connection is ConnectionState.OPENING and view_model.view.can_run_nodes:
         return [cell("Starting the nodes on this machine. The first time this takes a few seconds.", "accent")]
     return why_empty(view_model, "Nodes") or [cell("No node has reported yet.", "dim")]

@@ -12,7 +12,7 @@ from dfs_core.client import DiskReport, Load, PeerStatus, RunningDrive
 from dfs_core.natural_order import natural_key
 from dfs_core.problems.released_texts import without_subject
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, LocalNode, NewNode, ProcessState, address_of, with_defaults
-from dfs_tui.cluster.state import ClusterView, Connection, Link, ReceivedReport
+from dfs_tui.cluster.state import ClusterView, ConnectionState, Link, ReceivedReport
 from dfs_tui.cluster.trends import CounterId
 from dfs_tui.widgets import format as fmt
 
@@ -154,7 +154,7 @@ def _rows_of(view: ClusterView) -> list[NodeRow]:
     own = {found.report.node: (link, found) for link, found in view.reports.items()}
     rows += [_other_row(view, report, own.get(node)) for node, report in others.items()]
     rows.sort(key=lambda row: natural_key(row.name))
-    leader, stale = view.leader, view.connection in (Connection.LOST, Connection.FAILED)
+    leader, stale = view.leader, view.connection in (ConnectionState.LOST, ConnectionState.FAILED)
     return [replace(row, leader=row.node == leader != "" and row.state in RESPONDING, stale=stale) for row in rows]
 
 

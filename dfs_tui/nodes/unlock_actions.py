@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.nodes.secret_dialog import SecretDialog
 from dfs_tui.nodes.state import NodeRow, NodeState, node_rows
 from dfs_tui.widgets import format as fmt
@@ -29,7 +29,7 @@ class UnlockActions(Controller):
     def ask_when_locked(self) -> None:
         """Open the prompt once when this machine is found locked, and close it if a keeper unlocks the machine."""
         view, screen = self.bridge.view, self.app.screen
-        if view.connection is not Connection.LOCKED:
+        if view.connection is not ConnectionState.LOCKED:
             self._has_asked = False
             is_asking = isinstance(screen, SecretDialog) and screen.verb == _UNLOCK and screen.is_idle
             if is_asking and view.live and not self._locked():
@@ -42,13 +42,13 @@ class UnlockActions(Controller):
         return [row for row in node_rows(self.bridge.view) if row.state is NodeState.LOCKED]
 
     def can_unlock(self) -> bool:
-        return self.bridge.view.connection is Connection.LOCKED or bool(self._locked())
+        return self.bridge.view.connection is ConnectionState.LOCKED or bool(self._locked())
 
     def do_unlock(self) -> None:
         """Unlock this machine if it is locked, else the selected locked nodes, else the only locked one."""
         locked, selected = self._locked(), self.app.lists.selected_rows()
         chosen = [row for row in locked if row.id in selected or len(locked) == 1]
-        if self.bridge.view.connection is Connection.LOCKED or any(not row.is_refused for row in chosen):
+        if self.bridge.view.connection is ConnectionState.LOCKED or any(not row.is_refused for row in chosen):
             self._ask_for_secret()
         elif chosen:
             self._ask_to_approve(chosen)

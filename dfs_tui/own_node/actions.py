@@ -19,7 +19,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.nodes.actions import LOG_LINES
 from dfs_tui.nodes.render import log_line
 from dfs_tui.nodes.state import NodeRow, node_rows
@@ -50,7 +50,7 @@ class OwnNodeActions(Controller):
         view = self.bridge.view
         if not self.is_attached:
             return False
-        if view.connection is not Connection.LIVE or view.reference is None:
+        if view.connection is not ConnectionState.LIVE or view.reference is None:
             return True
         selected = self.app.pane.selected_node()
         return any(row.id == selected and row.node == view.reference.node for row in node_rows(view))

@@ -24,7 +24,7 @@ from dfs_tui.cluster.known_clusters import OWN_NODE_LABEL
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.own_node import render
 from dfs_tui.own_node.actions import data_dir_at
 from dfs_tui.own_node.render import Step
@@ -57,7 +57,11 @@ class MachinePage(Controller):
     @property
     def machine(self) -> Machine | None:
         """The state of the attached node if it is on this machine and cannot be used, and otherwise None."""
-        if self._found is None or self._found[0] is not self.bridge or self.bridge.view.connection is Connection.LIVE:
+        if (
+            self._found is None
+            or self._found[0] is not self.bridge
+            or self.bridge.view.connection is ConnectionState.LIVE
+        ):
             return None
         machine = self._found[1]
         return None if machine.state is State.RUNNING and machine.may_use else machine
@@ -70,7 +74,7 @@ class MachinePage(Controller):
     def _is_pending(self) -> bool:
         """Whether the node has never answered, and the first poll has yet to find out why."""
         view = self.bridge.view
-        is_silent = view.connection not in (Connection.OPENING, Connection.LIVE) and not view.reports
+        is_silent = view.connection not in (ConnectionState.OPENING, ConnectionState.LIVE) and not view.reports
         return is_silent and self._polled is not self.bridge and self._is_node_here
 
     @property
@@ -88,9 +92,9 @@ class MachinePage(Controller):
 
     def poll_when_due(self) -> None:
         bridge = self.bridge
-        if not self._is_node_here or bridge.view.connection is Connection.OPENING:
+        if not self._is_node_here or bridge.view.connection is ConnectionState.OPENING:
             return
-        if bridge.view.connection is Connection.LIVE:
+        if bridge.view.connection is ConnectionState.LIVE:
             self._found, self._seen_by_root, self._due_at = None, None, 0.0
             if self._answered is not bridge and not self.app.read_only:
                 self._answered = bridge

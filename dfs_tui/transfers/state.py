@@ -494,7 +494,7 @@ def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
     )
 
 
-class UploadRequest(msgspec.Struct, frozen=True):
+class RequestedUpload(msgspec.Struct, frozen=True):
     """An upload that the user has requested.
 
     `origin` is the local path that was chosen, or "" if there were several. `folder` is the destination as typed. If
@@ -518,8 +518,8 @@ class PendingUpload(msgspec.Struct, frozen=True):
     """
 
     name: str
-    request: Awaitable[UploadRequest | str]
-    choices: UploadRequest | None = None
+    request: Awaitable[RequestedUpload | str]
+    choices: RequestedUpload | None = None
 
 
 class DownloadRequest(msgspec.Struct, frozen=True):

@@ -26,7 +26,7 @@ from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers.file_list_dialog import FileListDialog
 from dfs_tui.transfers.retrieve_dialog import option_line
-from dfs_tui.transfers.state import PendingUpload, UploadRequest
+from dfs_tui.transfers.state import PendingUpload, RequestedUpload
 from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Conflict, Plan, SkippedPath
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
@@ -58,7 +58,7 @@ ScanPaths = Callable[[Preview], Awaitable[Preview | str]]  # str: an error messa
 DroppedPaths = Callable[[str], Awaitable[Sequence[str]]]
 
 
-class StoreDialog(Dialog[UploadRequest | PendingUpload]):
+class StoreDialog(Dialog[RequestedUpload | PendingUpload]):
     """A dialog that prepares an upload and returns the request with its plan.
 
     ctrl+o browses for files, ctrl+l edits the file list, ctrl+t chooses what happens to existing keys, and ctrl+x edits
@@ -330,17 +330,17 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
             self._draw()
             self.run_worker(self._add_samples(self._samples), group="practice", exit_on_error=False)
 
-    def _request(self, found: Preview, typed: str) -> UploadRequest:
+    def _request(self, found: Preview, typed: str) -> RequestedUpload:
         return self._request_for(found.plan(self._existing, typed=typed, conflict=self._conflict), typed)
 
-    def _request_for(self, plan: Plan, typed: str) -> UploadRequest:
-        return UploadRequest(plan, self._paths[0] if len(self._paths) == 1 else "", typed, self._excluded)
+    def _request_for(self, plan: Plan, typed: str) -> RequestedUpload:
+        return RequestedUpload(plan, self._paths[0] if len(self._paths) == 1 else "", typed, self._excluded)
 
     def _confirm_early(self, reading: asyncio.Future[Preview | str]) -> None:
         """Close the dialog, and hand the running scan over to the upload."""
         typed = self._typed()
 
-        async def request() -> UploadRequest | str:
+        async def request() -> RequestedUpload | str:
             found = await reading
             if not isinstance(found, str) and found.choices.typed != typed and found.problem():
                 found = await self._scan_paths(Preview(replace(found.choices, typed=typed), found.excluded))

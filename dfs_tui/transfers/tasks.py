@@ -45,7 +45,7 @@ from dfs_tui.transfers.progress import (
     hint_for,
     with_hint,
 )
-from dfs_tui.transfers.state import DownloadRequest, PendingUpload, UploadRequest, failure_text
+from dfs_tui.transfers.state import DownloadRequest, PendingUpload, RequestedUpload, failure_text
 from dfs_tui.transfers.upload_history import UploadHistory
 from dfs_tui.transfers.upload_plan import Conflict
 from dfs_tui.transfers.upload_preview import Preview
@@ -322,14 +322,14 @@ class OwnTransfers:
         return preview
 
     async def wait_for_scan(
-        self, pending: UploadRequest | PendingUpload, name: str, amend: Callable[[UploadRequest], UploadRequest]
-    ) -> UploadRequest | None:
+        self, pending: RequestedUpload | PendingUpload, name: str, amend: Callable[[RequestedUpload], RequestedUpload]
+    ) -> RequestedUpload | None:
         """Show `pending` as the queued transfer `name` until its directories are read, and return its request.
 
         `amend` adds to a request what the dialog does not know. Returns None, after reporting the reason, if the upload
         cannot start.
         """
-        if isinstance(pending, UploadRequest):
+        if isinstance(pending, RequestedUpload):
             return amend(pending)
         choices = pending.choices and amend(pending.choices)
         own = OwnJob(name, RunningJob("store", pending.name), advice="It had not begun: drop it again, or press s.")
@@ -358,7 +358,7 @@ class OwnTransfers:
             self.bridge.note(Level.WARNING, f"Not stored: {fmt.tilde(skipped[0].path)} ({skipped[0].why}){more}")
         return amend(request)
 
-    async def _make_continuable(self, own: OwnJob, choices: UploadRequest) -> None:
+    async def _make_continuable(self, own: OwnJob, choices: RequestedUpload) -> None:
         """Give a job its work before its files are counted, since continuing counts them anyway."""
         preview = Preview(choices.plan, choices.excluded)
         with suppress(SourceError):  # the scan reports a hanging disk, as it does invalid choices
@@ -376,7 +376,7 @@ class OwnTransfers:
         history.note_listed(chain(below, (key for key in keys if key in listed.entries)))
         return history
 
-    async def store(self, request: UploadRequest, made: dict[str, int] | None = None, name: str = "") -> bool:
+    async def store(self, request: RequestedUpload, made: dict[str, int] | None = None, name: str = "") -> bool:
         """Upload all files of the request's plan, and return whether all of them were stored.
 
         If `made` is given, it is filled with the new version number of each key, and the caller makes them undoable.
@@ -399,7 +399,7 @@ class OwnTransfers:
             self._report_upload(own, tracker, action, undo_hint)
         return job.state == TransferState.DONE and not tracker.left_alone
 
-    def _upload_tracker(self, own: OwnJob, request: UploadRequest) -> UploadTracker:
+    def _upload_tracker(self, own: OwnJob, request: RequestedUpload) -> UploadTracker:
         """Return the tracker for a new upload, or for the continuation of the one in the row of `own`."""
 
         @asynccontextmanager
@@ -707,7 +707,7 @@ class OwnTransfers:
         return _Written(request.path)
 
 
-def store_line(request: UploadRequest) -> str:
+def store_line(request: RequestedUpload) -> str:
     """Return the `dfs-core put` command line that is equivalent to `request`, for the activity log.
 
     If no command has the user's choices, the line is a comment, which is harmless in a shell.
@@ -727,7 +727,7 @@ def store_line(request: UploadRequest) -> str:
     return f"dfs-core put -r {path}{prefix}{excluded}{' --exclude-caches' * request.excluded.caches}"
 
 
-def store_again(request: UploadRequest) -> str:
+def store_again(request: RequestedUpload) -> str:
     """Return the dashboard command that reopens the upload dialog with the same path and destination folder.
 
     If the upload came from several paths, return instructions for the user instead.

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from statistics import fmean
 from typing import TYPE_CHECKING
 
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Tone
@@ -37,7 +37,7 @@ def traffic_lines(view_model: ViewModel, width: int, height: int) -> tuple[list[
     partial = int(view_model.now / SAMPLE_S) % each + 1
     shown = [_means(values, each, partial)[-columns:] for *_, values in series]
     top = charts.round_scale(max(max(means, default=0.0) for means in shown))
-    live = view_model.view.connection is Connection.LIVE
+    live = view_model.view.connection is ConnectionState.LIVE
     lines: list[Cell] = []
     rows = max(height // len(series) - headed, 1)
     for (sign, name, tone, values), means in zip(series, shown, strict=True):

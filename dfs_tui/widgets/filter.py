@@ -22,7 +22,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Row, cell, text_of
 
 if TYPE_CHECKING:
-    from dfs_tui.files.key_index import KeyTable
+    from dfs_tui.files.key_index import KeyEntryTable
 
 
 _COMPARISON = re.compile(r"(size|copies|age)(<=|>=|<|>|=)(\d+(?:\.\d+)?)([a-z]*)")
@@ -58,7 +58,7 @@ def parse_size(text: str) -> int | None:
     return int(float(found[1]) * _SIZE_UNITS[found[2]])
 
 
-# A `KeyTable` column, and a predicate on its value and the current time (seconds since 1970).
+# A `KeyEntryTable` column, and a predicate on its value and the current time (seconds since 1970).
 Test = tuple[str, Callable[[int, float], bool]]
 T = TypeVar("T")
 
@@ -122,7 +122,7 @@ class Filter(msgspec.Struct, frozen=True):
     def tests_copies(self) -> bool:
         return any(column == "copies" for column, _ in self.tests)
 
-    def select(self, entries: KeyTable, wall_s: float) -> Sequence[int]:
+    def select(self, entries: KeyEntryTable, wall_s: float) -> Sequence[int]:
         """Return the positions of the matching entries. `wall_s` is the current time, for age comparisons."""
         accepts: list[Callable[[str], object]] = [*map(_lacks, self.without), *(each.search for each in self.fuzzy)]
         if self.folder is not None:

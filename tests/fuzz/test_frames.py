@@ -15,7 +15,7 @@ from dfs_core.encoding.frame import Kind, MessageFlag, encode_frame, encode_head
 from dfs_core.errors import RemoteProtocolError
 from dfs_core.limits import FRAME_BYTES_MAX, MIB
 from dfs_core.transport.hello import Hello, HelloFields, encode_hello
-from dfs_core.transport.link_state_machine import Connection, State
+from dfs_core.transport.link_state_machine import LinkStateMachine, State
 from tests.support.frames import FrameDecoder
 
 VECTORS = json.loads((Path(__file__).parents[1] / "vectors" / "frames.json").read_text(encoding="utf-8"))
@@ -44,7 +44,7 @@ def mangled(rng: random.Random) -> bytes:
     return bytes(wire)
 
 
-def feed(connection: Connection, data: bytes, step: int) -> None:
+def feed(connection: LinkStateMachine, data: bytes, step: int) -> None:
     while data:
         buffer = connection.receive_buffer()
         size = min(len(buffer), len(data), step)
@@ -53,8 +53,8 @@ def feed(connection: Connection, data: bytes, step: int) -> None:
         data = data[size:]
 
 
-def greeted(greeting: bytes = GREETING) -> Connection:
-    connection = Connection(Hello.of(HelloFields(), cluster=b"c" * 16), dialled=False, codecs=CODECS, now=0.0)
+def greeted(greeting: bytes = GREETING) -> LinkStateMachine:
+    connection = LinkStateMachine(Hello.of(HelloFields(), cluster=b"c" * 16), dialled=False, codecs=CODECS, now=0.0)
     feed(connection, greeting, 10**9)
     return connection
 

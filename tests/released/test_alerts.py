@@ -7,7 +7,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import Client, MemberChange
-from dfs_core.client.sync_service.connections import Connection
+from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.local import LocalCluster
 from dfs_core.model.folder_records import NO_DIRECTORY
@@ -124,7 +124,7 @@ class Upgrade:
 
     async def report(self, folder, result, error=""):
         async with self.client() as client:
-            await Connection(client).send(ReportFolder(folder, f"/{folder}", folder, "host", False, result, error))
+            await SharedClient(client).send(ReportFolder(folder, f"/{folder}", folder, "host", False, result, error))
 
     async def lose_disk(self, name):
         async with self.client() as client:

@@ -6,7 +6,7 @@ The disks are real directories. A sync service and a gateway are only the report
 from collections.abc import Iterator
 from pathlib import Path
 
-from dfs_core.client.sync_service.connections import Connection
+from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.client.sync_service.pass_results import DIRECTORY_MISSING, SUCCESS, PassResult
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.errors import NoMajority
@@ -70,7 +70,7 @@ class Things:
 
     async def _report_folder(self, node: SimNode, folder: str, found: PassResult) -> None:
         report = ReportFolder(folder, f"/{folder}", folder, f"host{node.number}", False, found.result, found.error)
-        await self._cluster.command(node, lambda client: Connection(client).send(report))
+        await self._cluster.command(node, lambda client: SharedClient(client).send(report))
 
 
 def _disk_paths(node: SimNode, disk: str) -> tuple[Path, Path]:

@@ -1,6 +1,6 @@
 """Nodes in one process, connected by a network that can be slow, lossy and partitioned; for tests and the simulation.
 
-Everything above the socket is the production code: Mesh, Link, Connection and both codecs. Only TCP and TLS are
+Everything above the socket is the production code: Mesh, Link, LinkStateMachine and both codecs. Only TCP and TLS are
 replaced by a `Pipe` for each direction, which keeps bytes in order. Delays and losses come from the given
 `random.Random` and time from the running loop, so a virtual-time loop and one seed replay a run.
 

@@ -21,7 +21,7 @@ from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import Clock
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.home import machine_check
 from dfs_tui.widgets.answers import Question
 from dfs_tui.widgets.cells import UNICODE
@@ -254,7 +254,7 @@ async def dashboard(
             await pilot.pause()
             if isinstance(source, LiveSource):  # a real node may list its keys first, and uploads need its report
                 await drive.until(
-                    lambda: app.bridge.view.freshest or app.bridge.view.connection is Connection.LOCKED,
+                    lambda: app.bridge.view.freshest or app.bridge.view.connection is ConnectionState.LOCKED,
                     seconds=0.01,
                     what="the first report",
                 )

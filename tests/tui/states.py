@@ -7,7 +7,7 @@ from functools import partial
 
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Direction, Level, ProcessState, TransferState
-from dfs_tui.cluster.source import Source
+from dfs_tui.cluster.source import ClusterSource
 from dfs_tui.keymap import CLUSTERS, VIEW_NAMES
 from tests.tui.app_driver import dashboard
 from tests.tui.values import entry_of, replace, transfer_of
@@ -22,7 +22,7 @@ REFUSED = (
 )
 
 
-class SilentSource(Source):
+class SilentSource(ClusterSource):
     """A source that emits no events, so that a test can inject its own."""
 
     refusal = "nobody is there"

@@ -8,7 +8,7 @@ import pytest
 from dfs_core.db import unused_space
 from dfs_core.db.connection import check_pages, open_readonly, open_writable, snapshot
 from dfs_core.db.unused_space import WAL_KEPT_BYTES, UnusedSpace
-from dfs_core.db.writer import Writer
+from dfs_core.db.writer import ReconnectingWriter
 from dfs_core.limits import MIB
 from tests.support.autolock import also_with_encrypted_databases
 
@@ -26,7 +26,7 @@ def mostly_deleted(path, *, shrinkable):
         "WITH n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 1500)"
         " INSERT INTO file SELECT i, randomblob(4000) FROM n; DELETE FROM file WHERE number <= 1350"
     )
-    return connection, UnusedSpace(Writer(connection, path, durable=True), threading.Lock())
+    return connection, UnusedSpace(ReconnectingWriter(connection, path, durable=True), threading.Lock())
 
 
 def size_of(directory):

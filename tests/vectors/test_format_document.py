@@ -12,7 +12,7 @@ from dfs_core.model.chunking import pad
 from dfs_core.model.compression import decompress
 from dfs_core.model.ids import VersionId
 from dfs_core.model.manifest import ChunkRef, decode_head
-from dfs_core.replication.snapshot_content import Root, open_snapshot_root
+from dfs_core.replication.snapshot_content import RootChunk, open_snapshot_root
 
 TEXT = (Path(__file__).parents[2] / "docs/internals/format.md").read_text(encoding="utf-8")
 
@@ -69,7 +69,7 @@ def test_the_printed_delta_decompresses():
 
 def test_the_page_has_every_field_of_a_root_and_every_version_of_the_catalog():
     documented = {name for row in names_in_table("The fields of a root") for name in row[0]}
-    assert set(Root.__struct_fields__) <= documented
+    assert set(RootChunk.__struct_fields__) <= documented
     assert f"`user_version` is 1 to {NEWEST_VERSION}." in TEXT
 
 

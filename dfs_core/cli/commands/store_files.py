@@ -34,7 +34,7 @@ from dfs_core.cli.progress import Report, shown_job
 from dfs_core.cli.quiet import out_routine, quiet_option, say_routine
 from dfs_core.cli.run import QUEUED_FOR, NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import is_interactive, out, printable, say
-from dfs_core.cli.transfer_arguments import Upload, one_by_one, plan_upload, refuse_queued_destination
+from dfs_core.cli.transfer_arguments import UploadArgument, one_by_one, plan_upload, refuse_queued_destination
 from dfs_core.client import (
     Client,
     FileStored,
@@ -172,7 +172,7 @@ async def _store(client: Client, paths: Sequence[str], options: StoreOptions, *,
     """Decide what `paths` mean, store them, and return the exit code."""
     key, prefix = options.key, options.prefix
     await refuse_marked_destination(client, paths, key, prefix)
-    uploads = [Upload(path, key, prefix) for path in paths]
+    uploads = [UploadArgument(path, key, prefix) for path in paths]
     if not (key or prefix or is_queued):
         with confirmed_reads():
             uploads = await plan_upload(client, paths, recursive=options.recursive, is_put=is_put)
@@ -186,7 +186,7 @@ async def _store(client: Client, paths: Sequence[str], options: StoreOptions, *,
     return await _store_roots(client, roots, problems, options)
 
 
-def _roots(uploads: Sequence[Upload], options: StoreOptions) -> tuple[list[Root], list[Problem]]:
+def _roots(uploads: Sequence[UploadArgument], options: StoreOptions) -> tuple[list[Root], list[Problem]]:
     """Return the uploads that are possible, and the problems of the others. Raises InvalidInput if two share a key."""
     roots, problems = [], []
     for path, key, prefix in uploads:
@@ -206,7 +206,7 @@ def _roots(uploads: Sequence[Upload], options: StoreOptions) -> tuple[list[Root]
     return roots, problems
 
 
-def _refuse_sources(uploads: Sequence[Upload], problems: Sequence[Problem], *, recursive: bool) -> int:
+def _refuse_sources(uploads: Sequence[UploadArgument], problems: Sequence[Problem], *, recursive: bool) -> int:
     """Report the arguments that cannot be stored, and the command that works. Return the exit code."""
     for problem in problems:
         say(problem.text)

@@ -40,23 +40,23 @@ _SEARCH = getattr(os, "O_PATH", getattr(os, "O_SEARCH", os.O_RDONLY)) | os.O_DIR
 READ = os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY  # without O_NONBLOCK, opening a fifo would wait for a writer
 
 
-class _Root(NamedTuple):
+class _RootDirectory(NamedTuple):
     """A root directory: its absolute path as the user spelled it, and its path without symlinks."""
 
     path: Path
     real: Path
 
 
-class _Scope:
+class _ConfinedRoots:
     """The roots of one `confined_to` block."""
 
     def __init__(self, paths: Iterable[StrPath]) -> None:
-        roots = [_Root(Path(path).absolute(), Path(os.path.realpath(path))) for path in paths]
+        roots = [_RootDirectory(Path(path).absolute(), Path(os.path.realpath(path))) for path in paths]
         self._roots = {spelling.parts: root for root in roots for spelling in root}
         self._depths = sorted({len(parts) for parts in self._roots}, reverse=True)
         self.find = lru_cache(maxsize=64)(self._find)
 
-    def _find(self, path: str) -> tuple[_Root, tuple[str, ...]] | None:
+    def _find(self, path: str) -> tuple[_RootDirectory, tuple[str, ...]] | None:
         """Return the innermost root at or above `path` and the names that lead from it to `path`, or None."""
         parts = Path(path).absolute().parts
         for depth in self._depths:
@@ -64,19 +64,19 @@ class _Scope:
                 return None if os.pardir in parts[depth:] else (root, parts[depth:])
         return None
 
-    def require(self, path: str) -> tuple[_Root, tuple[str, ...]]:
+    def require(self, path: str) -> tuple[_RootDirectory, tuple[str, ...]]:
         if (found := self.find(path)) is None:
             raise PermissionError(errno.EACCES, "is outside of the directory that dfs is working on", path)
         return found
 
 
-_scope: ContextVar[_Scope | None] = ContextVar("confined_disk_scope", default=None)
+_scope: ContextVar[_ConfinedRoots | None] = ContextVar("confined_disk_scope", default=None)
 
 
 @contextlib.contextmanager
 def confined_to(*roots: StrPath) -> Iterator[None]:
     """Confine this module's functions to these directories, which need not exist yet. No root means no confinement."""
-    token = _scope.set(_Scope(roots) if roots else None)
+    token = _scope.set(_ConfinedRoots(roots) if roots else None)
     try:
         yield
     finally:
@@ -90,7 +90,7 @@ def confined_items(items: Iterator[Item], root: StrPath) -> Iterator[Item]:
         yield from items
         return
     context = copy_context()  # a `with` block around a `yield` would confine the caller too
-    context.run(_scope.set, _Scope([root]))
+    context.run(_scope.set, _ConfinedRoots([root]))
     with contextlib.suppress(StopIteration):
         while True:
             yield context.run(next, items)
@@ -133,19 +133,19 @@ def _descend(descriptor: int, names: tuple[str, ...]) -> int:
     return descriptor
 
 
-def _open_directory(root: _Root, names: tuple[str, ...]) -> int:
+def _open_directory(root: _RootDirectory, names: tuple[str, ...]) -> int:
     return _descend(os.open(root.path, _SEARCH), names)
 
 
-class _Batch(threading.local):
+class _BatchDirectory(threading.local):
     """The directory that a thread keeps open during a `batch`."""
 
     is_active = False
-    directory: tuple[_Scope, str] | None = None  # as the caller spelled it; None if no directory is open
-    place: tuple[_Root, tuple[str, ...]]
+    directory: tuple[_ConfinedRoots, str] | None = None  # as the caller spelled it; None if no directory is open
+    place: tuple[_RootDirectory, tuple[str, ...]]
     descriptor: int
 
-    def enter(self, directory: tuple[_Scope, str], root: _Root, names: tuple[str, ...]) -> int:
+    def enter(self, directory: tuple[_ConfinedRoots, str], root: _RootDirectory, names: tuple[str, ...]) -> int:
         """Open another directory instead, starting from the open one if that lies above it."""
         if self.directory is not None and self.place == (root, names[: len(self.place[1])]):
             self.directory = None
@@ -162,7 +162,7 @@ class _Batch(threading.local):
             os.close(self.descriptor)
 
 
-_batch = _Batch()
+_batch = _BatchDirectory()
 _turn = threading.Lock()
 _TURN_S = 0.1
 

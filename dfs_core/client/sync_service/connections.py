@@ -15,7 +15,7 @@ from dfs_core.paths import SelectedNode, meant_node, operator_dir
 from dfs_core.system_node import system_node
 
 
-class Connection:
+class SharedClient:
     """A client for one node, whose stream of key change events is shared by several readers."""
 
     def __init__(self, client: Client) -> None:
@@ -66,20 +66,20 @@ class Connection:
 
 
 class Connections:
-    """A pool with one open `Connection` per node that synced folders use."""
+    """A pool with one open `SharedClient` per node that synced folders use."""
 
     def __init__(self) -> None:
-        self._open: dict[NodeTarget, Connection] = {}
+        self._open: dict[NodeTarget, SharedClient] = {}
         self._opening = asyncio.Lock()
 
-    async def get(self, target: NodeTarget) -> Connection:
+    async def get(self, target: NodeTarget) -> SharedClient:
         """Return the connection to `target`, opening it on first use. It reconnects automatically after that.
 
         Raises the errors of `connect` if it cannot be opened.
         """
         async with self._opening:
             if target not in self._open:
-                self._open[target] = Connection(await connect(target))
+                self._open[target] = SharedClient(await connect(target))
             return self._open[target]
 
     async def close(self) -> None:

@@ -17,7 +17,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, daemon_pid, load_folders, replace_file
-from dfs_core.client.sync_service.connections import Connection, connect
+from dfs_core.client.sync_service.connections import SharedClient, connect
 from dfs_core.disk import presence
 from dfs_core.encoding.synced_folder_messages import ReportFolderRemoved
 from dfs_core.errors import ConfigError, DfsError, NotAdmitted
@@ -80,7 +80,7 @@ async def _send(path: Path) -> bool:
     if marker := await asyncio.to_thread(_read, path):
         try:
             async with await connect(marker.reach) as client:
-                await Connection(client).send(ReportFolderRemoved(marker.id))
+                await SharedClient(client).send(ReportFolderRemoved(marker.id))
         except (ConfigError, NotAdmitted):
             pass  # this machine has left the cluster
         except (DfsError, OSError):

@@ -91,7 +91,7 @@ async def store(
     async with _pass_descriptor(link, source) as token:
         named = msgspec.structs.replace(request, lent=token)
         exchange = await link.open(named, timeout_s=REQUEST_TIMEOUT_S)
-        transfer = _Transfer(
+        transfer = _SourceTransfer(
             exchange, source, progress or (lambda _: None), partial(describe, link, request, attributes)
         )
         send = transfer.send_descriptor if token else transfer.send_blocks
@@ -139,7 +139,7 @@ async def describe(link: Link, request: StoreFile, attributes: Mapping[str, str]
         await link.call(DescribeStore(request.id, dict(attributes)), timeout_s=REQUEST_TIMEOUT_S)
 
 
-class _Transfer:
+class _SourceTransfer:
     """The transfer of one source to the node.
 
     `end_sent` is true once the client has begun to signal the end of the data. From then on the node may commit it.

@@ -49,7 +49,7 @@ _LINGER_BYTES_MAX, SHORT_LINGER_S = 512 * 2**20, 2.0  # a longer body would rare
 log = logging.getLogger("dfs.drive")
 
 
-class _Connection(web.RequestHandler):
+class _DriveConnection(web.RequestHandler):
     """A client's HTTP connection. Malformed HTTP requests are not logged."""
 
     __slots__ = ()
@@ -68,7 +68,7 @@ class _Connection(web.RequestHandler):
 
 def connection_to(server: web.Server) -> web.RequestHandler:
     """Return the asyncio protocol for a new connection to a `server` whose handler is `Drive.handle`."""
-    return s3_server.limited_connection(_Connection, server, linger_s=LINGER_S)
+    return s3_server.limited_connection(_DriveConnection, server, linger_s=LINGER_S)
 
 
 def _error_response(request: web.BaseRequest, error: DriveError) -> web.Response:

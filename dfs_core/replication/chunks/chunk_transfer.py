@@ -370,7 +370,7 @@ class ChunkManager:
         await self._background.close()
 
 
-class _Step(NamedTuple):
+class _ChainStep(NamedTuple):
     """How `node` gets a chunk: from the holder `source`, or from this node. The flags are as in StoreChunk."""
 
     node: NodeId
@@ -477,7 +477,7 @@ class _Replication:
         # Cached, because a batch may have hundreds of chunks for the same few nodes.
         position = cache(self._position_in_chain)
         allows = cache(self._allows_step)
-        by_step: dict[_Step, list[ChunkTransfer]] = {}
+        by_step: dict[_ChainStep, list[ChunkTransfer]] = {}
         for each in self._transfers:
             self._queue_prompt_nodes(each)
             if self._is_chained:
@@ -520,7 +520,7 @@ class _Replication:
                     transfer.queued.append(node)
             nodes = transfer.quorum.take()
 
-    def _take_steps(self, transfer: ChunkTransfer, allows: Callable[[NodeId, NodeId], bool]) -> list[_Step]:
+    def _take_steps(self, transfer: ChunkTransfer, allows: Callable[[NodeId, NodeId], bool]) -> list[_ChainStep]:
         """Take the holders whose turn it is out of the chunk's queue, and return how each gets the chunk.
 
         A holder waits as long as a possible source is getting the chunk and is not late.
@@ -541,7 +541,7 @@ class _Replication:
         for node in due:
             source = next((other for other in reversed(transfer.took_s) if allows(other, node)), None)
             keep = any(allows(node, other) for other in transfer.queued)
-            steps.append(_Step(node, source, keep, pass_on=node == transfer.forwarder))
+            steps.append(_ChainStep(node, source, keep, pass_on=node == transfer.forwarder))
         return steps
 
     def _start(self, node: NodeId, transfers: Sequence[ChunkTransfer], request: Coroutine[Any, Any, None]) -> None:
@@ -587,7 +587,7 @@ class _Replication:
                     if began is not None:
                         transfer.took_s[node] = now - began
 
-    async def _put(self, step: _Step, transfers: Sequence[ChunkTransfer]) -> None:
+    async def _put(self, step: _ChainStep, transfers: Sequence[ChunkTransfer]) -> None:
         """Store chunks durably on the node of `step`.
 
         Raises PeerError if the node cannot be reached, and StoreError if it cannot write the chunks.
@@ -607,7 +607,7 @@ class _Replication:
             async with self._turn(step, transfers):
                 await self._send_directly(step, transfers)
 
-    def _turn(self, step: _Step, transfers: Sequence[ChunkTransfer]) -> AbstractAsyncContextManager[None]:
+    def _turn(self, step: _ChainStep, transfers: Sequence[ChunkTransfer]) -> AbstractAsyncContextManager[None]:
         """Return a context in which the chunks may be sent directly."""
         size_bytes = sum(len(each.data) for each in transfers)
         return self._chunks.routes.first_step(step.node, size_bytes) if step.keep else nullcontext()
@@ -625,7 +625,7 @@ class _Replication:
             batch = [(transfer.address, transfer.data) for transfer in transfers]
             await self._chunks.store.put_many(batch, verify=False)
 
-    async def _copy_from(self, source: NodeId, step: _Step, transfers: Sequence[ChunkTransfer]) -> bool:
+    async def _copy_from(self, source: NodeId, step: _ChainStep, transfers: Sequence[ChunkTransfer]) -> bool:
         """Request the node of `step` to copy the chunks from `source`. Returns False if it did not get them there."""
         sizes = [len(transfer.data) for transfer in transfers]
         timeout_s = step_timeout_s(max(transfer.took_s[source] for transfer in transfers))
@@ -647,7 +647,7 @@ class _Replication:
         assert isinstance(reply, ChunksCopied)
         return reply.durable
 
-    async def _send_directly(self, step: _Step, transfers: Sequence[ChunkTransfer]) -> None:
+    async def _send_directly(self, step: _ChainStep, transfers: Sequence[ChunkTransfer]) -> None:
         addresses = b"".join(transfer.address.digest for transfer in transfers)
         copies = self._requested_copies
         request: Message

@@ -30,7 +30,7 @@ CATCH_UP_AFTER_S = 2.0
 HOLDER_LEFT = "holder_left"  # the reason of the only refusal that follows a commit
 
 
-class Writer(Protocol):
+class CopyWriter(Protocol):
     """The subset of `FileWriter` that `CountedCopies` uses."""
 
     chunks: ChunkManager
@@ -42,7 +42,7 @@ class Writer(Protocol):
 class CountedCopies:
     """Remembers on which nodes the chunks of one upload, or of one batch of files, were counted."""
 
-    def __init__(self, writer: Writer, needed: int, copies: int) -> None:
+    def __init__(self, writer: CopyWriter, needed: int, copies: int) -> None:
         """`needed` is the write quorum, and `copies` the target number of copies or 0 for the cluster's setting."""
         self._writer, self._needed, self._copies = writer, needed, copies
         self._began = asyncio.get_running_loop().time()

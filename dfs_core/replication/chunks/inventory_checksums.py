@@ -58,7 +58,7 @@ DOUBTS_PER_INTERVAL = 4
 RETRY_S = 5.0  # after a disk error
 
 
-class _Change:
+class _InventoryChange:
     """The effect of a chunk store operation in progress, which `InventoriedStore` fills in when it completes."""
 
     delta = 0  # +1 if the chunk was added, -1 if it was deleted
@@ -146,7 +146,7 @@ class Inventory:
     # -- changes
 
     @contextmanager
-    def changing(self, address: Address) -> Iterator[_Change]:
+    def changing(self, address: Address) -> Iterator[_InventoryChange]:
         """Wrap a chunk store operation on `address`, whose effect the caller records in the yielded object.
 
         Afterwards, the partition's checksum is updated. If the effect is uncertain, a recount is scheduled.
@@ -156,7 +156,7 @@ class Inventory:
         overlaps = address in self._changing
         self._changing[address] = self._changing.get(address, 0) + 1
         self._busy[partition] = self._busy.get(partition, 0) + 1
-        change = _Change()
+        change = _InventoryChange()
         try:
             yield change
         finally:
@@ -176,7 +176,7 @@ class Inventory:
             self._change_ended.set()
 
     @contextmanager
-    def changing_all(self, addresses: Sequence[Address]) -> Iterator[list[_Change]]:
+    def changing_all(self, addresses: Sequence[Address]) -> Iterator[list[_InventoryChange]]:
         """Wrap a chunk store operation on several chunks, like `changing` for each of `addresses`."""
         with ExitStack() as stack:
             yield [stack.enter_context(self.changing(address)) for address in addresses]

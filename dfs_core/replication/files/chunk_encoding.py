@@ -30,7 +30,7 @@ class Sealer(Protocol):
     def fingerprint(self, content: memoryview, epoch: int) -> bytes: ...
 
 
-class Frame(NamedTuple):
+class ZstdFrame(NamedTuple):
     """A zstd frame with a chunk's content. If it is a delta, it has `bases`, and `delta_cost` as in `ChunkRef`."""
 
     data: bytes
@@ -43,7 +43,7 @@ class Encoding:
     """How to store one chunk. With the defaults, its content is stored as it is."""
 
     compresses: bool = False  # compress the content if that saves space
-    frame: Frame | None = None  # store this frame, which was already made
+    frame: ZstdFrame | None = None  # store this frame, which was already made
     unchanged: ChunkRef | None = None  # store nothing, because this chunk has the same content
     fingerprint: bytes = b""  # of the content, if it is already known
     reused: Sequence[ChunkPlacement] = ()  # the copies of the existing chunks that `frame` or `unchanged` depends on
@@ -67,7 +67,7 @@ def encode_chunk(
     """
     content, frame = memoryview(buffer)[:length], encoding.frame
     if frame is None and encoding.compresses and (data := compress(content)) is not None:
-        frame = Frame(data)
+        frame = ZstdFrame(data)
     stored, stored_length = (buffer, length) if frame is None else (memoryview(frame.data), len(frame.data))
     target = None if into is None else into[: sealed_size(stored_length)]
     sealed = sealer.seal_chunk(stored, stored_length, epoch, target)

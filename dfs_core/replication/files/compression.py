@@ -31,7 +31,7 @@ class FileEncoder(Protocol):
     def release(self) -> None: ...
 
 
-class _Writer(Sealer, Protocol):
+class _SealingWriter(Sealer, Protocol):
     chunks: ChunkManager
 
 
@@ -58,12 +58,14 @@ class Compression:
         """Return whether deltas may be stored. Raises the feature level if the setting is on and all nodes know it."""
         return self.is_enabled() and await self._enable()
 
-    async def encoder(self, writer: _Writer, key: str, size: int, epoch: int, needed: int, copies: int) -> FileEncoder:
+    async def encoder(
+        self, writer: _SealingWriter, key: str, size: int, epoch: int, needed: int, copies: int
+    ) -> FileEncoder:
         """Return the encoder for one upload. The arguments are as for `encoders`."""
         return (await self.encoders(writer, [(key, size)], epoch, needed, copies)).get(0) or _FirstVersion(self)
 
     async def encoders(
-        self, writer: _Writer, files: Sequence[tuple[str, int]], epoch: int, needed: int, copies: int
+        self, writer: _SealingWriter, files: Sequence[tuple[str, int]], epoch: int, needed: int, copies: int
     ) -> dict[int, FileEncoder]:
         """Return, by position, an encoder for each of `files` that replaces a version which may be of use.
 

@@ -31,7 +31,7 @@ from dfs_core.model.manifest import ChunkRef
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.outgoing_chunks import ChunkPlacement
 from dfs_core.replication.chunks.transfer_limits import Budget
-from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, Frame, Sealer
+from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, Sealer, ZstdFrame
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.store.blocking_io import finish_in_thread
 from dfs_core.util.batcher import Batcher
@@ -315,7 +315,7 @@ def _as_bytes(view: memoryview) -> bytes:
 
 def _smallest_frame(
     content: memoryview, candidates: Mapping[ChunkRef, bytes], near: Sequence[ChunkRef]
-) -> Frame | None:
+) -> ZstdFrame | None:
     """Return a delta against some of `candidates` if it pays off, else the compressed content if that was tried.
 
     Each delta repeats all changes since its bases were stored. Once the deltas against these bases have together cost
@@ -337,8 +337,8 @@ def _smallest_frame(
         alone = compress(content)
         alone_cost = len(alone or content)
     if 2 * own_cost <= alone_cost and cost <= alone_cost and _decodes_to(content, delta, base_contents):
-        return Frame(delta, bases, cost)
-    return Frame(alone) if alone else None
+        return ZstdFrame(delta, bases, cost)
+    return ZstdFrame(alone) if alone else None
 
 
 def _decodes_to(content: memoryview, delta: bytes, bases: Sequence[bytes]) -> bool:

@@ -44,7 +44,7 @@ from dfs_core.model.layout import LEVEL_PLANNED_PURGES
 from dfs_core.model.manifest import ChunkRef, Head, Part, check_parts, encode_page
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.chunk_batch import Progress
-from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, Frame, encode_chunk
+from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, ZstdFrame, encode_chunk
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader, OpenVersion
@@ -414,7 +414,7 @@ class FileRepairer:
             delta = await asyncio.to_thread(make_delta, memoryview(buffer)[: ref.length], bases)
             if len(delta) != ref.frame_length:
                 return False
-            encoding = Encoding(frame=Frame(delta))
+            encoding = Encoding(frame=ZstdFrame(delta))
         _, sealed = await asyncio.to_thread(encode_chunk, self._writer, buffer, ref.length, epoch, encoding)
         if sealed.address.digest != ref.address:
             return False

@@ -45,7 +45,7 @@ FULL_POLL_S = 0.05  # the poll interval while too many proposals are pending
 COMMAND_OVERHEAD_BYTES = 16
 
 
-class Log(Protocol):
+class ProposalLog(Protocol):
     """The methods of `Consensus` that `Proposals` uses. This is a protocol to avoid a circular import."""
 
     @property
@@ -88,7 +88,7 @@ class Proposals:
     outcome is unknown (OutcomeUnknown) until `Consensus.settle` determines it.
     """
 
-    def __init__(self, consensus: Log, peers: Mesh, clock: Clock) -> None:
+    def __init__(self, consensus: ProposalLog, peers: Mesh, clock: Clock) -> None:
         self._consensus, self._peers, self._clock = consensus, peers, clock
         self._pending: deque[_Proposal] = deque()
         self._waiting: dict[bytes, _Proposal] = {}

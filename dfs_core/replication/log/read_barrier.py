@@ -21,7 +21,7 @@ CONCURRENCY = 2  # batches of reads in flight; with one, two alternating clients
 _RETRY_S = 0.02
 
 
-class Log(Protocol):
+class BarrierLog(Protocol):
     """The methods of `Consensus` that `ReadBarrier` uses. This is a protocol to avoid a circular import."""
 
     @property
@@ -34,7 +34,7 @@ class Log(Protocol):
 class ReadBarrier:
     """The reads of one node that wait for the leader's commit index, and then for the entries up to it."""
 
-    def __init__(self, log: Log) -> None:
+    def __init__(self, log: BarrierLog) -> None:
         self._log = log
         self._batcher: Batcher[None, int] = Batcher(self._fetch, concurrency=CONCURRENCY)
         self._in_flight: list[asyncio.Timeout] = []

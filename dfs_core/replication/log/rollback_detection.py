@@ -49,7 +49,7 @@ _CHECK_BYTES, _NUMBER_BYTES = 16, 8
 _log = logging.getLogger(__name__)
 
 
-class _Stamp(msgspec.Struct, frozen=True, array_like=True):
+class _StartFileAttributes(msgspec.Struct, frozen=True, array_like=True):
     """The attributes of the file `node.start` as it was written, which reveal if it was replaced by a copy.
 
     A copy has a different inode, or a birth time after the recorded ctime. On a file system without birth times, a
@@ -72,7 +72,7 @@ class _StartRecord(msgspec.Struct, frozen=True, array_like=True):
     """
 
     number: int = 0
-    stamp: _Stamp | None = None  # of `node.start`; None if unknown
+    stamp: _StartFileAttributes | None = None  # of `node.start`; None if unknown
 
 
 class StartCounter:
@@ -182,7 +182,7 @@ class StartCounter:
         self._stamp.refresh()
 
 
-def stamp_of(path: Path) -> _Stamp | None:
+def stamp_of(path: Path) -> _StartFileAttributes | None:
     """Return the attributes that distinguish the file at `path` from a copy of it.
 
     Returns None if the file is inaccessible, or if its file system does not preserve them across mounts.
@@ -193,7 +193,7 @@ def stamp_of(path: Path) -> _Stamp | None:
             return None
     except OSError:
         return None
-    return _Stamp(
+    return _StartFileAttributes(
         stat_result.st_ino,
         stat_result.st_ctime_ns,
         stat_result.st_nlink,

@@ -106,7 +106,7 @@ STEP_LISTS = 64  # partitions whose chunk lists are requested in one step
 ITEMS_MAX = 65_536
 
 
-class _Comparison(NamedTuple):
+class _PartitionComparison(NamedTuple):
     """The checksums of a partition's references and nodes when its lists were compared, and the fewest copies found."""
 
     total: PartitionSum
@@ -220,7 +220,7 @@ class Audit:
         self._counted_at: dict[NodeId, float] = {}  # when each node last reported a partition
         self._differing: dict[int, ExpectedSummary | None] = {}  # due partitions whose lists must be compared
         self._summarized: set[int] = set()  # partitions whose under-replicated chunks are not listed by address
-        self._listed: dict[int, _Comparison] = {}
+        self._listed: dict[int, _PartitionComparison] = {}
         self._searches: dict[frozenset[NodeId], _Search] = {}
         self._complete: dict[int, Layout] = {}  # the last layout under which each partition was complete
         self._truncated: set[int] = set()  # partitions whose chunk lists were truncated
@@ -522,7 +522,7 @@ class Audit:
             finding, advice[partition] = _compare(each, counting, lists, under, while_offline, of_snapshots)
             sums = {node: sum_of(lists[node]) if node in lists else each.sum_of(node) for node in counting}
             total = sum_of(address for address, _ in each.chunks)
-            self._listed[partition] = _Comparison(total, sums, min(finding.by_copies, default=0))
+            self._listed[partition] = _PartitionComparison(total, sums, min(finding.by_copies, default=0))
             self._store_finding(partition, finding)
         self._record(advice, under)
         return advice

@@ -43,7 +43,7 @@ from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
 from dfs_core.replication.log.changes import LogChanges
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, FORMAT_WHOLE, Root, combine
+from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, FORMAT_WHOLE, RootChunk, combine
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.replication.vault_receipts import VaultReceipts
 from dfs_core.replication.workers.snapshot_base import (
@@ -89,7 +89,7 @@ class _ParityChunk(NamedTuple):
     size: int
 
 
-class _FileSource:
+class _SnapshotFileSource:
     """Adapts a local file to the `ByteSource` interface that an upload reads from."""
 
     def __init__(self, file: BinaryFile) -> None:
@@ -171,7 +171,7 @@ class SnapshotMaker:
         request = UploadRequest(SNAPSHOT_KEY, snapshot_id, size, 0, 0)
         upload = Upload(self._writer, request, epoch, chunk_bytes, lambda *_: None)
         try:
-            source = _FileSource(file)
+            source = _SnapshotFileSource(file)
             await upload.read_stream(await self._writer.first_section(request, source, chunk_bytes), source)
             last = await upload.last_page()
             earlier = await asyncio.to_thread(self._catalog.pages, snapshot_id.digest)
@@ -179,7 +179,7 @@ class SnapshotMaker:
             group = group_size(upload.stats.chunks)
             parities, parity_as_of = await self._store_parity(file, chunk_bytes, group, epoch, needed)
             number = await asyncio.to_thread(self._catalog.next_snapshot_number, used)
-            root = Root(
+            root = RootChunk(
                 format=FORMAT_SEGMENT if segment else FORMAT_WHOLE,
                 taken_at=info.index,
                 term=info.term,
@@ -276,7 +276,7 @@ class SnapshotMaker:
         return as_of
 
 
-def pages_from_root(root: Root, address: Address, root_bytes: int, deleted: int) -> list[ManifestPage]:
+def pages_from_root(root: RootChunk, address: Address, root_bytes: int, deleted: int) -> list[ManifestPage]:
     """Rebuild the manifest pages of a snapshot from its root, which is stored at `address` in `root_bytes` bytes.
 
     The pages only reference the chunks; the secrets are in the root. `deleted` is for the snapshot's `SnapshotNote`.
@@ -297,7 +297,7 @@ def _blocks(file: BinaryIO, size: int, count: int) -> list[bytes]:
     return [block for _ in range(count) if (block := file.read(size))]
 
 
-def _encoded(root: Root) -> bytes:
+def _encoded(root: RootChunk) -> bytes:
     plain = msgspec.msgpack.encode(root)
     if len(plain) > ROOT_BYTES_MAX - ROOT_OVERHEAD_BYTES:
         raise StoreError(

@@ -34,7 +34,7 @@ from dfs_core.replication.files.chunk_encoding import sealed_size
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.snapshot_content import FORMAT_DELTA, Root, StoredContent, open_snapshot_root
+from dfs_core.replication.snapshot_content import FORMAT_DELTA, RootChunk, StoredContent, open_snapshot_root
 from dfs_core.replication.snapshot_segments import decode_entries, encode_entries
 
 _log = logging.getLogger(__name__)
@@ -55,8 +55,8 @@ class Segment(NamedTuple):
     size: int
     effects: bytes
     reverted: list[RecordedVersion]
-    base: Root
-    earlier: list[Root]
+    base: RootChunk
+    earlier: list[RootChunk]
     base_deleted: int  # for the `SnapshotNote`
     pages: Sequence[ManifestPage]  # list the chunks and parity chunks of the stored parts
     as_of: int  # the log index as of which their copies were confirmed
@@ -67,7 +67,7 @@ def addresses_in(pages: Sequence[ManifestPage]) -> list[Address]:
     return list(dict.fromkeys(Address(each) for page in pages for each in split_addresses(page.addresses)))
 
 
-def pages_of(parts: Sequence[Root]) -> list[ManifestPage]:
+def pages_of(parts: Sequence[RootChunk]) -> list[ManifestPage]:
     """Return unnumbered manifest pages that reference the chunks of these parts. The secrets are in the root."""
 
     def page(chunks: Sequence[tuple[bytes, int]]) -> ManifestPage:
@@ -143,7 +143,7 @@ class SegmentMaker:
 
     async def _find_previous(
         self, state: CatalogState, secrets: ClusterSecrets, epoch: int
-    ) -> tuple[Root, SnapshotNote] | None:
+    ) -> tuple[RootChunk, SnapshotNote] | None:
         """Return the root and the note of the last snapshot, or None if the next one must not extend it."""
         catalog = self._catalog
         kept = await asyncio.to_thread(catalog.snapshots)
@@ -176,7 +176,7 @@ class SegmentMaker:
             await self._levels.raise_if_supported(LEVEL_LOG_SEGMENTS)
         return await asyncio.to_thread(self._catalog.level) >= LEVEL_LOG_SEGMENTS
 
-    async def _stored_entries(self, root: Root, after: int) -> list[LogEntry]:
+    async def _stored_entries(self, root: RootChunk, after: int) -> list[LogEntry]:
         """Fetch the entries of the segment of `root`, which follow the log index `after`."""
         content = StoredContent(root, self._writer.chunks.fetcher.fetch, self._context.cluster)
         return [entry async for entries in decode_entries(content.read, after) for entry in entries]

@@ -21,7 +21,7 @@ from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.disk import presence
-from dfs_core.encoding.commands import AnyCommand, Found, SecretEpoch, SetSetting, encode_batch, encode_command
+from dfs_core.encoding.commands import AnyCommand, FoundCluster, SecretEpoch, SetSetting, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import (
     InvalidInput,
@@ -191,7 +191,7 @@ def init(
             state="joined",
             addresses=[],
         )
-        commands: list[AnyCommand] = [Found(token(16), cluster.digest, founder, copies, chunk_bytes)]
+        commands: list[AnyCommand] = [FoundCluster(token(16), cluster.digest, founder, copies, chunk_bytes)]
         commands.append(_first_epoch(secrets, token(16)))
         commands += [SetSetting(token(16), name, value) for name, value in cluster_settings.items()]
         _write_first_entry(directory.path / "log.sqlite", identity.node_id, commands)

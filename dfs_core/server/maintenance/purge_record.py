@@ -21,7 +21,7 @@ DOCUMENT = "erasure"
 RETRY_S = 60.0
 
 
-class _Document(msgspec.Struct, frozen=True):
+class _PurgeDocument(msgspec.Struct, frozen=True):
     """The content of `DOCUMENT`. Release 0.13.0 saved only the first four fields."""
 
     deleted: int = 0  # `Applier.deleted_versions`
@@ -47,7 +47,7 @@ class PurgeRecord:
         self._applier = applier
         self._on_scheduled = on_scheduled
         data = state.get(DOCUMENT)
-        saved = msgspec.msgpack.decode(data, type=_Document) if data else _Document(has_purges=False)
+        saved = msgspec.msgpack.decode(data, type=_PurgeDocument) if data else _PurgeDocument(has_purges=False)
         self._saved = saved
         now = LogMoment(applier.applied_index, applier.log_ms)
         self.scheduled = min(LogMoment(saved.index, saved.log_ms), now)  # the catalog may have been rolled back
@@ -101,9 +101,9 @@ class PurgeRecord:
             self.is_requested = False
             self.update()
 
-    def _document(self) -> _Document:
+    def _document(self) -> _PurgeDocument:
         deleted = 0 if self._later.entry else self._deleted  # 0 makes any release schedule a second erasure at startup
-        return _Document(deleted, *self.scheduled, self.is_requested, self.has_purges)
+        return _PurgeDocument(deleted, *self.scheduled, self.is_requested, self.has_purges)
 
     async def run(self) -> None:
         """Save the record whenever it has changed, also while erasing is paused or busy. Runs until cancelled."""

@@ -84,7 +84,7 @@ from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, Log
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.member_list import record_of
-from dfs_core.replication.snapshot_content import Root, open_snapshot_root, unpack_snapshot
+from dfs_core.replication.snapshot_content import RootChunk, open_snapshot_root, unpack_snapshot
 from dfs_core.replication.workers.catalog_snapshots import pages_from_root
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
 from dfs_core.server.creation.cluster_init import capacity_to_offer, load_or_create_identity
@@ -131,7 +131,7 @@ class RescuedCatalog:
 
     pointer: Candidate
     snapshot: SnapshotInfo
-    root: Root
+    root: RootChunk
     root_bytes: int  # encrypted
     passed_over: tuple[str, ...]  # the newer snapshots that were skipped, each with the reason
 

@@ -35,7 +35,7 @@ from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, SnapshotPointer
 from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, PeerError, StoreFull
 from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
-from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, Root, open_snapshot_root, unpack_snapshot
+from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, RootChunk, open_snapshot_root, unpack_snapshot
 from dfs_core.server.recovery.arrival_order import Arrival, combined, in_order_of_arrival
 from dfs_core.server.recovery.directory_catalogs import copy_catalog
 from dfs_core.server.recovery.vault_sources import DirectVaultSource, MissingDisk, VaultSource
@@ -279,7 +279,7 @@ class VaultSnapshots:
                 return found
         raise IntegrityError("the root chunk of a catalog snapshot does not belong to this cluster")
 
-    def _open(self, sealed: bytes | bytearray, number: int) -> Root:
+    def _open(self, sealed: bytes | bytearray, number: int) -> RootChunk:
         return open_snapshot_root(sealed, secrets=self._sheet.secrets, cluster=self._sheet.cluster, number=number)
 
     def _why_none(self) -> str:
@@ -468,7 +468,7 @@ class VaultSnapshots:
         )
 
 
-def _snapshot_of(arrival: Arrival, number: int, epoch: int, content: Root, now_ms: int) -> VaultSnapshot:
+def _snapshot_of(arrival: Arrival, number: int, epoch: int, content: RootChunk, now_ms: int) -> VaultSnapshot:
     """Describe a snapshot. Its own time is impossible if that is after its arrival by this clock and the vault's."""
     since_ms = arrival.arrived_ms or content.taken_ms
     arrived_by_ms = now_ms - int(min(arrival.age_s * 1000, now_ms) if arrival.age_s > 0 else 0)
@@ -539,7 +539,7 @@ def overview_indexes(count: int) -> list[int]:
     return sorted(count - 1 - age for age in ages)
 
 
-def _check_room(root: Root, directory: Path) -> None:
+def _check_room(root: RootChunk, directory: Path) -> None:
     """Raise StoreFull unless the snapshot fits into `directory`, so that a forged root cannot fill the disk."""
     size = root.size
     if root.base and root.format == FORMAT_SEGMENT:

@@ -1,6 +1,6 @@
 """Second rows, which follow a command of the remedy where the kind's first row removes the cause in another way."""
 
-from dfs_core.client.sync_service.connections import Connection
+from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.problems import advice
 from tests.cluster.problems import cluster_rows, follow_up_rows, health_rows, task_rows
@@ -11,7 +11,7 @@ from tests.support.virtual_time import advance
 
 
 async def report_folder(world, result):
-    await Connection(world.client).send(ReportFolder("1", "/letters", "letters", result=result, error="why"))
+    await SharedClient(world.client).send(ReportFolder("1", "/letters", "letters", result=result, error="why"))
 
 
 @row("no_majority")

@@ -11,7 +11,7 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
-from dfs_core.client.sync_service.connections import Connection
+from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.errors import InvalidInput, NotFound
@@ -155,7 +155,7 @@ async def test_a_failing_folder_alerts_while_its_machine_is_off_and_names_only_t
     monkeypatch.setattr(alert_conditions, "DAY_S", 2.0 * OUT_S)
     desktop = node_in(own_world, "n3")
     report = ReportFolder("1", "/home/letters", "letters", result="failing", error="Permission denied")
-    await Connection(await own_world.client_of(desktop)).send(report)
+    await SharedClient(await own_world.client_of(desktop)).send(report)
     await advance_until(own_world.client.remembered_folders)
     await own_world.stop(desktop)
     await advance_until(lambda: any("a synced folder on n3 is not up to date" in text for text in sent))
@@ -394,7 +394,7 @@ async def sent_by_one(internet, own_world):
 
 
 async def report_folder(world, name, result, error=""):
-    await Connection(world.client).send(ReportFolder(name, f"/home/{name}", name, "host", result=result, error=error))
+    await SharedClient(world.client).send(ReportFolder(name, f"/home/{name}", name, "host", result=result, error=error))
 
 
 async def test_a_waiting_folder_hides_no_other_even_if_it_is_muted(own_world, sent_by_one):

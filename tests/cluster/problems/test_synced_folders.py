@@ -13,7 +13,7 @@ from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
 from dfs_core.client.folders.plan import missing_disks
 from dfs_core.client.sync_service import reporter, worker
 from dfs_core.client.sync_service.config import NodeTarget
-from dfs_core.client.sync_service.connections import Connection
+from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.disk.mounts import Mount
 from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.encoding.synced_folder_messages import ReportFolder, ReportFolderRemoved
@@ -161,9 +161,9 @@ async def test_a_node_without_a_leader_accepts_no_error_and_no_removal_of_an_unk
     await advance_until(lambda: other.full.consensus.leader is None)
     client = await world.client_of(other)
     with pytest.raises(NoMajority):
-        await Connection(client).send(ReportFolder("1", "/a", "a", result="failing", error="too few copies"))
+        await SharedClient(client).send(ReportFolder("1", "/a", "a", result="failing", error="too few copies"))
     with pytest.raises(NoMajority):
-        await Connection(client).send(ReportFolderRemoved("1"))
+        await SharedClient(client).send(ReportFolderRemoved("1"))
     assert await client.remembered_folders() == []
 
 
@@ -172,7 +172,7 @@ async def test_the_question_of_a_dead_node_lasts_until_the_owner_forgets_it(worl
     await world.join("full")
     await advance_until(lambda: len(world.node.voters) == 3)
     client = await world.client_of(other)
-    await Connection(client).send(ReportFolder("1", "/a", "a", "desk", result="waiting", error="missing"))
+    await SharedClient(client).send(ReportFolder("1", "/a", "a", "desk", result="waiting", error="missing"))
     task = asyncio.create_task(FolderAnnouncement(client, WatchedFolder("/a", "a", waits_on="desk")).run())
     await advance_until(lambda: world.node.context.reports[other.node_id].waiting)
     await world.stop(other)
@@ -189,9 +189,9 @@ async def test_two_machines_with_one_folder_and_one_host_name_have_a_problem_eac
     report = ReportFolder("1", "/a", "a", "raspberrypi", result="waiting", error="missing")
     async with Client.connect_tls(reach.operator_dir, reach.connect) as laptop:
         for client in (world.client, laptop):
-            await Connection(client).send(report)
+            await SharedClient(client).send(report)
     assert len({each.summary for each in await listed_on(world.node, "folder_waiting")}) == 2
-    await Connection(world.client).send(replace(report, result="synced"))
+    await SharedClient(world.client).send(replace(report, result="synced"))
     (problem,) = await listed_on(world.node, "folder_waiting")
     assert "on laptop" in problem.summary
 
@@ -271,9 +271,9 @@ async def test_the_owner_forgets_folders_and_a_removed_machine_takes_its_own_alo
     reach = await as_operator(world, "laptop")
     async with Client.connect_tls(reach.operator_dir, reach.connect) as laptop:
         for client, name in ((world.client, "a"), (laptop, "a"), (laptop, "b"), (laptop, "c")):
-            await Connection(client).send(ReportFolder(name, f"/{name}", name, result="failing", error="\x1b" * 9999))
+            await SharedClient(client).send(ReportFolder(name, f"/{name}", name, result="failing", error="\x1b" * 9999))
         with pytest.raises(InvalidInput, match="at most 3"):
-            await Connection(laptop).send(ReportFolder("d", "/d", "d"))
+            await SharedClient(laptop).send(ReportFolder("d", "/d", "d"))
         with pytest.raises(NotAllowed):
             await laptop.forget_folders("laptop")
     problems = await listed_on(world.node, "folder_failing")

@@ -10,7 +10,7 @@ from dfs_tui.cluster.connect import LazySource, attached
 from dfs_tui.cluster.events import LinkLost
 from dfs_tui.cluster.read_only_source import ReadOnlySource
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.state import ConnectionState
 from tests.tui.app_driver import dashboard, screen_lines
 from tests.tui.generated.source import GeneratedClient
 from tests.tui.worlds import PinnedClock
@@ -198,7 +198,7 @@ def hints(drive):
 
 
 async def lost(drive):
-    await drive.until(lambda: drive.app.bridge.view.connection is Connection.LOST)
+    await drive.until(lambda: drive.app.bridge.view.connection is ConnectionState.LOST)
     await drive.look()
 
 

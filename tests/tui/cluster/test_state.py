@@ -6,7 +6,7 @@ import pytest
 
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Direction, ProcessState, TransferState
-from dfs_tui.cluster.state import Connection, reduce
+from dfs_tui.cluster.state import ConnectionState, reduce
 from dfs_tui.transfers.state import UploadProgress
 from tests.tui.values import replace, transfer_of
 from tests.tui.worlds import IDS, healthy, local, report, view_of
@@ -20,7 +20,7 @@ def lose(view, *names, now=10.0, reason="connection reset"):
 
 def test_a_lost_cluster_keeps_its_last_data_with_its_age():
     view = lose(healthy(now=5.0), *IDS)
-    assert view.connection is Connection.LOST
+    assert view.connection is ConnectionState.LOST
     assert view.freshest is not None
     assert view.age_s(19.0) == 14.0
 
@@ -52,13 +52,13 @@ def test_a_cluster_whose_nodes_are_all_stopped_is_stopped_and_not_lost():
     view = reduce(healthy(), events.LocalNodesListed(tuple(local(n, ProcessState.STOPPED) for n in IDS)), 1.0)
     for name in IDS:
         view = reduce(view, events.LinkDropped(name), 1.0)
-    assert view.connection is Connection.STOPPED
+    assert view.connection is ConnectionState.STOPPED
     assert view.reports
 
 
 def test_a_source_that_gave_up_shows_its_reason_until_it_works():
     view = view_of(events.SourceOpened("local", can_run_nodes=True), events.SourceFailed("port 3000 is in use"))
-    assert (view.connection, view.failure) == (Connection.FAILED, "port 3000 is in use")
+    assert (view.connection, view.failure) == (ConnectionState.FAILED, "port 3000 is in use")
     assert reduce(view, events.LinkOpened("n1"), 1.0).failure == ""
 
 

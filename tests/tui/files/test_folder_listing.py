@@ -9,7 +9,7 @@ from dfs_tui.cluster.events import KeyRemoved, KeyStored
 from dfs_tui.files import folder_listing
 from dfs_tui.files.folder_listing import FOLDER_SORTS, PARENT, FolderList, folder_cells, folder_summary
 from dfs_tui.files.state import KeyIndex, Order
-from dfs_tui.files.target_copies_lookup import TargetCopies
+from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 from dfs_tui.widgets import filter as filters
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import entry_of
@@ -96,7 +96,9 @@ def test_copies_are_compared_with_the_target_of_the_nearest_folder():
     folders, index = made()
 
     def shown(**chosen: int) -> dict[str, str]:
-        folders.target_copies = TargetCopies(3, {path.replace("_", "/"): number for path, number in chosen.items()})
+        folders.target_copies = TargetCopiesLookup(
+            3, {path.replace("_", "/"): number for path, number in chosen.items()}
+        )
         rows = [row for row in folders.rows(index) if row != PARENT]
         return {row: text_of(folder_cells(row, folders, WALL_S, ASCII, stale=False)["copies"]) for row in rows}
 
@@ -105,7 +107,7 @@ def test_copies_are_compared_with_the_target_of_the_nearest_folder():
     assert shown(a=4, a_y=2)["a/"] == "###."
     assert shown(a=2, a_y_1=3)["a/"] == "##.", "a single file"
     assert shown(a0=1) == {"a/": "##.", "a0": "#", "b/": "###"}
-    folders.target_copies = TargetCopies(3, {"a": 2})
+    folders.target_copies = TargetCopiesLookup(3, {"a": 2})
     said = ["".join(map(text_of, summary(row, folders))) for row in ("a/", "b/")]
     assert "target  2  set here" in said[0]
     assert "target  3  cluster setting" in said[1]

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from dfs_core.client import KeyEntry
 from dfs_tui.files import key_index
-from dfs_tui.files.key_index import KeySequence, KeyTable
+from dfs_tui.files.key_index import KeyEntryTable, KeySequence
 from tests.tui.values import entry_of, replace
 from tests.tui.worlds import index_of
 
@@ -26,7 +26,7 @@ def entry(key: str, size: int = 1) -> KeyEntry:
 
 @given(st.lists(st.one_of(st.tuples(NAMES, st.integers(-1, 9)), st.lists(NAMES, max_size=7).map(sorted)), max_size=20))
 def test_the_table_behaves_like_a_dictionary(steps):
-    table, wanted = KeyTable(), dict[str, KeyEntry]()
+    table, wanted = KeyEntryTable(), dict[str, KeyEntry]()
     for step in steps:
         if isinstance(step, list):
             page = [entry(key) for key in step]
@@ -52,7 +52,7 @@ def test_the_table_behaves_like_a_dictionary(steps):
 
 
 def test_rows_are_found_in_any_order():
-    table = KeyTable()
+    table = KeyEntryTable()
     table.update({key: entry(key) for key in "edcba"})
     for positions in (range(5), range(5)[::-1], [3, 0, 4]):
         rows = KeySequence(table, positions)
@@ -65,7 +65,7 @@ def test_rows_are_found_in_any_order():
 
 
 def test_impossible_names_and_numbers_do_no_harm():
-    table = KeyTable()
+    table = KeyEntryTable()
     table["a"] = entry("a", 1 << 70)
     table["a\0b"] = entry("a\0b")
     assert not table.add([entry("b\0c")])

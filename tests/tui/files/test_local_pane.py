@@ -10,7 +10,7 @@ import pytest
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.read_only_source import ReadOnlySource
-from dfs_tui.cluster.source import Source, SystemClock
+from dfs_tui.cluster.source import ClusterSource, SystemClock
 from dfs_tui.local_pane import tasks
 from dfs_tui.local_pane.state import Comparison
 from tests.tui.app_driver import dashboard
@@ -39,7 +39,7 @@ def write(path, text, at_ns=OLD_NS):
 @asynccontextmanager
 async def beside(world, *, read_only=False):
     """Keys shows the folder of this test, and `m` was pressed."""
-    source: Source = attached(SystemClock(), control=str(world.control))
+    source: ClusterSource = attached(SystemClock(), control=str(world.control))
     source = ReadOnlySource(source) if read_only else source
     async with dashboard(source=source, clock=SystemClock(), folders=True) as drive:
         drive.app.read_only = read_only

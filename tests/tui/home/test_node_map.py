@@ -8,7 +8,7 @@ from rich.cells import cell_len
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import reduce
 from dfs_tui.home.cards import card
-from dfs_tui.home.diagram import Wire, diagram
+from dfs_tui.home.diagram import WireStyle, diagram
 from dfs_tui.home.layouts import CARDS_MAX, lay_out
 from dfs_tui.home.node_map import connection_strip
 from dfs_tui.nodes.metrics_history import Traffic
@@ -58,14 +58,14 @@ def test_each_state_of_a_line_has_its_own_shape_and_arrows_move_with_the_data():
     def line(*how):
         return two_nodes(*how)[1][16:32]
 
-    assert line(Wire(PairState.IDLE)) == "-" * 16
-    assert line(Wire(PairState.BROKEN)) == "...... X ......."
-    assert [line(Wire(PairState.BUSY), frame) for frame in (0, 1)] == ["=====>=====>====", ">=====>=====>==="]
-    assert line(Wire(PairState.BUSY, backwards=True), 1) == "===<=====<=====<"
+    assert line(WireStyle(PairState.IDLE)) == "-" * 16
+    assert line(WireStyle(PairState.BROKEN)) == "...... X ......."
+    assert [line(WireStyle(PairState.BUSY), frame) for frame in (0, 1)] == ["=====>=====>====", ">=====>=====>==="]
+    assert line(WireStyle(PairState.BUSY, backwards=True), 1) == "===<=====<=====<"
 
 
 def test_a_card_counts_only_the_space_that_its_disk_has_left_and_keeps_its_shape_with_any_name():
-    lines = two_nodes(Wire(PairState.IDLE), glyphs=UNICODE, name="写真 e\u0301\x1b[31m and more")
+    lines = two_nodes(WireStyle(PairState.IDLE), glyphs=UNICODE, name="写真 e\u0301\x1b[31m and more")
     assert "75%" in lines[1]
     assert [cell_len(line) for line in lines] == [48] * 3
     assert "\x1b" not in lines[0]

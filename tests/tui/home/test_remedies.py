@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from dfs_core.client import Client
-from dfs_core.client.sync_service.connections import Connection
+from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.disk import mounts
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, UNREACHABLE
@@ -155,7 +155,9 @@ async def test_a_request_ends_the_problem_and_another_machine_gets_the_command(o
 @pytest.mark.real_time
 async def test_a_folder_that_this_user_does_not_sync_leads_to_its_record_which_can_be_forgotten(own_world):
     for name, result in (("a", "synced"), ("b", "failing")):
-        await Connection(own_world.client).send(ReportFolder(name, f"/{name}", name, result=result, error="disk full"))
+        await SharedClient(own_world.client).send(
+            ReportFolder(name, f"/{name}", name, result=result, error="disk full")
+        )
     async with attached(own_world) as drive:
         await start_remedy(drive, "folder_failing")
         await drive.sees("/b is synced with b/")

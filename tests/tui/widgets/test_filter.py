@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfs_tui.files.key_index import KeyTable
+from dfs_tui.files.key_index import KeyEntryTable
 from dfs_tui.widgets.cells import Column, Row, cell
 from dfs_tui.widgets.filter import Ordering, example, parse, parse_rows, parse_size, rank
 from tests.tui.values import entry_of, matches
@@ -59,7 +59,7 @@ def test_a_filter_selects_these_rows(text, keys):
 @given(st.lists(st.sampled_from(["raw", "!2024", "~ph", "size>1g", "photos", "BEACH", "age<1d"]), max_size=3))
 def test_short_and_long_filters_select_the_same_rows(parts):
     wanted = parse(" ".join(parts))
-    entries = KeyTable()
+    entries = KeyEntryTable()
     entries.update({entry.key: entry for entry in KEYS})
     found = {entries.name(at) for at in wanted.select(entries, NOW)}
     assert found == {entry.key for entry in KEYS if matches(wanted, entry, NOW)}

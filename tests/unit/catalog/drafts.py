@@ -10,7 +10,7 @@ from dfs_core.encoding.commands import (
     Commit,
     Condemn,
     Forget,
-    Found,
+    FoundCluster,
     KeepSnapshot,
     ManifestPage,
     Refer,
@@ -42,7 +42,7 @@ class Drafts:
         return replace(known, **values)
 
     def found(self, **values):
-        known = Found(self.bytes(), cluster=self.bytes(), founder=self.founder, copies=3, chunk_bytes=65_536)
+        known = FoundCluster(self.bytes(), cluster=self.bytes(), founder=self.founder, copies=3, chunk_bytes=65_536)
         return replace(known, **values)
 
     def admit(self, member=None, **values):

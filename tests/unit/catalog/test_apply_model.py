@@ -19,7 +19,7 @@ from dfs_core.encoding.commands import (
     Commit,
     Condemn,
     Forget,
-    Found,
+    FoundCluster,
     ManifestPage,
     Outcome,
     Refer,
@@ -182,7 +182,7 @@ class CatalogMachine(RuleBasedStateMachine):
         self.ids = 0
         self.sent: list[tuple[object, Outcome]] = []
         self.before: tuple[set[bytes], dict[str, int]] = set(), {}
-        self.apply(Found(self.fresh(), bytes(16), FOUNDER, 3, 2**20))
+        self.apply(FoundCluster(self.fresh(), bytes(16), FOUNDER, 3, 2**20))
 
     def teardown(self) -> None:
         if not hasattr(self, "applier"):

@@ -17,13 +17,13 @@ from dfs_core.catalog.snapshot import write_snapshot
 from dfs_core.crypto.recovery import RecoverySheet, seal_root
 from dfs_core.crypto.seal import seal, seal_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.encoding.commands import Commit, Found, ManifestPage, Remove, encode_batch, encode_command
+from dfs_core.encoding.commands import Commit, FoundCluster, ManifestPage, Remove, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import MemberRecord
 from dfs_core.model.chunking import padded_size
 from dfs_core.model.ids import Address, ClusterId, VersionId
 from dfs_core.model.manifest import ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.model.raft_types import COMMAND, LogEntry
-from dfs_core.replication.snapshot_content import Root
+from dfs_core.replication.snapshot_content import RootChunk
 from dfs_core.server.recovery import vault_snapshots
 
 from ..client.conftest import on_disk as contents
@@ -47,7 +47,7 @@ class Vault:
         self.applier = Applier(self.path)
         self.index = self.number = 0
         founder = MemberRecord(bytes(32), b"certificate", "full", "", 0, "joined", [])
-        self._apply(Found(bytes(16), self.sheet.cluster.digest, founder, 1, CHUNK))
+        self._apply(FoundCluster(bytes(16), self.sheet.cluster.digest, founder, 1, CHUNK))
 
     def put(self, data: bytes, at_s: int) -> Address:
         address = Address.of(data)
@@ -115,7 +115,7 @@ class Vault:
         refs = self.chunks_of(data, at_s)
         page = (b"".join(ref.address for ref in refs), encode_page(Page(1, tuple(refs))))
         fields = {"size": len(data), "hash": blake3(data).digest(), "epoch": 1, "pages": [page], "taken_ms": 1} | lies
-        root = Root(format=1, term=1, chunk_bytes=CHUNK, **{"taken_at": self.index} | fields)
+        root = RootChunk(format=1, term=1, chunk_bytes=CHUNK, **{"taken_at": self.index} | fields)
         secrets, cluster = self.sheet.secrets, self.sheet.cluster
         self.put(
             seal_root(msgspec.msgpack.encode(root), secrets=secrets, epoch=1, cluster=cluster, number=self.number), at_s

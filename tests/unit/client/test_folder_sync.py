@@ -55,7 +55,7 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.errors import Refused, Unconfirmed
 from dfs_core.limits import MIB
-from dfs_core.transport.link_state_machine import Connection
+from dfs_core.transport.link_state_machine import LinkStateMachine
 from tests.support.case_insensitive import ignore_case
 from tests.support.lost_cluster import LostCluster
 from tests.support.memory_folder import memory_folder
@@ -1087,7 +1087,7 @@ class TwoFolders:
                 if direction
                 else store_all(client, self.folders[side], self.key)
             )
-            asked, send = itertools.count(1), Connection.send_request
+            asked, send = itertools.count(1), LinkStateMachine.send_request
 
             def counted(connection, request, **how):
                 if type(request).__module__ == CopyKey.__module__ and next(asked) == cut:  # no node asks such a thing
@@ -1095,7 +1095,7 @@ class TwoFolders:
                 return send(connection, request, **how)
 
             unsaved = patch.object(SyncBase, "write") if killed else contextlib.nullcontext()
-            with patch.object(Connection, "send_request", counted), unsaved, refused:
+            with patch.object(LinkStateMachine, "send_request", counted), unsaved, refused:
                 watcher = await task
         await self.look()
         assert history <= self.history | self.contents()

@@ -4,14 +4,14 @@ import asyncio
 from unittest.mock import patch
 
 from dfs_core.client import Client
-from dfs_core.mount.connection import PATIENCE_S, Connection
+from dfs_core.mount.connection import PATIENCE_S, ReconnectingClient
 from dfs_core.replication.log.consensus import Consensus
 from tests.support.virtual_time import advance
 
 
 async def test_a_request_outlasts_a_slow_election(own_world):
     await own_world.put("a")
-    connection = Connection(lambda: Client.connect(own_world.control))
+    connection = ReconnectingClient(lambda: Client.connect(own_world.control))
     await connection.open()
     async with asyncio.TaskGroup() as group:
         watching = group.create_task(connection.watch())

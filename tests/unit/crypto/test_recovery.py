@@ -24,7 +24,7 @@ from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import InvalidInput, SealBroken
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.reader import read_dfs
-from dfs_core.replication.snapshot_content import Root
+from dfs_core.replication.snapshot_content import RootChunk
 from tests.support.odd_vaults import ODD_VAULTS
 
 CLUSTER = ClusterId(bytes(range(16)))
@@ -220,7 +220,7 @@ def test_a_typing_mistake_is_reported_with_its_position(mistake, where):
 
 
 def test_the_number_of_a_root_is_found_without_its_pointer():
-    root = Root(1, 5, 1, 100, 1 << 16, bytes(32), 1, [])
+    root = RootChunk(1, 5, 1, 100, 1 << 16, bytes(32), 1, [])
     sealed = seal_root(msgspec.msgpack.encode(root), secrets=SECRETS, epoch=1, cluster=CLUSTER, number=4711)
     assert number_of_root(sealed, range(1, 5000), secrets=SECRETS, cluster=CLUSTER) == 4711
     assert number_of_root(sealed, range(1, 4711), secrets=SECRETS, cluster=CLUSTER) is None

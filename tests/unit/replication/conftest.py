@@ -15,7 +15,7 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.clock import Clock, SystemClock
-from dfs_core.encoding.commands import Found, encode_batch, encode_command
+from dfs_core.encoding.commands import FoundCluster, encode_batch, encode_command
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import (
     AskTerm,
@@ -153,7 +153,7 @@ async def open_seats(folder: Path, count: int, stack: AsyncExitStack, clock: Clo
     """`count` voters over logs and catalogs in `folder`; founded if they are new, else as they were left."""
     numbers = range(1, count + 1)
     configuration = Configuration.of([node_id(number).digest for number in numbers])
-    found = Found(b"f" * 16, b"c" * 16, record(1), 3, 1 << 20)
+    found = FoundCluster(b"f" * 16, b"c" * 16, record(1), 3, 1 << 20)
     entry = LogEntry(1, 1, COMMAND, encode_batch(0, [encode_command(found)]))
     seats: dict[NodeId, Seat] = {}
     for number in numbers:

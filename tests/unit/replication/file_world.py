@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock, create_autospec
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.encoding.commands import AnyCommand, Condemn, Found, Outcome, Refer, encode_batch, encode_command
+from dfs_core.encoding.commands import AnyCommand, Condemn, FoundCluster, Outcome, Refer, encode_batch, encode_command
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.encoding.peer_messages import MemberRecord
 from dfs_core.errors import DfsError
@@ -95,7 +95,7 @@ class Files:
 
     async def found(self) -> None:
         founder = MemberRecord(self.world.me.digest, b"cert", "full", "", 1 << 40, "joined", [])
-        await self.log.propose(Found(b"f" * 16, CLUSTER.digest, founder, 3, CHUNK_BYTES_MIN))
+        await self.log.propose(FoundCluster(b"f" * 16, CLUSTER.digest, founder, 3, CHUNK_BYTES_MIN))
         self.log.commands.clear()
 
     async def store(self, key: str, data: bytes, *, size: int | None = None, min_copies: int = 0) -> FileStored:

@@ -15,7 +15,7 @@ from dfs_core.catalog.schema import open_catalog
 from dfs_core.catalog.snapshot import write_snapshot
 from dfs_core.clock import SystemClock
 from dfs_core.disk import fsync
-from dfs_core.encoding.commands import Found, encode_batch, encode_command
+from dfs_core.encoding.commands import FoundCluster, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import FetchSnapshot
 from dfs_core.errors import InvalidInput, PeerUnreachable, StoreError
 from dfs_core.model.raft_types import COMMAND, NOOP, LogEntry, SnapshotWanted
@@ -33,7 +33,7 @@ from .test_consensus import commit, follower_of, leader_of
 @pytest.fixture
 def applier(tmp_path: Path):
     applier = Applier(tmp_path / "catalog.sqlite")
-    found = Found(b"f" * 16, b"c" * 16, record(1), 3, 1 << 20)
+    found = FoundCluster(b"f" * 16, b"c" * 16, record(1), 3, 1 << 20)
     applier.apply([LogEntry(1, 1, COMMAND, encode_batch(0, [encode_command(found)]))])
     yield applier
     applier.close()

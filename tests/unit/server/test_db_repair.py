@@ -19,7 +19,7 @@ from dfs_core.catalog.schema import PAGE_BYTES
 from dfs_core.clock import SystemClock
 from dfs_core.db.page_encryption import decrypt_page
 from dfs_core.db.wal_check import was_open_at_power_cut
-from dfs_core.encoding.commands import Found, encode_batch, encode_command
+from dfs_core.encoding.commands import FoundCluster, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import CatalogDigest, MemberRecord
 from dfs_core.errors import FileDamaged, StoreError
 from dfs_core.model.ids import NodeId
@@ -55,7 +55,7 @@ VOTERS = Configuration.of([ME.digest, OTHER.digest])
 def folder(tmp_path):
     """A node that has applied four entries of its five."""
     founder = MemberRecord(ME.digest, b"", "full", "", 1, "joined", [])
-    founding = encode_batch(0, [encode_command(Found(b"f" * 16, b"c" * 32, founder, 3, 1 << 20))])
+    founding = encode_batch(0, [encode_command(FoundCluster(b"f" * 16, b"c" * 32, founder, 3, 1 << 20))])
     entries = [LogEntry(1, 1, COMMAND, founding), LogEntry(2, 2, NOOP), LogEntry(3, 2, CONFIGURATION, VOTERS.encode())]
     entries += [LogEntry(index, 2, NOOP) for index in (4, 5)]
     log, applier = LogStore(tmp_path / "log.sqlite"), Applier(tmp_path / "catalog.sqlite")

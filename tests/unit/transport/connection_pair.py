@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from dfs_core.encoding.codec import CODECS
 from dfs_core.transport.hello import Hello, HelloFields
-from dfs_core.transport.link_state_machine import Connection, RequestReceived
+from dfs_core.transport.link_state_machine import LinkStateMachine, RequestReceived
 
 E = TypeVar("E")
 WHOLE = 2**30
@@ -17,7 +17,7 @@ def hello(**more):
     return replace(Hello.of(HelloFields(), cluster=b"c" * 16), **more)
 
 
-def give(connection: Connection, data: bytes, *, now: float = 0.0, step: int = WHOLE) -> None:
+def give(connection: LinkStateMachine, data: bytes, *, now: float = 0.0, step: int = WHOLE) -> None:
     """Let `data` arrive, at most `step` bytes at a time."""
     while data:
         buffer = connection.receive_buffer()
@@ -28,7 +28,7 @@ def give(connection: Connection, data: bytes, *, now: float = 0.0, step: int = W
         data = data[size:]
 
 
-def said(connection: Connection) -> bytes:
+def said(connection: LinkStateMachine) -> bytes:
     """All that it wants to say now."""
     parts = []
     while pieces := connection.data_to_send():
@@ -41,8 +41,8 @@ class Pair:
 
     def __init__(self, *, step=WHOLE, dialler=None, listener=None, timing=None, greet=True):
         self.step, self.now = step, 0.0
-        self.dialler = Connection(dialler or hello(), dialled=True, codecs=CODECS, now=0.0, timing=timing)
-        self.listener = Connection(listener or hello(), dialled=False, codecs=CODECS, now=0.0, timing=timing)
+        self.dialler = LinkStateMachine(dialler or hello(), dialled=True, codecs=CODECS, now=0.0, timing=timing)
+        self.listener = LinkStateMachine(listener or hello(), dialled=False, codecs=CODECS, now=0.0, timing=timing)
         self.heard = {self.dialler: [], self.listener: []}
         if greet:
             self.carry()
@@ -66,7 +66,7 @@ class Pair:
         for events in self.heard.values():
             events.clear()
 
-    def got(self, connection: Connection, kind: type[E]) -> list[E]:
+    def got(self, connection: LinkStateMachine, kind: type[E]) -> list[E]:
         """Events of this kind that `connection` told, oldest first."""
         return [event for event in self.heard[connection] if isinstance(event, kind)]
 

@@ -22,11 +22,11 @@ from dfs_core.errors import LocalProtocolError, RemoteProtocolError
 from dfs_core.limits import FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, STREAM_CREDIT_BYTES
 from dfs_core.transport.hello import encode_hello
 from dfs_core.transport.link_state_machine import (
-    Connection,
     ExchangeOver,
     GoodbyeReceived,
     HelloReceived,
     InterimReceived,
+    LinkStateMachine,
     OneWayReceived,
     ReplyReceived,
     RequestReceived,
@@ -399,7 +399,7 @@ def test_a_ping_is_answered_and_measures_the_round_trip():
 
 
 def test_a_ping_does_not_overtake_the_answer_to_a_late_hello():
-    listener = Connection(hello(), dialled=False, codecs=CODECS, now=0.0)
+    listener = LinkStateMachine(hello(), dialled=False, codecs=CODECS, now=0.0)
     give(listener, encode_frame(Kind.HELLO, encode_hello(hello())), now=4.0)
     listener.tick(5.5)
     assert [frame.kind for frame in FrameDecoder().receive(said(listener))] == [Kind.HELLO, Kind.PING]

@@ -15,7 +15,7 @@ from dfs_core.encoding.peer_messages import AskChunks, StoreChunk
 from dfs_core.errors import NodeNotRunning, NotAllowed, PeerUnreachable
 from dfs_core.limits import HELLO_BYTES_MAX, MIB, SEND_QUEUE_BYTES_MAX
 from dfs_core.transport import sockets as dial
-from dfs_core.transport.link_state_machine import Connection, GoodbyeReceived, HelloReceived, Timing
+from dfs_core.transport.link_state_machine import GoodbyeReceived, HelloReceived, LinkStateMachine, Timing
 from dfs_core.transport.sockets import Wire, open_local, open_tls, tls_reason
 from dfs_core.transport.tls import client_context
 from tests.support.frames import FrameDecoder
@@ -75,8 +75,8 @@ class Wired:
         now = asyncio.get_running_loop().time()
         self.wire = Wire()
         self.transport = Transport(self.wire, encrypted=encrypted)
-        self.connection = Connection(hello(), dialled=False, codecs=CODECS, now=now, timing=timing)
-        self.other = Connection(hello(), dialled=True, codecs=CODECS, now=now)
+        self.connection = LinkStateMachine(hello(), dialled=False, codecs=CODECS, now=now, timing=timing)
+        self.other = LinkStateMachine(hello(), dialled=True, codecs=CODECS, now=now)
         self.happened = []
         self.closed: list[str] = []
         if greet:
@@ -403,7 +403,7 @@ async def test_a_client_waits_while_the_backlog_of_the_socket_is_full(tmp_path):
 async def test_the_kernel_sends_the_packets_of_a_link_between_nodes_first():
     with socket.create_server(("127.0.0.1", 0)) as server:
         transport, wire = await asyncio.get_running_loop().create_connection(Wire, *server.getsockname())
-        connection = Connection(hello(), dialled=False, codecs=CODECS, now=asyncio.get_running_loop().time())
+        connection = LinkStateMachine(hello(), dialled=False, codecs=CODECS, now=asyncio.get_running_loop().time())
         wire.start(transport, connection, on_events=print, on_closed=print)
         wire.set_low_latency()
         priority = transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY)

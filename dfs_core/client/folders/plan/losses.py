@@ -20,7 +20,7 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, Step, SyncAction, basic_steps
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_files.found_files import Found
-from dfs_core.client.units.git.names import Role, name_in, role_of
+from dfs_core.client.units.git.names import GitFileRole, name_in, role_of
 from dfs_core.client.units.sqlite.snapshot import snapshot_hash
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT, MIB
 
@@ -91,7 +91,7 @@ def replaces_synced_version(step: Step) -> bool:
 
 
 def is_git_object(step: Step) -> bool:
-    return bool(step.repository) and role_of(name_in(step.repository, step.pair.key)) is Role.OBJECT
+    return bool(step.repository) and role_of(name_in(step.repository, step.pair.key)) is GitFileRole.OBJECT
 
 
 def is_tidied_up(seen: Observation, removal: Step) -> bool:

@@ -29,7 +29,7 @@ from dfs_core.client.units.git.leftovers import leftover_names, leftover_notes
 from dfs_core.client.units.git.names import (
     CONFIG,
     HEAD,
-    Role,
+    GitFileRole,
     holds_refs,
     is_fetched,
     is_git_directory,
@@ -105,7 +105,7 @@ class _Unit:
         self._direction = seen.options.policy.direction
         named = ((name_in(key, step.pair.key), step) for step in steps)
         self._steps = {
-            name: one for name, one in named if one.action in REMOVALS or role_of(name) is not Role.TRANSIENT
+            name: one for name, one in named if one.action in REMOVALS or role_of(name) is not GitFileRole.TRANSIENT
         }
         self._files: dict[str, Found] = {}  # the local state
         self._stored: dict[str, KeyEntry] = {}
@@ -133,7 +133,7 @@ class _Unit:
             if problem := emptied_problem(name, step.pair.found, step.pair.entry):
                 self._steps[name] = step.held(HoldReason.ERROR, problem)
 
-    def _names(self, actions: Iterable[SyncAction], role: Role | None = None) -> list[str]:
+    def _names(self, actions: Iterable[SyncAction], role: GitFileRole | None = None) -> list[str]:
         """Return the files that have one of `actions`, and `role` if it is given."""
         names = (name for name, step in self._steps.items() if step.action in actions and not step.is_folder)
         return [name for name in names if name not in self._leftovers and role in (None, role_of(name))]
@@ -173,7 +173,7 @@ class _Unit:
         for name in await leftover_names(self._stored, self._read):
             entry = self._stored.pop(name)
             found = self._files.get(name)
-            if found is None and name in self._steps and role_of(name) is Role.STATE:
+            if found is None and name in self._steps and role_of(name) is GitFileRole.STATE:
                 self._leftovers.add(name)
                 self._change(name, SyncAction.REMOVE if removes else SyncAction.KEEP)
             elif found is not None and await local_hash(found) == await self._seen.cluster.hash_of(entry):
@@ -190,7 +190,7 @@ class _Unit:
         is_two_way = self._seen.is_two_way
         names = [name for name in self._steps if self._follows_winner(name)]
         if is_two_way:
-            self._follow_deletions([*names, *(name for name in self._steps if role_of(name) is Role.OBJECT)])
+            self._follow_deletions([*names, *(name for name in self._steps if role_of(name) is GitFileRole.OBJECT)])
         local = await State.on_disk(self._files)
         stored = await State.in_cluster(self._stored, self._read, local)
         base = Base.of_rows(self._key, self._rows, self._read)
@@ -202,11 +202,11 @@ class _Unit:
             self._plan.rescues.append(Rescue(self._key, kept, loser.is_local))
         foreign = set()
         if self._direction is Direction.UP:
-            unasked = self._names([SyncAction.KEEP], Role.STATE)
+            unasked = self._names([SyncAction.KEEP], GitFileRole.STATE)
             foreign = {name for name in unasked if not await base.has_file(stored, name)}
             foreign -= falsifying(foreign, local)
             self._remove_only_repacked()
-        going = self._names(REMOVALS, Role.OBJECT)
+        going = self._names(REMOVALS, GitFileRole.OBJECT)
         if kept or any(map(holds_refs, foreign)):
             self._keep(going)
         else:
@@ -233,7 +233,7 @@ class _Unit:
 
     def _follows_winner(self, name: str) -> bool:
         step = self._steps[name]
-        if role_of(name) is not Role.STATE or name in self._leftovers or step.action is SyncAction.AGREE:
+        if role_of(name) is not GitFileRole.STATE or name in self._leftovers or step.action is SyncAction.AGREE:
             return False
         if self._is_undone(step):
             return False
@@ -254,13 +254,13 @@ class _Unit:
     async def _work(self, side: State, other: State, base: Base) -> Work:
         written = self._names((SyncAction.STORE if side.is_local else SyncAction.RETRIEVE, SyncAction.CONFLICT))
         # git touches an object that it uses again.
-        written = [name for name in written if role_of(name) is Role.STATE or self._steps[name].base is None]
+        written = [name for name in written if role_of(name) is GitFileRole.STATE or self._steps[name].base is None]
         is_restaged = any(self._is_restaged(name, on_disk=side.is_local) for name in written)
         return await work_of(side, other, base, written, is_restaged=is_restaged)
 
     async def _keep_needed_objects(self, winner: State, loser: State, base: Base, differing: list[str]) -> None:
         """Undo the loser's deletions of objects, if the state that it gets may need them."""
-        deleted = self._names([SyncAction.DELETE if winner.is_local else SyncAction.REMOVE], Role.OBJECT)
+        deleted = self._names([SyncAction.DELETE if winner.is_local else SyncAction.REMOVE], GitFileRole.OBJECT)
         if not deleted or not self._changes(on_disk=winner.is_local):
             return
         works = [await self._work(winner, loser, base), await self._work(loser, winner, base)]
@@ -272,7 +272,7 @@ class _Unit:
 
         git deletes the commit of a ref, or a pack of a history that goes on, only after it has written a later pack.
         """
-        deleted = self._names([SyncAction.REMOVE], Role.OBJECT)
+        deleted = self._names([SyncAction.REMOVE], GitFileRole.OBJECT)
         tips = {loose_object(tip_in(content)) for content in local.refs.values()}
         goes_on = any(tip_in(content) for _, content in local.refs.items() & stored.refs.items())
         needed = [name for name in deleted if name in tips or (goes_on and is_pack(name))]
@@ -282,15 +282,15 @@ class _Unit:
     def _remove_only_repacked(self) -> None:
         """Let a backup remove only the objects that a later pack has replaced. Any other may be the last copy."""
         if any(map(is_pack, self._names([SyncAction.STORE]))):
-            for name in self._names([SyncAction.KEEP], Role.OBJECT):
+            for name in self._names([SyncAction.KEEP], GitFileRole.OBJECT):
                 self._change(name, SyncAction.REMOVE)
         packed_ns = self._last_packed_ns()
-        self._keep(name for name in self._names(REMOVALS, Role.OBJECT) if self._mtime_ns(name) > packed_ns)
+        self._keep(name for name in self._names(REMOVALS, GitFileRole.OBJECT) if self._mtime_ns(name) > packed_ns)
 
     def _last_packed_ns(self) -> int:
         """Return the time of the newest pack that the cluster will have, or 0."""
         packs = set(filter(is_pack, (*self._names([SyncAction.STORE]), *self._stored)))
-        return max(map(self._mtime_ns, packs.difference(self._names(REMOVALS, Role.OBJECT))), default=0)
+        return max(map(self._mtime_ns, packs.difference(self._names(REMOVALS, GitFileRole.OBJECT))), default=0)
 
     def _mtime_ns(self, name: str) -> int:
         found = self._steps[name].pair.found if name in self._steps else None
@@ -305,7 +305,7 @@ class _Unit:
         removals = [name for name, step in self._steps.items() if step.action in REMOVALS]
         if self._seen.is_two_way:
             if await self._has_worked(on_disk=on_disk):
-                self._keep(name for name in removals if role_of(name) is not Role.TRANSIENT)
+                self._keep(name for name in removals if role_of(name) is not GitFileRole.TRANSIENT)
             elif head.action in REMOVALS:
                 for name, step in self._steps.items():
                     if None in (step.pair.found, step.pair.entry):
@@ -315,7 +315,7 @@ class _Unit:
         elif head.action is SyncAction.DELETE:
             refs = [self._steps[name] for name in removals if _is_work(name)]
             if all([await is_dispensable(self._seen, step.pair, step.base) for step in refs]):
-                for name in self._names(REMOVALS, Role.STATE):
+                for name in self._names(REMOVALS, GitFileRole.STATE):
                     self._take(name, from_disk=False)
             else:
                 self._keep(removals)
@@ -342,7 +342,7 @@ class _Unit:
             if step.action in REMOVALS:
                 is_obstacle = name in folders or not added.isdisjoint(folders_above(name))
                 return Wave.FIRST if is_obstacle else Wave.REMOVALS
-            is_state = role_of(name) is Role.STATE and not is_folder_key(name) and step.action not in _IDLE
+            is_state = role_of(name) is GitFileRole.STATE and not is_folder_key(name) and step.action not in _IDLE
             return Wave.STATE if is_state else Wave.FIRST
 
         return [step._replace(repository=self._key, wave=wave_of(name, step)) for name, step in self._steps.items()]

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from dfs_core.client.routine_notes import Routine
-from dfs_core.client.units.git.names import HEAD, PACKED_REFS, Role, role_of
+from dfs_core.client.units.git.names import HEAD, PACKED_REFS, GitFileRole, role_of
 from dfs_core.client.units.git.state import Read, logged_tips, packed_refs, tip_in
 from dfs_core.encoding.control_messages import KeyEntry
 
@@ -18,7 +18,7 @@ async def leftover_names(files: Mapping[str, KeyEntry], read: Read) -> set[str]:
 
     `files` are the stored files of a git directory by name. Objects may be left out.
     """
-    names = {name for name in files if role_of(name) is Role.TRANSIENT}
+    names = {name for name in files if role_of(name) is GitFileRole.TRANSIENT}
     if HEAD in files:
         names.update(await _packed_since(files, read), await _finished(files, read))
     return names
@@ -26,7 +26,7 @@ async def leftover_names(files: Mapping[str, KeyEntry], read: Read) -> set[str]:
 
 def leftover_notes(repository: str, names: Iterable[str]) -> Iterator[str]:
     """Yield the sentence that reports the leftovers, apart from locks, that a download omits."""
-    if state := sorted(name for name in names if role_of(name) is Role.STATE):
+    if state := sorted(name for name in names if role_of(name) is GitFileRole.STATE):
         yield Routine(
             f"{repository}: not downloaded, because git had deleted them before the last upload: {', '.join(state)}"
         )

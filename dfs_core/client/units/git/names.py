@@ -41,7 +41,7 @@ _BEFORE_OWN_NAME = re.compile(rf"/(?=(?:{_TRANSIENT}|{_STATE}|{_OBJECT})\Z)")
 _REF = re.compile(rf"{_WORK_TREE}(?:refs/.+|HEAD|MERGE_AUTOSTASH|rebase-(?:merge|apply)/autostash)")
 
 
-class Role(Enum):
+class GitFileRole(Enum):
     """What a file is to its repository."""
 
     OBJECT = auto()
@@ -50,14 +50,14 @@ class Role(Enum):
     ORDINARY = auto()
 
 
-def role_of(name: str) -> Role:
+def role_of(name: str) -> GitFileRole:
     found = _ROLES.fullmatch(name)
-    return Role[found.lastgroup] if found and found.lastgroup else Role.ORDINARY
+    return GitFileRole[found.lastgroup] if found and found.lastgroup else GitFileRole.ORDINARY
 
 
 def is_essential(name: str) -> bool:
     """Return whether the file or directory `name` holds objects or state."""
-    return not {role_of(name), role_of(folder_key(name))}.isdisjoint((Role.OBJECT, Role.STATE))
+    return not {role_of(name), role_of(folder_key(name))}.isdisjoint((GitFileRole.OBJECT, GitFileRole.STATE))
 
 
 def possible_git_folders(key: str) -> list[str]:
@@ -72,10 +72,10 @@ def is_git_directory(path: str) -> bool:
 
 def is_transient(path: str) -> bool:
     """Return whether `path` is a lock or a temporary file of a git directory. Does blocking I/O."""
-    return has_role(path, Role.TRANSIENT)
+    return has_role(path, GitFileRole.TRANSIENT)
 
 
-def has_role(path: str, role: Role) -> bool:
+def has_role(path: str, role: GitFileRole) -> bool:
     """Return whether a file at `path` would have `role` in a git directory on the disk. Does blocking I/O."""
     folders = (one for one in possible_git_folders(path) if role_of(path[len(one) + 1 :]) is role)
     return any(map(is_git_directory, folders))
@@ -126,7 +126,7 @@ def loose_object(object_id: str) -> str:
 
 
 def is_pack(name: str) -> bool:
-    return name.endswith(".pack") and role_of(name) is Role.OBJECT
+    return name.endswith(".pack") and role_of(name) is GitFileRole.OBJECT
 
 
 def work_tree_of(name: str) -> str:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.routine_notes import Routine
-from dfs_core.client.units.git.names import HEAD, PACKED_REFS, Role, is_fetched, is_operation, role_of
+from dfs_core.client.units.git.names import HEAD, PACKED_REFS, GitFileRole, is_fetched, is_operation, role_of
 from dfs_core.client.units.git.rules import Survivors
 from dfs_core.client.units.git.state import State
 from dfs_core.util.format import counted
@@ -45,7 +45,7 @@ class Removal(NamedTuple):
 async def removal_of(loser: State, winner: State, kept: Survivors, removed: Collection[str]) -> Removal:
     """Describe what `loser` loses if it gets the state of `winner`, apart from `kept`, and its files `removed` go."""
     files = {name for name in removed if not is_folder_key(name)}
-    has_objects = any(role_of(name) is Role.OBJECT for name in files)
+    has_objects = any(role_of(name) is GitFileRole.OBJECT for name in files)
     saved = {ref.original for ref in kept.refs}
     safe_tips = {*map(winner.tip, winner.refs), *map(loser.tip, filter(is_fetched, loser.refs))}
     named = sorted(filter(is_operation, files))

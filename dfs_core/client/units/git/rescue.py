@@ -15,7 +15,7 @@ from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.download_destination import IfExists, Place
 from dfs_core.client.local_files.partial_files import PartialFile
 from dfs_core.client.local_files.safe_renames import FinalName
-from dfs_core.client.units.git.names import Role, path_of, role_of
+from dfs_core.client.units.git.names import GitFileRole, path_of, role_of
 from dfs_core.client.units.git.rules import Survivors
 from dfs_core.client.units.git.state import own_files, ref_file
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import KeyEntry
 
 _COPIED = (
-    Role.STATE,
-    Role.OBJECT,
+    GitFileRole.STATE,
+    GitFileRole.OBJECT,
 )  # a copy needs its own objects, since `git gc` in the original does not see its refs
 _BLOCK_BYTES = 1 << 20
 

@@ -24,7 +24,7 @@ from dfs_core.client.local_files.safe_renames import numbered
 from dfs_core.client.tree import Problem
 from dfs_core.client.units.git.names import (
     HEAD,
-    Role,
+    GitFileRole,
     is_fetched,
     is_index,
     is_operation,
@@ -58,7 +58,7 @@ async def work_of(side: State, other: State, base: Base, changed: Collection[str
     if HEAD in moved or side.branch in moved:
         return Work(moved_head=True)  # if both have, they are even, and the stored state wins like any stored file
     # `git status` writes the index too, but keeps its size and adds no objects.
-    wrote_objects = "FETCH_HEAD" not in changed and any(role_of(name) is Role.OBJECT for name in changed)
+    wrote_objects = "FETCH_HEAD" not in changed and any(role_of(name) is GitFileRole.OBJECT for name in changed)
     return Work(
         began_operation=any(map(is_operation, changed)),
         staged=is_restaged or (wrote_objects and any(map(is_index, changed))),
@@ -101,7 +101,7 @@ def emptied_problem(name: str, found: Found | None, stored: KeyEntry | None) -> 
     """Return why the local file must not be uploaded, if a crash has emptied an object, a ref or an index."""
     if found is None or found.facts.st_size or stored is None or not stored.size:
         return None
-    if role_of(name) is not Role.OBJECT and not is_ref(name) and not is_index(name):
+    if role_of(name) is not GitFileRole.OBJECT and not is_ref(name) and not is_index(name):
         return None
     text = "is empty, so this repository is damaged. The stored version was kept; retrieve it to replace this file"
     return Problem(found.path, FileUnusable(found.path, text))

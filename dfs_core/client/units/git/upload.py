@@ -13,7 +13,7 @@ from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.routine_notes import Routine
 from dfs_core.client.units.git.leftovers import leftover_names
-from dfs_core.client.units.git.names import Role, holds_refs, is_git_directory, name_in, path_of, role_of
+from dfs_core.client.units.git.names import GitFileRole, holds_refs, is_git_directory, name_in, path_of, role_of
 from dfs_core.client.units.git.removal_notes import Removal, removal_of
 from dfs_core.client.units.git.rescue import rescue_notes
 from dfs_core.client.units.git.rules import Survivors, falsifying, survivors
@@ -46,12 +46,12 @@ async def plan_upload(
     local = await State.on_disk(files)
     plan = UploadPlan(base.key)
     # Without a new pack, a missing object was lost, and the stored one may be the last copy.
-    examined = [name for name in stored if is_repacked or role_of(name) is not Role.OBJECT]
+    examined = [name for name in stored if is_repacked or role_of(name) is not GitFileRole.OBJECT]
     gone = await asyncio.to_thread(_missing, path, [name for name in examined if name not in files])
     foreign = {name for name in examined if not await base.has_version(name, stored[name])}
-    foreign = {name for name in foreign if not is_folder_key(name) and role_of(name) is not Role.TRANSIENT}
+    foreign = {name for name in foreign if not is_folder_key(name) and role_of(name) is not GitFileRole.TRANSIENT}
     replaced = None
-    if any(role_of(name) is Role.STATE for name in foreign):
+    if any(role_of(name) is GitFileRole.STATE for name in foreign):
         leftovers = await leftover_names(stored, read)
         valid = {name: entry for name, entry in stored.items() if name not in leftovers}
         replaced = await State.in_cluster(valid, read, local)
@@ -63,7 +63,7 @@ async def plan_upload(
     for name in gone:
         if name in staying or name in plan.foreign_refs:
             continue
-        if role_of(name) is not Role.OBJECT:
+        if role_of(name) is not GitFileRole.OBJECT:
             plan.state.append(stored[name])
         elif not plan.kept and not plan.foreign_refs:
             plan.objects.append(stored[name])
@@ -80,7 +80,7 @@ def _missing(repository: str, names: list[str]) -> list[str]:
     def is_missing(name: str) -> bool:
         path = path_of(repository, name)
         has_other_type = disk.lexists(path) and disk.is_dir(path) != is_folder_key(name)
-        return role_of(name) is Role.TRANSIENT or has_other_type or disk.is_absent(path)
+        return role_of(name) is GitFileRole.TRANSIENT or has_other_type or disk.is_absent(path)
 
     missing = list(filter(is_missing, names))
     return missing if is_git_directory(repository) else []
