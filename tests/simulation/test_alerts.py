@@ -1,6 +1,6 @@
 """Run a few seeds of the simulation of alerts, with and without each of their rules. `make alerts` runs many more.
 
-Three cases that few seeds reach have a script.
+Four cases that few seeds reach have a script.
 """
 
 import asyncio
@@ -110,3 +110,23 @@ def test_a_request_that_has_waited_through_a_sleep_is_not_delivered():
 
     (text,) = texts_of(script)
     assert text.split()[-3] in days
+
+
+def test_a_delivery_that_a_sleep_has_interrupted_is_not_held_against_the_receiver():
+    async def script(cluster):
+        courier, _, leader = sorted(cluster.nodes, key=lambda node: node.ready.context.consensus.leads)
+        await cluster.command(courier, lambda client: client.add_alert("mail", ADDRESSES["mail"]))
+        await asyncio.sleep(DELAY_S)
+        arrived, note = asyncio.Event(), cluster.on_arrival
+        cluster.on_arrival = lambda *request: (note(*request), arrived.set())
+        await cluster.command(courier, lambda client: client.set_worker("rebalance", "pause"))
+        await arrived.wait()
+        cluster.suspend(leader)  # before it gets the courier's response
+        await asyncio.sleep(2 * DUE_S)
+        cluster.wake(leader)
+        for _ in range(int(DUE_S)):
+            await asyncio.sleep(1)
+            status = await cluster.ask(courier, courier.ready.status())
+            assert "alert_undelivered" not in [each.kind for each in status.problems]
+
+    assert "is paused" in texts_of(script)[0]

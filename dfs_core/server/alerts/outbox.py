@@ -144,7 +144,8 @@ class Outbox:
                     attempts.failures = 0
                     return
                 errors.append(error)
-            self._failed(receiver, attempts, routes, errors[0] if errors else NO_MACHINE)
+            if self._situation() is not None:  # after a sleep, the errors are stale, and another node has taken over
+                self._failed(receiver, attempts, routes, errors[0] if errors else NO_MACHINE)
         finally:
             attempts.task = None
 
