@@ -9,14 +9,14 @@ import math
 import time
 from collections.abc import Iterator, Sequence
 
-from tests.thrash.long.alert_texts import AT_RISK, DEGRADED, OVERLOAD, VAULT_LAG, read
+from tests.thrash.long.alert_texts import AT_RISK, DEGRADED, LOG_LAG, OLD_COUNT, OVERLOAD, VAULT_LAG, read
 from tests.thrash.long.diary import ABSENCE, DAMAGE, LOST_DISK, REBUILDING, UPGRADE, WRITING, Episode, Trouble
 from tests.thrash.long.webhook import Message
 
 # The default delays, from docs/reference/problems.md.
 _DELAYS_S = {
     **dict.fromkeys((LOST_DISK, AT_RISK), 120),
-    **dict.fromkeys((ABSENCE, DAMAGE, DEGRADED), 600),
+    **dict.fromkeys((ABSENCE, DAMAGE, DEGRADED, LOG_LAG, OLD_COUNT), 600),
     **dict.fromkeys((VAULT_LAG, OVERLOAD), 86_400),
 }
 _NOTICE_S = 60.0  # for busy nodes to notice a change
@@ -24,7 +24,10 @@ _CATCH_UP_S = 300.0  # for them to make the missing copies, or to send an alert 
 
 _LOSSES = (ABSENCE, LOST_DISK, DAMAGE, REBUILDING)
 _LOADS = (WRITING, REBUILDING)  # all nodes share one computer and its disk
-_CAUSES = {DEGRADED: _LOSSES, AT_RISK: _LOSSES, VAULT_LAG: _LOADS, OVERLOAD: _LOADS}
+_CAUSES = {
+    **dict.fromkeys((DEGRADED, AT_RISK, LOG_LAG, OLD_COUNT), _LOSSES),
+    **dict.fromkeys((VAULT_LAG, OVERLOAD), _LOADS),
+}
 
 
 def check(messages: Sequence[Message], episodes: Sequence[Episode]) -> str:

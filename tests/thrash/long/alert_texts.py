@@ -7,6 +7,7 @@ from tests.thrash.long.diary import ABSENCE, DAMAGE, LOST_DISK, Trouble
 
 # These follow from what the run does.
 DEGRADED, AT_RISK, VAULT_LAG, OVERLOAD = "DEGRADED", "AT RISK", "vault lag", "overload"
+LOG_LAG, OLD_COUNT = "log lag", "outdated count"  # reasons for DEGRADED that have their own alerts
 
 _NAMES = r"(?P<names>\w+(?:, \w+)*)"
 _WORDINGS = (
@@ -18,6 +19,8 @@ _WORDINGS = (
     (AT_RISK, r"^AT RISK: |^the cluster is (no longer )?AT RISK|has no majority|has a majority again"),
     (VAULT_LAG, r"^the vault backup is up to date|^vault backup: |^the vaults alone cannot restore"),
     (OVERLOAD, r"^the storage of .+ is slow"),
+    (LOG_LAG, r"^nodes that are not catching up with the cluster's log|^the witness .+ lags behind"),
+    (OLD_COUNT, r"^the state of the copies is unknown"),
 )
 _STILL_WRONG = "still wrong: "
 _ALL_CLEAR = "nothing else is wrong"

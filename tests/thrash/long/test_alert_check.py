@@ -40,6 +40,20 @@ def test_true_messages_pass():
 
 
 @pytest.mark.parametrize(
+    "summary",
+    [
+        "nodes that are not catching up with the cluster's log: n3",
+        "the witness w1 lags behind: if a full node fails, nothing can be stored",
+        "the state of the copies is unknown: the leader last counted them all 45 s ago",
+    ],
+)
+def test_a_reason_for_the_health_state_may_end_by_itself_but_needs_a_cause(summary):
+    _check(_TRUE | {1400: [f"resolved (was: {summary})", *_TRUE[1400]]})
+    with pytest.raises(AssertionError, match="invents"):
+        _check(_TRUE | {1800: [f"still wrong: {summary}"]})
+
+
+@pytest.mark.parametrize(
     ("changes", "complaint"),
     [
         ({1130: [_DISK.replace("n1", "n2")]}, "invents .*lost disk.*n2"),
