@@ -1,7 +1,8 @@
 """Links: TLS or Unix socket connections that multiplex requests in both directions, one-way messages and streams.
 
-Peers, operators and the control socket all use the same class. The wire protocol is in `protocol`, authentication in
-`mesh` and `listener`, authorization in `exchange.Responder`, and the meaning of messages in the handlers.
+Peers, operators and the control socket all use the same class. The wire protocol is in `link_state_machine`,
+authentication in `mesh` and `listener`, authorization in `exchange.Responder`, and the meaning of messages in the
+handlers.
 """
 
 from __future__ import annotations
