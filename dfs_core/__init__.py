@@ -8,124 +8,16 @@ import sys
 
 __version__ = "0.16.0"
 
-# Old path -> new path of the moved modules that programs written for an earlier release may import.
-_MOVED = {
-    "dfs_core.catalog.settings": "dfs_core.model.settings",
-    "dfs_core.client.connecting": "dfs_core.client.connections.connection",
-    "dfs_core.client.excluding": "dfs_core.client.exclusions.excludes",
-    "dfs_core.client.moments": "dfs_core.client.texts.timespec",
-    "dfs_core.client.place": "dfs_core.client.local_files.download_destination",
-    "dfs_core.client.retrieving": "dfs_core.client.transfers.download",
-    "dfs_core.client.storing": "dfs_core.client.upload",
-    "dfs_core.client.sync": "dfs_core.client.api.blocking_client",
-    "dfs_core.client.writing": "dfs_core.client.local_writer",
-    "dfs_core.client.names": "dfs_core.client.filename_key_mapping",
-    "dfs_core.client.administration": "dfs_core.client.api.administration",
-    "dfs_core.client.blocking_client": "dfs_core.client.api.blocking_client",
-    "dfs_core.client.client": "dfs_core.client.api.client",
-    "dfs_core.client.gateway_sync_registration": "dfs_core.client.api.gateway_sync_registration",
-    "dfs_core.client.trash_fallback": "dfs_core.client.api.trash_fallback",
-    "dfs_core.client.version_history": "dfs_core.client.api.version_history",
-    "dfs_core.client.connection": "dfs_core.client.connections.connection",
-    "dfs_core.client.operator_connection": "dfs_core.client.connections.operator_connection",
-    "dfs_core.client.paged_listing": "dfs_core.client.connections.paged_listing",
-    "dfs_core.client.read_confirmation": "dfs_core.client.connections.read_confirmation",
-    "dfs_core.client.read_scope": "dfs_core.client.connections.read_scope",
-    "dfs_core.client.batch": "dfs_core.client.transfers.batch",
-    "dfs_core.client.delta_download": "dfs_core.client.transfers.delta_download",
-    "dfs_core.client.delta_upload": "dfs_core.client.transfers.delta_upload",
-    "dfs_core.client.download": "dfs_core.client.transfers.download",
-    "dfs_core.client.upload_journal": "dfs_core.client.transfers.upload_journal",
-    "dfs_core.client.atomic_file_swap": "dfs_core.client.local_files.atomic_file_swap",
-    "dfs_core.client.confined_disk": "dfs_core.client.local_files.confined_disk",
-    "dfs_core.client.conflict_names": "dfs_core.client.local_files.conflict_names",
-    "dfs_core.client.download_destination": "dfs_core.client.local_files.download_destination",
-    "dfs_core.client.local_attributes": "dfs_core.client.local_files.local_attributes",
-    "dfs_core.client.open_files": "dfs_core.client.local_files.open_files",
-    "dfs_core.client.symlink_following": "dfs_core.client.local_files.symlink_following",
-    "dfs_core.client.excludes": "dfs_core.client.exclusions.excludes",
-    "dfs_core.client.gitignore_pattern": "dfs_core.client.exclusions.gitignore_pattern",
-    "dfs_core.client.ignore_file_syntax": "dfs_core.client.exclusions.ignore_file_syntax",
-    "dfs_core.client.ineffective_patterns": "dfs_core.client.exclusions.ineffective_patterns",
-    "dfs_core.client.kept_copies": "dfs_core.client.exclusions.kept_copies",
-    "dfs_core.client.jobs": "dfs_core.client.progress.jobs",
-    "dfs_core.client.job_progress": "dfs_core.client.progress.job_progress",
-    "dfs_core.client.job_reporter": "dfs_core.client.progress.job_reporter",
-    "dfs_core.client.change_preview_text": "dfs_core.client.texts.change_preview_text",
-    "dfs_core.client.missing_space": "dfs_core.client.texts.missing_space",
-    "dfs_core.client.practice_cluster": "dfs_core.client.texts.practice_cluster",
-    "dfs_core.client.rename_text": "dfs_core.client.texts.rename_text",
-    "dfs_core.client.space_text": "dfs_core.client.texts.space_text",
-    "dfs_core.client.timespec": "dfs_core.client.texts.timespec",
-    "dfs_core.client.unfinished_move_text": "dfs_core.client.texts.unfinished_move_text",
-    "dfs_core.client.sqlite_files": "dfs_core.client.local_files.sqlite_files",
-    "dfs_core.client.sqlite_journals": "dfs_core.client.units.sqlite.journals",
-    "dfs_core.client.sqlite_snapshot": "dfs_core.client.units.sqlite.snapshot",
-    "dfs_core.client.database_sources": "dfs_core.client.units.sqlite.sources",
-    "dfs_core.client.stored_database": "dfs_core.client.units.sqlite.stored_journals",
-    "dfs_core.client.folders.replace": "dfs_core.client.folders.execute.conflict_copies",
-    "dfs_core.client.folders.sync_pass_state": "dfs_core.client.folders.sync_reports",
-    "dfs_core.client.folders.folder_transfer": "dfs_core.client.operations.folder_transfer",
-    "dfs_core.client.folders.restore": "dfs_core.client.operations.restore",
-    "dfs_core.encoding.upkeep_messages": "dfs_core.encoding.admin_messages",
-    "dfs_core.encoding.message": "dfs_core.encoding.message_base",
-    "dfs_core.model.version": "dfs_core.model.file_version",
-    "dfs_core.advice": "dfs_core.problems.advice",
-    "dfs_core.disk_advice": "dfs_core.problems.disk_advice",
-    "dfs_core.macos_privacy": "dfs_core.problems.macos_privacy",
-    "dfs_core.name_lists": "dfs_core.problems.name_lists",
-    "dfs_core.released_texts": "dfs_core.problems.released_texts",
-    "dfs_core.cli.mount_report": "dfs_core.doctor.mount_report",
-    "dfs_core.places": "dfs_core.paths",
-    "dfs_core.server.cluster_init": "dfs_core.server.creation.cluster_init",
-    "dfs_core.server.cluster_join": "dfs_core.server.creation.cluster_join",
-    "dfs_core.server.founding": "dfs_core.server.creation.cluster_init",
-    "dfs_core.server.joining": "dfs_core.server.creation.cluster_join",
-}
-# Old path -> the modules into which it was split.
-_SPLIT = {
-    "dfs_core.client.folders.state_db": (
-        "dfs_core.client.folders.state.stat_cache",
-        "dfs_core.client.folders.state.state_file",
-        "dfs_core.client.folders.state.sync_base",
-        "dfs_core.client.folders.state.sync_base_rows",
-    ),
-    "dfs_core.client.local_writer": (
-        "dfs_core.client.local_files.batch_writer",
-        "dfs_core.client.local_files.content_reuse",
-        "dfs_core.client.local_files.file_metadata",
-        "dfs_core.client.local_files.partial_files",
-        "dfs_core.client.local_files.safe_renames",
-        "dfs_core.client.local_files.substitute_names",
-        "dfs_core.client.transfers.download_target",
-    ),
-    "dfs_core.client.upload": (
-        "dfs_core.client.local_files.upload_sources",
-        "dfs_core.client.transfers.upload",
-    ),
-}
 
-
-class _MovedModules:
-    """Import hook that makes a path in `_MOVED` an alias, and gives one in `_SPLIT` the names of its parts."""
+class _OldPathFinder:
+    """Import hook for the old paths of moved modules. Python calls it last, so other imports never load the table."""
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> object:
-        from importlib.machinery import ModuleSpec
+        if not name.startswith(("dfs_core.", "dfs_tui.")):
+            return None
+        from dfs_core.old_paths import find_spec
 
-        return ModuleSpec(name, self) if name in _MOVED or name in _SPLIT else None  # type: ignore[arg-type]
-
-    def create_module(self, spec: object) -> None:
-        return None
-
-    def exec_module(self, module: object) -> None:
-        from importlib import import_module
-
-        name = vars(module)["__name__"]
-        if name in _MOVED:
-            sys.modules[name] = import_module(_MOVED[name])
-            return
-        for part in map(import_module, _SPLIT[name]):
-            vars(module).update({key: value for key, value in vars(part).items() if not key.startswith("__")})
+        return find_spec(name)
 
 
-sys.meta_path.append(_MovedModules())  # type: ignore[arg-type]
+sys.meta_path.append(_OldPathFinder())  # type: ignore[arg-type]
