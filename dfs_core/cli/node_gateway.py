@@ -28,9 +28,9 @@ from dfs_core.autolock.disk_key import unlock_for_process
 from dfs_core.cli.run import NodeSelector, connected, run_async
 from dfs_core.cli.terminal import out
 from dfs_core.errors import ConfigError, DfsError, InvalidInput
-from dfs_core.gateway.certificates import tls_context
-from dfs_core.gateway.endpoint import Endpoint, read_address
-from dfs_core.gateway.listener import Listener
+from dfs_core.gateway.http.certificates import tls_context
+from dfs_core.gateway.http.endpoint import Endpoint, read_address
+from dfs_core.gateway.http.listener import Listener
 from dfs_core.gateway.run import serve_drive, serve_s3, until_signal
 from dfs_core.paths import expand_path
 from dfs_core.util.log_format import stderr_formatter

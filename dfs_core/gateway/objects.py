@@ -27,6 +27,7 @@ from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.buckets import NULL, Bucket, Buckets, acl_document, timestamp
 from dfs_core.gateway.delete_version import delete_version
 from dfs_core.gateway.errors import S3Error, not_implemented
+from dfs_core.gateway.http.transfer_buffers import TransferBuffers
 from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID, dfs_key, new_key, uploads_prefix
 from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.null_markers import NullMarkers
@@ -37,7 +38,6 @@ from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_er
 from dfs_core.gateway.request_object_scope import extend_scope, without_taken_away
 from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
-from dfs_core.gateway.transfer_buffers import TransferBuffers
 from dfs_core.gateway.upload_retry_buffer import ReplayBuffer
 from dfs_core.model.object_acl import ACL, ACL_PERMISSION, inherited_acl
 from dfs_core.model.s3_versioning import original_number

@@ -13,11 +13,11 @@ from typing import Any
 
 from dfs_core.client import Client, RunningDrive
 from dfs_core.client.api.gateway_reports import GatewayReporter
-from dfs_core.gateway.certificates import CERTIFICATE_POLL_S, tls_context, watch_certificate
-from dfs_core.gateway.endpoint import AUTHORITY_PATH, Endpoint, read_address
-from dfs_core.gateway.listener import Listener, listening, running
+from dfs_core.gateway.http.certificates import CERTIFICATE_POLL_S, tls_context, watch_certificate
+from dfs_core.gateway.http.endpoint import AUTHORITY_PATH, Endpoint, read_address
+from dfs_core.gateway.http.listener import Listener, listening, running
+from dfs_core.gateway.http.plain_http import plain_url
 from dfs_core.gateway.notifications import EventNotifier
-from dfs_core.gateway.plain_http import plain_url
 from dfs_core.gateway.server import S3Gateway, connection_to
 
 # Releases up to 0.10.0 have the first four names in this module.

@@ -30,6 +30,8 @@ from dfs_core.gateway.cors import cors_headers
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.download_streaming import send_blocks
 from dfs_core.gateway.errors import S3Error, slow_down
+from dfs_core.gateway.http.socket_reader import READ_BYTES_MAX
+from dfs_core.gateway.http.transfer_buffers import is_crowded
 from dfs_core.gateway.http_sender import headers_of, sender_of
 from dfs_core.gateway.key_mapping import SIGNER
 from dfs_core.gateway.metadata import hoisted_headers
@@ -46,8 +48,6 @@ from dfs_core.gateway.request import (
 )
 from dfs_core.gateway.s3_xml import to_xml
 from dfs_core.gateway.signing import V2_RESOURCE, Claim, SignedRequest, read_claim
-from dfs_core.gateway.socket_reader import READ_BYTES_MAX
-from dfs_core.gateway.transfer_buffers import is_crowded
 from dfs_core.util.shield import shield
 
 REQUESTS_MAX = 256

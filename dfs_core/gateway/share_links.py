@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Sequence
-from enum import IntEnum
-from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 from dfs_core.client import (
@@ -20,6 +18,7 @@ from dfs_core.client import (
 )
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import release_of
+from dfs_core.gateway.http.urls import Reach, reach_of, with_host
 from dfs_core.gateway.key_mapping import SIGNER, TOP_LEVEL, can_be_bucket, dfs_key, object_key
 from dfs_core.gateway.signing import EXPIRES_MAX_S, presigned
 from dfs_core.problems.cluster_kinds import ADDRESS_UNHELD
@@ -28,14 +27,6 @@ from dfs_core.util.host_names import is_loopback
 TOP_LEVEL_RELEASE = (0, 10)  # the first release whose gateways serve files that are in no folder
 _DEFAULT_PORT = {"http": ":80", "https": ":443"}
 _NO_SHARED_ADDRESS = SharedAddress()
-
-
-class Reach(IntEnum):
-    """Who can connect to a gateway, best first. It is UNKNOWN for a wildcard address."""
-
-    OTHERS = 0
-    UNKNOWN = 1
-    THIS_MACHINE = 2
 
 
 async def link_to(client: Client, key: str, for_s: float = EXPIRES_MAX_S, endpoint: str = "") -> str:
@@ -141,22 +132,6 @@ def normalise_url(endpoint: str) -> str:
             f"the S3 gateway listens on all addresses of its machine: choose one with --endpoint {example}"
         )
     return url
-
-
-def with_host(url: str, host: str) -> str:
-    """Return the URL of `host` with the scheme and port of `url`."""
-    parts = urlsplit(url)
-    return f"{parts.scheme}://{f'[{host}]' if ':' in host else host}{'' if parts.port is None else f':{parts.port}'}"
-
-
-def reach_of(url: str) -> Reach:
-    """Return who can connect to the gateway at `url`."""
-    host = urlsplit(url).hostname or ""
-    try:
-        address = ip_address("127.0.0.1" if host == "localhost" else host)
-    except ValueError:
-        return Reach.OTHERS
-    return Reach.UNKNOWN if address.is_unspecified else Reach.THIS_MACHINE if address.is_loopback else Reach.OTHERS
 
 
 async def signing_key(client: Client) -> AccessKey:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from urllib.parse import urlsplit
 
 from dfs_core.client import InvalidInput
-from dfs_core.gateway.share_links import Reach, normalise_url, reach_of
+from dfs_core.gateway.http.urls import Reach, reach_of
+from dfs_core.gateway.share_links import normalise_url
 
 BAD_PORT = "The port must be a number from 1 to 65535."
 BAD_URL = "The URL must be like https://files.example.org, without a path."

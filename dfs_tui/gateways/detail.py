@@ -53,7 +53,7 @@ def _why_paused(link: LinkEntry) -> str:
 
 def _gateway_fields(gateway: Gateway) -> list[tuple[str, str]]:
     if drive := gateway.drive:
-        from dfs_core.gateway.endpoint import AUTHORITY_PATH  # imported here for a faster start
+        from dfs_core.gateway.http.endpoint import AUTHORITY_PATH  # imported here for a faster start
 
         return [
             ("address", drive.url),
@@ -108,7 +108,7 @@ def client_endpoints(gateways: Iterable[Gateway]) -> list[str]:
 
 def client_endpoint(address: str) -> str:
     """Return the URL that a client needs. A gateway reports a wildcard address if it does not know its host name."""
-    from dfs_core.gateway.share_links import Reach, reach_of, with_host  # imported here for a faster start
+    from dfs_core.gateway.http.urls import Reach, reach_of, with_host  # imported here for a faster start
 
     with suppress(ValueError):  # the address comes from another program, and may not be a URL
         if reach_of(address) is Reach.UNKNOWN:

@@ -15,9 +15,9 @@ from dfs_core.client import AccessEntry, InvalidInput
 from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.client.texts.quota_text import parse_quota
 from dfs_core.gateway.drive.login_token import LINK_S, login_link
-from dfs_core.gateway.endpoint import AUTHORITY_PATH
+from dfs_core.gateway.http.endpoint import AUTHORITY_PATH
+from dfs_core.gateway.http.urls import Reach, reach_of
 from dfs_core.gateway.key_mapping import SIGNER
-from dfs_core.gateway.share_links import Reach, reach_of
 from dfs_tui.gateways.address_fields import BAD_PORT, BAD_URL, URL_HINT, drive_address, port_number
 from dfs_tui.gateways.render import drive_start, unbroken
 from dfs_tui.gateways.state import DeviceLogin, DriveAudience, DriveRoute, NewAccessKey, Permission

@@ -36,8 +36,8 @@ def route_to_drive(view: ClusterView, audience: DriveAudience, unheld: Sequence[
     avoids the hosts `unheld`.
     """
     from dfs_core.gateway.drive_links import address_of, avoiding, preference  # imported here for a faster start
-    from dfs_core.gateway.endpoint import DRIVE_PORT
-    from dfs_core.gateway.share_links import Reach, reach_of
+    from dfs_core.gateway.http.endpoint import DRIVE_PORT
+    from dfs_core.gateway.http.urls import Reach, reach_of
 
     versions = {peer.name: peer.version for peer in view.reference.peers} if view.reference else {}
     running = [

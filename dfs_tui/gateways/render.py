@@ -58,7 +58,7 @@ def _address_note(route: Route, width: int) -> list[Cell]:
 
 
 def _reach(route: Route, width: int) -> list[Cell]:
-    from dfs_core.gateway.share_links import Reach, reach_of  # imported here: few sessions share files
+    from dfs_core.gateway.http.urls import Reach, reach_of  # imported here: few sessions share files
 
     url = link_address(route.drive) if route.drive else route.endpoint or f"http://{route.host}"
     if not url:

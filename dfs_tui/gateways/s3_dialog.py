@@ -9,8 +9,8 @@ from typing import Any
 from textual.app import ComposeResult
 
 from dfs_core.client import S3Setting
-from dfs_core.gateway.endpoint import AUTHORITY_PATH, S3_PORT
-from dfs_core.gateway.share_links import Reach, reach_of
+from dfs_core.gateway.http.endpoint import AUTHORITY_PATH, S3_PORT
+from dfs_core.gateway.http.urls import Reach, reach_of
 from dfs_tui.gateways.address_fields import BAD_PORT, port_number
 from dfs_tui.gateways.detail import client_endpoint
 from dfs_tui.gateways.render import S3_STOPS

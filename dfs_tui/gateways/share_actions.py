@@ -100,7 +100,7 @@ async def make_link(bridge: Bridge, own: OwnGateways, key: str, route: Route, fo
 async def _ready_drive(bridge: Bridge, key: str, route: DriveRoute, unheld: tuple[str, ...]) -> DriveRoute | str:
     """Start and configure the drive as far as needed, but only if `key` can be shared. Returns a message on failure."""
     from dfs_core.gateway.drive_links import avoiding, shareable_path
-    from dfs_core.gateway.share_links import Reach, reach_of
+    from dfs_core.gateway.http.urls import Reach, reach_of
 
     try:
         await bridge.source.call(lambda client: shareable_path(client, key))

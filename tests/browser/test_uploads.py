@@ -10,8 +10,8 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.gateway.drive.login_token import login_link
-from dfs_core.gateway.endpoint import Endpoint
-from dfs_core.gateway.listener import running
+from dfs_core.gateway.http.endpoint import Endpoint
+from dfs_core.gateway.http.listener import running
 from dfs_core.gateway.run import serve_drive
 from dfs_core.limits import MIB
 from tests.support.drive import serving, stored_parts

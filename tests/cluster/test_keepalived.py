@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client import RunningDrive
-from dfs_core.gateway.listener import running
+from dfs_core.gateway.http.listener import running
 from dfs_core.local import keepalived
 from dfs_core.util.child_python import python_command, python_environment
 from tests.support.programs import found

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from ipaddress import IPv4Network
 
 from dfs_core.client import RunningDrive
-from dfs_core.gateway.listener import running
+from dfs_core.gateway.http.listener import running
 from dfs_core.model.address_holding import INTERFACE_HEADER, check_socket
 from tests.support.virtual_time import advance, advance_until
 

@@ -19,7 +19,7 @@ from dfs_core.model.shared_links import check_drive_url
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_core.gateway.endpoint import Endpoint
+    from dfs_core.gateway.http.endpoint import Endpoint
 
 _NODE_WAIT_S = 30.0  # how long to wait for the node, which may be starting at the same time
 
@@ -178,7 +178,7 @@ def _endpoint(
     names: tuple[str, ...],
     http: str = "",
 ) -> Endpoint:
-    from dfs_core.gateway.endpoint import Endpoint, read_address
+    from dfs_core.gateway.http.endpoint import Endpoint, read_address
 
     if where.is_remote:
         raise InvalidInput(f"{service} needs a full node on this machine, and cannot run as an operator")

@@ -69,7 +69,8 @@ async def _drive_link(client: Client, key: str, for_s: float, endpoint: str) -> 
         link_warnings,
         shareable_path,
     )
-    from dfs_core.gateway.share_links import Reach, reach_of, unheld_hosts
+    from dfs_core.gateway.http.urls import Reach, reach_of
+    from dfs_core.gateway.share_links import unheld_hosts
     from dfs_core.model.shared_links import check_drive_url
 
     path = await shareable_path(client, key)

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from dfs_core.gateway.listener import running
+from dfs_core.gateway.http.listener import running
 from dfs_core.model.address_holding import SERVES
 from dfs_core.problems import advice
 from tests.cluster.problems.cluster_setup import start_again

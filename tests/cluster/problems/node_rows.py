@@ -12,8 +12,8 @@ import pytest
 
 from dfs_core.catalog.log import LogStore
 from dfs_core.errors import StoreError
-from dfs_core.gateway.endpoint import Endpoint
-from dfs_core.gateway.listener import running
+from dfs_core.gateway.http.endpoint import Endpoint
+from dfs_core.gateway.http.listener import running
 from dfs_core.gateway.run import serve_drive
 from dfs_core.limits import KIB
 from dfs_core.problems import advice

@@ -12,7 +12,7 @@ from yarl import URL
 
 from dfs_core.client import RunningDrive
 from dfs_core.gateway.drive.login_token import LINK, is_valid
-from dfs_core.gateway.listener import running
+from dfs_core.gateway.http.listener import running
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import POLICY
 from dfs_tui.app.terminal_commands import TerminalCommands

@@ -13,9 +13,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from dfs_core.client import ConfigError
-from dfs_core.gateway import certificates
-from dfs_core.gateway.certificates import ADDRESS_POLL_S, GeneratedCertificates, tls_context
-from dfs_core.gateway.endpoint import Endpoint
+from dfs_core.gateway.http import certificates
+from dfs_core.gateway.http.certificates import ADDRESS_POLL_S, GeneratedCertificates, tls_context
+from dfs_core.gateway.http.endpoint import Endpoint
 from dfs_core.util.host_names import is_address
 from tests.support.certificates import is_accepted_by_gnutls
 from tests.support.virtual_time import advance

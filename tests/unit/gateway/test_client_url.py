@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.gateway.client_url import url_for_clients
+from dfs_core.gateway.http.client_url import url_for_clients
 from tests.support.certificates import self_signed
 
 

@@ -8,8 +8,8 @@ import aiohttp
 import pytest
 
 from dfs_core.client import Client, ConfigError, InvalidInput
-from dfs_core.gateway.endpoint import Endpoint
-from dfs_core.gateway.listener import running
+from dfs_core.gateway.http.endpoint import Endpoint
+from dfs_core.gateway.http.listener import running
 from dfs_core.gateway.run import serve_drive, serve_s3
 from dfs_core.server.config import NodeConfig
 from tests.support.certificates import self_signed

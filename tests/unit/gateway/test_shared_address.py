@@ -16,9 +16,9 @@ from dfs_core.certificate_authority import fingerprint_of
 from dfs_core.client import InvalidInput, NotAllowed, Refused, RunningDrive
 from dfs_core.client.api.shared_certificates import shared_certificates
 from dfs_core.encoding.peer_messages import NodeReport
-from dfs_core.gateway.certificates import ADDRESS_POLL_S, GeneratedCertificates
-from dfs_core.gateway.endpoint import Endpoint
-from dfs_core.gateway.listener import running
+from dfs_core.gateway.http.certificates import ADDRESS_POLL_S, GeneratedCertificates
+from dfs_core.gateway.http.endpoint import Endpoint
+from dfs_core.gateway.http.listener import running
 from dfs_core.gateway.run import serve_drive, serve_s3
 from dfs_core.server.status import status_source
 from tests.cluster.problems.table import listed_on

@@ -16,17 +16,17 @@ from aiohttp.web_request import BaseRequest
 from dfs_core.client import Client
 from dfs_core.client.api.gateway_reports import GatewayReporter
 from dfs_core.client.api.gateway_sync_registration import keep_announced
-from dfs_core.gateway import plain_http
-from dfs_core.gateway.certificate_choice import CertificateChoice
-from dfs_core.gateway.certificates import GeneratedCertificates, OwnCertificate, tls_context
-from dfs_core.gateway.client_url import url_for_clients
-from dfs_core.gateway.endpoint import AUTHORITY_PATH, Endpoint
-from dfs_core.gateway.floating_socket import floating_socket
-from dfs_core.gateway.idle_connections import NEW_CONNECTIONS_MAX, Handler, LimitedServer
-from dfs_core.gateway.share_links import with_host
-from dfs_core.gateway.shared_address import SharedPort
-from dfs_core.gateway.socket_reader import READ_BYTES_MAX, SocketReader
-from dfs_core.gateway.tls_by_address import NewProtocol, TlsByAddress
+from dfs_core.gateway.http import plain_http
+from dfs_core.gateway.http.certificate_choice import CertificateChoice
+from dfs_core.gateway.http.certificates import GeneratedCertificates, OwnCertificate, tls_context
+from dfs_core.gateway.http.client_url import url_for_clients
+from dfs_core.gateway.http.endpoint import AUTHORITY_PATH, Endpoint
+from dfs_core.gateway.http.floating_socket import floating_socket
+from dfs_core.gateway.http.idle_connections import NEW_CONNECTIONS_MAX, Handler, LimitedServer
+from dfs_core.gateway.http.shared_address import SharedPort
+from dfs_core.gateway.http.socket_reader import READ_BYTES_MAX, SocketReader
+from dfs_core.gateway.http.tls_by_address import NewProtocol, TlsByAddress
+from dfs_core.gateway.http.urls import with_host
 from dfs_core.paths import certificates_directory
 
 _CLOSE_TIMEOUT_S = 10.0

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from dfs_core.certificate_authority import fingerprint_of
-from dfs_core.gateway.certificates import GeneratedCertificates, OwnCertificate, ServedCertificates
-from dfs_core.gateway.shared_address import SharedCertificate, SharedPort
+from dfs_core.gateway.http.certificates import GeneratedCertificates, OwnCertificate, ServedCertificates
+from dfs_core.gateway.http.shared_address import SharedCertificate, SharedPort
 from dfs_core.util.host_names import is_address
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from dfs_core.gateway.share_links import Reach, reach_of, with_host
+from dfs_core.gateway.http.urls import Reach, reach_of, with_host
 
 
 def url_for_clients(url: str, certificate: Path | None) -> str:

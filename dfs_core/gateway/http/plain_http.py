@@ -9,8 +9,8 @@ from functools import partial
 from aiohttp import web
 
 from dfs_core.client import ConfigError
-from dfs_core.gateway.floating_socket import floating_socket
-from dfs_core.gateway.share_links import with_host
+from dfs_core.gateway.http.floating_socket import floating_socket
+from dfs_core.gateway.http.urls import with_host
 
 log = logging.getLogger("dfs.s3")
 

@@ -24,9 +24,9 @@ from typing import NoReturn
 from dfs_core.certificate_authority import Authority, authorities_in, create_authority, is_among, load_server_file
 from dfs_core.client import ConfigError, InvalidInput, NodeLocked, StoreError
 from dfs_core.client.api.gateway_reports import GatewayReporter, GatewayTask
-from dfs_core.gateway.certificate_expiry import Validity, expiry_problems, generated_validities, validities_in
-from dfs_core.gateway.client_url import hosts_in
-from dfs_core.gateway.endpoint import Endpoint
+from dfs_core.gateway.http.certificate_expiry import Validity, expiry_problems, generated_validities, validities_in
+from dfs_core.gateway.http.client_url import hosts_in
+from dfs_core.gateway.http.endpoint import Endpoint
 from dfs_core.problems.advice import REMOVE_PASSWORD, explained
 from dfs_core.util.format import shell_word
 from dfs_core.util.host_names import certified_host, is_address

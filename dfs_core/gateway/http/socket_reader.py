@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from dfs_core.gateway import transfer_buffers
+from dfs_core.gateway.http import transfer_buffers
 
 READ_BYTES_MAX = 256 * 1024
 
