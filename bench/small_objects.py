@@ -30,7 +30,7 @@ import aiohttp
 
 from bench.figure import table
 from bench.transfers import used_s
-from dfs_core.gateway.signing import ALGORITHM, UNSIGNED, sign, signing_key
+from dfs_core.gateway.s3.signing import ALGORITHM, UNSIGNED, sign, signing_key
 
 CLIENTS = 16
 READ = 100  # number of objects that GET and HEAD choose from

@@ -17,8 +17,8 @@ from dfs_core.gateway.http.certificates import CERTIFICATE_POLL_S, tls_context, 
 from dfs_core.gateway.http.endpoint import AUTHORITY_PATH, Endpoint, read_address
 from dfs_core.gateway.http.listener import Listener, listening, running
 from dfs_core.gateway.http.plain_http import plain_url
-from dfs_core.gateway.notifications import EventNotifier
-from dfs_core.gateway.server import S3Gateway, connection_to
+from dfs_core.gateway.s3.notifications import EventNotifier
+from dfs_core.gateway.s3.server import S3Gateway, connection_to
 
 # Releases up to 0.10.0 have the first four names in this module.
 __all__ = ["CERTIFICATE_POLL_S", "read_address", "tls_context", "watch_certificate"]

@@ -22,7 +22,7 @@ from yarl import URL
 
 from dfs_core.client import Client
 from dfs_core.gateway.http.idle_connections import LimitedServer
-from dfs_core.gateway.server import S3Connection, S3Gateway, connection_to
+from dfs_core.gateway.s3.server import S3Connection, S3Gateway, connection_to
 from dfs_core.gateway.share_links import link_to
 
 TOKEN_BYTES = 16

@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager, closing
 
 from dfs_core.client import Client, DfsError, VersionChanged
 from dfs_core.client.connections.read_scope import confirmed_reads
-from dfs_core.gateway.acls import PUBLIC_READ
-from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.s3.acls import PUBLIC_READ
+from dfs_core.gateway.s3.errors import S3Error
 from dfs_core.s3_import.comparison import Comparison, Options, for_each
 from dfs_core.s3_import.key_diff import CHANGED, IN_CLUSTER, KeyDiff, diff_key, lacks_purged
 from dfs_core.s3_import.key_writer import KeyWriter

@@ -7,7 +7,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from dfs_core.client import KeyEntry
-from dfs_core.gateway import checksums
+from dfs_core.gateway.s3 import checksums
 from dfs_core.s3_import.source import SourceObject
 
 COMPLIANCE = "compliance"

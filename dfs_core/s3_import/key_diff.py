@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 from functools import reduce
 from typing import NamedTuple
 
-from dfs_core.gateway.acls import PUBLIC_READ
-from dfs_core.gateway.buckets import NULL
-from dfs_core.gateway.metadata import MODIFIED
+from dfs_core.gateway.s3.acls import PUBLIC_READ
+from dfs_core.gateway.s3.buckets import NULL
+from dfs_core.gateway.s3.metadata import MODIFIED
 from dfs_core.s3_import.description import COMPLIANCE, Author, LocalHistory, LocalVersion, Lock, SourceVersion, Version
 from dfs_core.s3_import.provenance import FOLLOWS, FROM
 from dfs_core.s3_import.source import SourceObject

@@ -9,11 +9,11 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from dfs_core.client import Client, DfsError, FileStored, FileVersion, NotFound, VersionChanged, VersionLock
-from dfs_core.gateway.acls import PUBLIC_READ
-from dfs_core.gateway.buckets import NULL
-from dfs_core.gateway.metadata import imported_attributes, mtime_of
-from dfs_core.gateway.null_markers import NullMarkers
-from dfs_core.gateway.tags import TAGGING, written_tags
+from dfs_core.gateway.s3.acls import PUBLIC_READ
+from dfs_core.gateway.s3.buckets import NULL
+from dfs_core.gateway.s3.metadata import imported_attributes, mtime_of
+from dfs_core.gateway.s3.null_markers import NullMarkers
+from dfs_core.gateway.s3.tags import TAGGING, written_tags
 from dfs_core.model.default_retention import NO_RETENTION
 from dfs_core.model.object_acl import ACL, ACL_PERMISSION
 from dfs_core.s3_import.description import CONTENT_ATTRIBUTES, PRIVATE, LocalVersion, Lock, SourceVersion

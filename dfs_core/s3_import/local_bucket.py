@@ -18,17 +18,17 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from dfs_core.client import Client, KeyEntry, VersionChanged, VersionLock
-from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE
-from dfs_core.gateway.body import Body
-from dfs_core.gateway.buckets import CACHE_TTL_S, FROM_MINIO, Bucket
-from dfs_core.gateway.dispatch import S3Dispatcher
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.key_mapping import FOLDER_PART
-from dfs_core.gateway.object_lock import requested_lock
-from dfs_core.gateway.operation_table import BUCKET
-from dfs_core.gateway.public_access import PublicAccess
-from dfs_core.gateway.request import GrantedAccess, S3Request, S3Response
-from dfs_core.gateway.s3_xml import to_xml
+from dfs_core.gateway.s3.acls import PUBLIC_READ, PUBLIC_WRITE
+from dfs_core.gateway.s3.body import Body
+from dfs_core.gateway.s3.buckets import CACHE_TTL_S, FROM_MINIO, Bucket
+from dfs_core.gateway.s3.dispatch import S3Dispatcher
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.key_mapping import FOLDER_PART
+from dfs_core.gateway.s3.object_lock import requested_lock
+from dfs_core.gateway.s3.operation_table import BUCKET
+from dfs_core.gateway.s3.public_access import PublicAccess
+from dfs_core.gateway.s3.request import GrantedAccess, S3Request, S3Response
+from dfs_core.gateway.s3.s3_xml import to_xml
 from dfs_core.model.imported_keys import NO_KEYS, ImportedKeys
 from dfs_core.model.object_acl import ACL_PERMISSION
 from dfs_core.model.s3_versioning import CREATED, ENABLED, Spans

@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import suppress
 
 from dfs_core.client import Client, KeyEntry, KeyNotFound
-from dfs_core.gateway.acls import PUBLIC_READ
-from dfs_core.gateway.key_mapping import FOLDER_PART, IMPORTED, SOURCE_VERSION_ID, object_key
-from dfs_core.gateway.metadata import MODIFIED
-from dfs_core.gateway.null_markers import NullMarkers
-from dfs_core.gateway.tags import TAGGING, tags_of
+from dfs_core.gateway.s3.acls import PUBLIC_READ
+from dfs_core.gateway.s3.key_mapping import FOLDER_PART, IMPORTED, SOURCE_VERSION_ID, object_key
+from dfs_core.gateway.s3.metadata import MODIFIED
+from dfs_core.gateway.s3.null_markers import NullMarkers
+from dfs_core.gateway.s3.tags import TAGGING, tags_of
 from dfs_core.model.object_acl import ACL, has_public_acl
 from dfs_core.model.s3_versioning import has_id, visible
 from dfs_core.s3_import.description import (

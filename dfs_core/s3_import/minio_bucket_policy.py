@@ -1,6 +1,6 @@
 """Rewrite a bucket policy of MinIO, so that it allows no more with the meaning that dfs gives it.
 
-The differences between the two are in `gateway/minio_rules.py`. Each change of the policy gets a note.
+The differences between the two are in `gateway/s3/minio_rules.py`. Each change of the policy gets a note.
 """
 
 from __future__ import annotations
@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any, NamedTuple
 
-from dfs_core.gateway.minio_rules import HEADER_KEYS, checks_of, denied_with, effective_actions
-from dfs_core.gateway.policy import ACTION_NAMES, ARN, Statement, actions_on, as_list, is_for_object, wildcard_match
+from dfs_core.gateway.s3.minio_rules import HEADER_KEYS, checks_of, denied_with, effective_actions
+from dfs_core.gateway.s3.policy import ACTION_NAMES, ARN, Statement, actions_on, as_list, is_for_object, wildcard_match
 
 # MinIO spells this key in lower case, so a statement from there never has it.
 ONLY_ANONYMOUS = {"StringEquals": {"aws:PrincipalType": "Anonymous"}}

@@ -12,10 +12,10 @@ from typing import Any
 import msgspec
 
 from dfs_core.client import KeyStatement
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.key_policy import CONDITION_KEYS, KNOWN_ACTIONS
-from dfs_core.gateway.minio_rules import effective_actions
-from dfs_core.gateway.policy import ARN, read_conditions, wildcard_match
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.key_policy import CONDITION_KEYS, KNOWN_ACTIONS
+from dfs_core.gateway.s3.minio_rules import effective_actions
+from dfs_core.gateway.s3.policy import ARN, read_conditions, wildcard_match
 
 DENY_ALL = KeyStatement(False, ("*",), ("*",))
 _BYTES_MAX = 256 * 1024  # MinIO accepts 20 KiB

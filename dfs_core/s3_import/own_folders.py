@@ -13,12 +13,12 @@ from typing import NamedTuple
 
 from dfs_core.client import Client, DfsError, InvalidInput, KeyEntry, KeyPolicy, KeyStatement
 from dfs_core.client.filename_key_mapping import to_nfc
-from dfs_core.gateway.buckets import FROM_MINIO, Bucket, Buckets
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.key_mapping import object_key
-from dfs_core.gateway.key_policy import KNOWN_ACTIONS, LIST_BUCKETS
-from dfs_core.gateway.policy import wildcard_match
-from dfs_core.gateway.request import page_of
+from dfs_core.gateway.s3.buckets import FROM_MINIO, Bucket, Buckets
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.key_mapping import object_key
+from dfs_core.gateway.s3.key_policy import KNOWN_ACTIONS, LIST_BUCKETS
+from dfs_core.gateway.s3.policy import wildcard_match
+from dfs_core.gateway.s3.request import page_of
 from dfs_core.model.imported_keys import ImportedKeys
 from dfs_core.model.s3_versioning import visible
 from dfs_core.s3_import.local_bucket import settle

@@ -7,9 +7,9 @@ import re
 from collections.abc import Collection, Iterable
 from typing import Any, NamedTuple
 
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.policy import ARN, as_list, read_policy, wildcard_match
-from dfs_core.gateway.public_access import check_public_actions
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.policy import ARN, as_list, read_policy, wildcard_match
+from dfs_core.gateway.s3.public_access import check_public_actions
 from dfs_core.s3_import.minio_bucket_policy import (
     ONLY_ANONYMOUS,
     WrittenStatement,

@@ -14,8 +14,8 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.client import Client, KeyEntry, KeyNotFound
-from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID, object_key
-from dfs_core.gateway.metadata import MODIFIED
+from dfs_core.gateway.s3.key_mapping import IMPORTED, SOURCE_VERSION_ID, object_key
+from dfs_core.gateway.s3.metadata import MODIFIED
 from dfs_core.model.ids import IMPORT_RECORDS
 from dfs_core.s3_import.description import Author, Lock
 from dfs_core.s3_import.source import SourceBucket, SourceObject

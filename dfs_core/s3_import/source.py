@@ -10,9 +10,9 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 
 from dfs_core.errors import DfsError
-from dfs_core.gateway import own_cluster
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.tags import read_tags, written_tags
+from dfs_core.gateway.s3 import own_cluster
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.tags import read_tags, written_tags
 from dfs_core.s3_import.source_connection import Credentials, SourceConnection, new_session
 from dfs_core.s3_import.source_downloads import Content, ObjectReader
 from dfs_core.s3_import.source_listings import BucketsNotListed, SourceObject, list_buckets, list_objects, list_versions

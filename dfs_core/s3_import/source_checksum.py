@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping, Sequence
 
 from dfs_core.errors import DfsError
-from dfs_core.gateway import checksums
+from dfs_core.gateway.s3 import checksums
 
 _TYPE = "x-amz-checksum-type"
 _PART_COUNT = re.compile(r'-(\d{1,5})"?$')

@@ -26,7 +26,7 @@ import aiohttp
 from yarl import URL
 
 from dfs_core.errors import ConfigError, DfsError
-from dfs_core.gateway.signing import SignedRequest, canonical_query, signed_headers
+from dfs_core.gateway.s3.signing import SignedRequest, canonical_query, signed_headers
 from dfs_core.paths import expand_path
 from dfs_core.s3_import.source_responses import BucketGone, Response, SourceUnusable
 from dfs_core.store.object_url import profile_setting

@@ -10,10 +10,10 @@ from enum import Enum
 from blake3 import blake3
 
 from dfs_core.errors import DfsError
-from dfs_core.gateway.acls import EVERYONE, PUBLIC_READ
-from dfs_core.gateway.metadata import ARCHIVES, imported_attributes
-from dfs_core.gateway.object_lock import imported_lock
-from dfs_core.gateway.tags import TAGGING, tags_of
+from dfs_core.gateway.s3.acls import EVERYONE, PUBLIC_READ
+from dfs_core.gateway.s3.metadata import ARCHIVES, imported_attributes
+from dfs_core.gateway.s3.object_lock import imported_lock
+from dfs_core.gateway.s3.tags import TAGGING, tags_of
 from dfs_core.s3_import.description import PRIVATE, Lock, SourceVersion, Version
 from dfs_core.s3_import.source import ObjectGone, Response, SourceBucket, SourceObject
 from dfs_core.s3_import.source_settings import foreign_grants

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from urllib.parse import unquote_plus
 
 from dfs_core.errors import DfsError
-from dfs_core.gateway.s3_xml import Element
+from dfs_core.gateway.s3.s3_xml import Element
 from dfs_core.s3_import.source_connection import SourceConnection
 from dfs_core.s3_import.source_responses import Response
 

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from dfs_core.errors import DfsError
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.s3_xml import Element, read
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.s3_xml import Element, read
 
 _ROOT = re.compile(rb"(?:\xef\xbb\xbf)?\s*(?:<\?xml[^>]*>\s*)?<(?:!DOCTYPE\s+)?(?:[\w.-]+:)?([\w.-]+)", re.IGNORECASE)
 _INVALID_IN_XML = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]|&#x(?:[0-8bcef]|1[0-9a-f]);", re.IGNORECASE)

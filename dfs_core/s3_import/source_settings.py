@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from dfs_core.client import Client
-from dfs_core.gateway.acls import EVERYONE, acl_of
-from dfs_core.gateway.buckets import Bucket
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.lifecycle_config import check_lifecycle
-from dfs_core.gateway.s3_xml import Element, element_to_xml
+from dfs_core.gateway.s3.acls import EVERYONE, acl_of
+from dfs_core.gateway.s3.buckets import Bucket
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.lifecycle_config import check_lifecycle
+from dfs_core.gateway.s3.s3_xml import Element, element_to_xml
 from dfs_core.s3_import import policies
 from dfs_core.s3_import.source import Response, SourceBucket
 from dfs_core.util.format import counted, format_size

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from dfs_core.gateway.buckets import NULL
+from dfs_core.gateway.s3.buckets import NULL
 from dfs_core.s3_import.key_diff import KeyDiff
 from dfs_core.util.format import counted, format_size
 

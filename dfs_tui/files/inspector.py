@@ -115,7 +115,7 @@ class KeyInspector(Controller):
             self.run(self._inspect_folder(folder), "inspect", "inspect", exclusive=True)
 
     async def _inspect_folder(self, folder: str) -> None:
-        from dfs_core.gateway.settings_summary import summarize_settings  # imported on first use, for a faster start
+        from dfs_core.gateway.s3.settings_summary import summarize_settings  # imported on first use, for a faster start
 
         bridge = self.bridge
         found = await bridge.result_or_error(bridge.source.call(lambda client: summarize_settings(client, folder)))

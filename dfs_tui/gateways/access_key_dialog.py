@@ -8,7 +8,7 @@ from typing import Any
 from textual import events
 from textual.app import ComposeResult
 
-from dfs_core.gateway.key_mapping import SIGNER
+from dfs_core.gateway.s3.key_mapping import SIGNER
 from dfs_tui.gateways.render import unbroken
 from dfs_tui.gateways.state import CreatedKey, NewAccessKey, Permission
 from dfs_tui.widgets.cells import Glyphs, cell

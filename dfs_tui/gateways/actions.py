@@ -25,7 +25,7 @@ from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_core.gateway.standing_grants import StandingGrant
+    from dfs_core.gateway.s3.standing_grants import StandingGrant
     from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 POLL_S = 5.0
@@ -158,7 +158,7 @@ class AccessActions(Controller):
 
 
 def _effect_of_revoking(key: AccessEntry, links: Sequence[LinkEntry]) -> list[str]:
-    from dfs_core.gateway.key_mapping import SIGNER  # imported here for a faster start
+    from dfs_core.gateway.s3.key_mapping import SIGNER  # imported here for a faster start
 
     if key.ended:
         return ["This public access has already ended with its bucket. Only the entry is removed."]
@@ -205,7 +205,7 @@ async def end_link(bridge: Bridge, link: LinkEntry) -> None:
 
 async def create_access(bridge: Bridge, new: NewAccessKey) -> CreatedKey | str:
     """Create an access key, and return it or an error message. No event carries the secret: events can be recorded."""
-    from dfs_core.gateway.standing_grants import inherited_grants  # imported on first use, for a faster start
+    from dfs_core.gateway.s3.standing_grants import inherited_grants  # imported on first use, for a faster start
 
     read_only, deletes = new.permission is Permission.READ, new.permission is not Permission.ADD
     write_only, objects_only = new.permission is Permission.WRITE_ONLY, new.permission is Permission.OBJECTS
@@ -236,7 +236,7 @@ async def create_access(bridge: Bridge, new: NewAccessKey) -> CreatedKey | str:
 
 async def revoke_access(bridge: Bridge, key: AccessEntry) -> None:
     """Revoke an access key, and list the remaining ones."""
-    from dfs_core.gateway.standing_grants import remaining_grants  # imported on first use, for a faster start
+    from dfs_core.gateway.s3.standing_grants import remaining_grants  # imported on first use, for a faster start
 
     line = f"dfs-core access revoke {operands(key.access_key_id, options='--by id')}"
     with bridge.track_action(line, f"The access key {key.name} was not revoked") as action:

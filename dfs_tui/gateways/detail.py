@@ -73,7 +73,7 @@ def _gateway_fields(gateway: Gateway) -> list[tuple[str, str]]:
 
 
 def _key_fields(key: AccessEntry) -> list[tuple[str, str]]:
-    from dfs_core.gateway.key_mapping import SIGNER  # imported here for a faster start
+    from dfs_core.gateway.s3.key_mapping import SIGNER  # imported here for a faster start
 
     rights, scope = describe_access(key)
     return [

@@ -13,7 +13,7 @@ from dfs_core.encoding.control_messages import VersionLock
 from dfs_core.encoding.gateway_messages import ReportGateway
 from dfs_core.encoding.peer_messages import ReadClock
 from dfs_core.encoding.synced_folder_messages import ReportFolder
-from dfs_core.gateway.key_mapping import UPLOADS
+from dfs_core.gateway.s3.key_mapping import UPLOADS
 from dfs_core.model import incidents
 from dfs_core.problems.kinds import KINDS
 from dfs_core.problems.node_kinds import GATEWAY_CERTIFICATE

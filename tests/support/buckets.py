@@ -7,7 +7,7 @@ from typing import Any
 
 from botocore.exceptions import ClientError
 
-from dfs_core.gateway.metadata import decoded_words
+from dfs_core.gateway.s3.metadata import decoded_words
 
 
 def _policy(text: str) -> Any:

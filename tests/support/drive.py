@@ -13,10 +13,10 @@ from aiohttp import web
 from yarl import URL
 
 from dfs_core.client import AccessKey, Client
-from dfs_core.gateway.checksums import encoded
 from dfs_core.gateway.drive.server import Drive, connection_to
-from dfs_core.gateway.key_mapping import uploads_prefix
-from dfs_core.gateway.request import page_of
+from dfs_core.gateway.s3.checksums import encoded
+from dfs_core.gateway.s3.key_mapping import uploads_prefix
+from dfs_core.gateway.s3.request import page_of
 
 LOCK = (
     b'<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype>'

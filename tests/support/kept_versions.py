@@ -9,7 +9,7 @@ import msgspec
 
 from dfs_core.client import KeyDetail, KeyEntry, KeyNotFound, LevelPage, Refused, VersionChanged, VersionPage
 from dfs_core.encoding.admin_messages import AccessEntry, LockFound
-from dfs_core.gateway.request import GrantedAccess
+from dfs_core.gateway.s3.request import GrantedAccess
 
 
 class KeptVersions:

@@ -18,7 +18,7 @@ import aiohttp
 from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import AccessKey, Client
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.s3.server import S3Gateway
 from dfs_core.limits import KIB
 from tests.support.rights_model import signed
 from tests.thrash.linearizability import ABSENT, UNKNOWN, Operation, check

@@ -28,8 +28,8 @@ from dfs_core.encoding.message_base import ClientRequest
 from dfs_core.encoding.messages import ALL_MESSAGES
 from dfs_core.errors import DfsError, NotEnoughCopies
 from dfs_core.filesystem import DfsFileSystem
-from dfs_core.gateway import buckets, public_access
-from dfs_core.gateway.settings_summary import summarize_settings
+from dfs_core.gateway.s3 import buckets, public_access
+from dfs_core.gateway.s3.settings_summary import summarize_settings
 from dfs_core.limits import MIB
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import KeysListed

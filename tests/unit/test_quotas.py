@@ -11,7 +11,7 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import Client, DfsError, FolderQuota, QuotaExceeded
-from dfs_core.gateway import quotas as gateway_quotas
+from dfs_core.gateway.s3 import quotas as gateway_quotas
 from dfs_core.limits import KIB, MIB
 from dfs_core.server.space import quota_check
 from tests.support.drive import begun, visiting

@@ -8,10 +8,10 @@ from typing import Any, cast
 
 from dfs_core.encoding.message_base import OPERATOR
 from dfs_core.encoding.messages import ALL_MESSAGES, permission_for, senders_of, tag_of
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.operation_table import ACTIONS, OBJECT
-from dfs_core.gateway.policy import ACTION_NAMES, VERSIONED
-from dfs_core.gateway.request import GrantedAccess, S3Request
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.operation_table import ACTIONS, OBJECT
+from dfs_core.gateway.s3.policy import ACTION_NAMES, VERSIONED
+from dfs_core.gateway.s3.request import GrantedAccess, S3Request
 from dfs_core.model.member import PERMISSIONS
 
 PLACE = Path(__file__).parents[2] / "docs/reference/permissions.md"

@@ -158,7 +158,7 @@ def create(
     secret = read_secret(secret_file) if secret_file else ""
 
     async def run(client: Client) -> int:
-        from dfs_core.gateway.standing_grants import inherited_grants  # imported here for a faster start
+        from dfs_core.gateway.s3.standing_grants import inherited_grants  # imported here for a faster start
 
         for scope in scopes:
             await _refuse_lists_and_patterns(client, scope, as_option=bool(prefix))
@@ -294,7 +294,7 @@ def _admit(
     change: Callable[[ImportedKeys], ImportedKeys],
 ) -> int:
     """Change which imported access keys a folder admits, and print those that can use it now."""
-    from dfs_core.gateway.buckets import Buckets  # imported here for a faster start
+    from dfs_core.gateway.s3.buckets import Buckets  # imported here for a faster start
     from dfs_core.s3_import.own_folders import change_admitted, reaches
 
     folder = given.removesuffix("/")
@@ -398,7 +398,7 @@ async def revoke(client: Client, key: str, by: str | None) -> None:
     and expiry rules of the buckets in which the key could set them. The links that the key has shared in the drive end
     with it. To end only one link, give its id from 'access list --links'.
     """
-    from dfs_core.gateway.standing_grants import remaining_grants  # imported here for a faster start
+    from dfs_core.gateway.s3.standing_grants import remaining_grants  # imported here for a faster start
 
     if is_link_id(key) and by != "name":
         await with_wait_notice(client, client.end_link(key))

@@ -70,7 +70,7 @@ def import_command(
     Repeating the command copies only objects that are new or changed at the source, so an interrupted import can be
     resumed. Files that were changed or deleted in the cluster, even permanently, are listed and left alone.
     """
-    from dfs_core.gateway.own_cluster import cluster_mark
+    from dfs_core.gateway.s3.own_cluster import cluster_mark
     from dfs_core.s3_import.source import Credentials, SourceBucket, open_source
     from dfs_core.store.object_url import ObjectUrl, service_options
 

@@ -63,7 +63,7 @@ def stat(key: str, version: int | None, chunks: bool, as_json: bool, where: Node
 
 
 async def _show_folder(client: Client, folder: str, *, as_json: bool) -> int:
-    from dfs_core.gateway.settings_summary import summarize_settings  # `stat` starts faster without the gateway
+    from dfs_core.gateway.s3.settings_summary import summarize_settings  # `stat` starts faster without the gateway
 
     if not await is_folder(client, check_key(folder)):
         raise KeyNotFound(folder)
@@ -86,7 +86,7 @@ async def _public_note(client: Client, entry: KeyEntry) -> str:
     try:
         if not slash or not any(key.public and key.bucket == bucket for key in await client.list_access()):
             return ""
-        from dfs_core.gateway.public_access import public_note  # `stat` starts faster without the gateway
+        from dfs_core.gateway.s3.public_access import public_note  # `stat` starts faster without the gateway
 
         return await public_note(client, entry)
     except DfsError:

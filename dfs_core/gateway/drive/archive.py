@@ -22,7 +22,7 @@ from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Item, is_file
 from dfs_core.gateway.drive.zip_format import Directory, Member
 from dfs_core.gateway.http.transfer_buffers import TransferBuffers
-from dfs_core.gateway.spool import Spool
+from dfs_core.gateway.s3.spool import Spool
 
 MEMBERS_MAX = 500_000
 _PAGE_KEYS = 1000

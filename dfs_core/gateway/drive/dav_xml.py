@@ -11,14 +11,14 @@ from typing import NamedTuple
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from dfs_core.gateway import s3_xml
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import PROPERTIES, Item
 from dfs_core.gateway.drive.locks import LOCK_S, Lock
 from dfs_core.gateway.drive.paths import url_of
 from dfs_core.gateway.drive.responses import http_date, media_type
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.metadata import etag_of
+from dfs_core.gateway.s3 import s3_xml
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.metadata import etag_of
 
 BYTES_MAX = 16 * 1024  # small, because a parser repeats a long namespace in each name that uses it
 PROPERTIES_BYTES_MAX = 8 * 1024  # of one file, and of the names in one request

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from aiohttp import web
 
 from dfs_core.client.filename_key_mapping import to_nfc
-from dfs_core.gateway.body import Body, Content
 from dfs_core.gateway.drive import dav_xml
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Files, Item
@@ -19,8 +18,9 @@ from dfs_core.gateway.drive.login import PAGE_HEADER
 from dfs_core.gateway.drive.paths import path_of
 from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.drive.unfilled_files import UnfilledFiles, unfilled_item
-from dfs_core.gateway.metadata import etag_of, etags_in, matches
-from dfs_core.gateway.server import RequestContent
+from dfs_core.gateway.s3.body import Body, Content
+from dfs_core.gateway.s3.metadata import etag_of, etags_in, matches
+from dfs_core.gateway.s3.server import RequestContent
 
 READ_HEADERS = ("range", "if-range", "if-match", "if-none-match")
 

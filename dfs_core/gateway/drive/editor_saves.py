@@ -35,7 +35,7 @@ from dfs_core.gateway.drive.files import Files, Item, is_file
 from dfs_core.gateway.drive.history import History
 from dfs_core.gateway.drive.paths import name_of, parent_of
 from dfs_core.gateway.drive.permissions import is_allowed
-from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.s3.errors import S3Error
 
 SAVE_S = 60.0  # the longest time from the rename to the deletion
 _ROWS = 4  # an editor may set the date of the backup after the rename

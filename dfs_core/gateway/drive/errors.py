@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dfs_core.client import DfsError, Refused, VersionChanged
-from dfs_core.gateway.errors import FULL_HEADER, S3Error
-from dfs_core.gateway.request import s3_error
+from dfs_core.gateway.s3.errors import FULL_HEADER, S3Error
+from dfs_core.gateway.s3.request import s3_error
 
 QUOTA_HEADER = "x-dfs-quota"
 _TEXTS = {

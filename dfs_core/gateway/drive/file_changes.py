@@ -20,8 +20,8 @@ from dfs_core.gateway.drive.editor_saves import merge_backup
 from dfs_core.gateway.drive.errors import DriveError, drive_error
 from dfs_core.gateway.drive.files import Files, Item
 from dfs_core.gateway.drive.paths import parent_of
-from dfs_core.gateway.errors import FULL_HEADER, S3Error
-from dfs_core.gateway.request import page_of
+from dfs_core.gateway.s3.errors import FULL_HEADER, S3Error
+from dfs_core.gateway.s3.request import page_of
 from dfs_core.model.quotas import RecentSizes, at_or_below, enclosing
 from dfs_core.quota_growth import Growth
 

@@ -17,13 +17,13 @@ from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import RemovalPlan
 from dfs_core.client.operations.restore_plan import RestorePlan
 from dfs_core.client.operations.transfer import TransferPlan
-from dfs_core.gateway.body import Body
-from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.paths import name_of, new_path, parent_of
 from dfs_core.gateway.drive.permissions import Permissions
-from dfs_core.gateway.request import S3Response, page_of
-from dfs_core.gateway.server import EmptyContent
+from dfs_core.gateway.s3.body import Body
+from dfs_core.gateway.s3.dispatch import S3Dispatcher
+from dfs_core.gateway.s3.request import S3Response, page_of
+from dfs_core.gateway.s3.server import EmptyContent
 
 T = TypeVar("T")
 PROPERTIES = "dfs-dav-properties"  # the attribute with the properties that WebDAV clients have set

@@ -15,8 +15,8 @@ from dfs_core.client import KeyEntry, VersionPage
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Files, is_file
 from dfs_core.gateway.drive.permissions import is_allowed
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.request import S3Request, S3Response, access_denied
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.request import S3Request, S3Response, access_denied
 
 LISTED_MAX = 1000
 _FIRST_DELETIONS = 10  # most callers of `deletions` need only one

@@ -24,17 +24,17 @@ from dfs_core.client.connections.paged_history import history_rows
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, original_name
 from dfs_core.client.local_files.conflict_names import conflict_name
 from dfs_core.client.local_files.safe_renames import numbered
-from dfs_core.gateway.body import Content
 from dfs_core.gateway.drive.drive_request import DriveRequest, unchanged
 from dfs_core.gateway.drive.errors import DriveError, drive_error, is_failed_condition
 from dfs_core.gateway.drive.files import Files, is_file
 from dfs_core.gateway.drive.paths import name_of, parent_of
 from dfs_core.gateway.drive.readers import has_more_readers
 from dfs_core.gateway.drive.upload_target import upload_headers
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.metadata import etag_of, opaque_etag
-from dfs_core.gateway.spool import Spool
-from dfs_core.gateway.tags import TAGGING
+from dfs_core.gateway.s3.body import Content
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.metadata import etag_of, opaque_etag
+from dfs_core.gateway.s3.spool import Spool
+from dfs_core.gateway.s3.tags import TAGGING
 from dfs_core.model.object_acl import ACL, inherited_acl
 
 RECORDED_BYTES_MAX = 64 * 1024 * 1024

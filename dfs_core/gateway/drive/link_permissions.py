@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 
-from dfs_core.gateway.body import Body
-from dfs_core.gateway.dispatch import S3Dispatcher, authorize_top_level
 from dfs_core.gateway.drive.permissions import Permissions
-from dfs_core.gateway.http_sender import HttpSender
-from dfs_core.gateway.key_mapping import TOP_LEVEL
-from dfs_core.gateway.request import Access, S3Request, access_denied
-from dfs_core.gateway.server import NO_BODY
+from dfs_core.gateway.s3.body import Body
+from dfs_core.gateway.s3.dispatch import S3Dispatcher, authorize_top_level
+from dfs_core.gateway.s3.http_sender import HttpSender
+from dfs_core.gateway.s3.key_mapping import TOP_LEVEL
+from dfs_core.gateway.s3.request import Access, S3Request, access_denied
+from dfs_core.gateway.s3.server import NO_BODY
 
 
 class LinkPermissions(Permissions):

@@ -17,7 +17,6 @@ from functools import partial
 from aiohttp import web
 
 from dfs_core.client import Client, DfsError, KeyNotFound, LinkEntry, LinkFound
-from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.drive import login, page_routes
 from dfs_core.gateway.drive.drive_request import READ_HEADERS, DriveRequest
 from dfs_core.gateway.drive.errors import DriveError, drive_error
@@ -29,9 +28,10 @@ from dfs_core.gateway.drive.responses import json_reply, reply, send_file
 from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.drive.unfilled_files import UnfilledFiles
 from dfs_core.gateway.drive_links import url_of_link as url_of_link  # 0.13.0 has it here
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.http_sender import sender_of
-from dfs_core.gateway.server import AccessCache, LookupCache
+from dfs_core.gateway.s3.dispatch import S3Dispatcher
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.http_sender import sender_of
+from dfs_core.gateway.s3.server import AccessCache, LookupCache
 from dfs_core.model.shared_links import ID_PATTERN
 
 ENDED = "This link has expired, was ended, or is incomplete, or its files are gone. Ask the person who sent it."

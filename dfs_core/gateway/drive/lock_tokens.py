@@ -13,7 +13,7 @@ import secrets
 
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.drive.locks import Lock
-from dfs_core.gateway.request import Access
+from dfs_core.gateway.s3.request import Access
 
 _TOKEN = re.compile(
     r"(?P<fields>opaquelocktoken:(?P<unfilled_s>[0-9a-f]{8})-(?P<depth>[0-9a-f]{4})-8[0-9a-f]{3}-(?P<kind>[89ab])[0-9a-f]{3})"

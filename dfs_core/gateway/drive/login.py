@@ -14,8 +14,8 @@ from dfs_core.gateway.drive import login_token
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.login_token import COOKIE, COOKIE_S, LINK
 from dfs_core.gateway.drive.login_token import SECRET_CHARS_MIN as SECRET_CHARS_MIN  # release 0.11 has it here
-from dfs_core.gateway.http_sender import sender_of
-from dfs_core.gateway.server import AccessCache
+from dfs_core.gateway.s3.http_sender import sender_of
+from dfs_core.gateway.s3.server import AccessCache
 
 PAGE_HEADER = "x-dfs-page"  # a form or a link on another site cannot send it
 _RENEWAL_S = 3600

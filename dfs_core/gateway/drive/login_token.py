@@ -12,7 +12,7 @@ import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from typing import TYPE_CHECKING
 
-from dfs_core.gateway.key_mapping import SIGNER
+from dfs_core.gateway.s3.key_mapping import SIGNER
 
 if TYPE_CHECKING:
     from dfs_core.client import AccessKey

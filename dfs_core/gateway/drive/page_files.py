@@ -14,7 +14,7 @@ from aiohttp import web
 
 from dfs_core.gateway.drive.page_script import join_modules
 from dfs_core.gateway.drive.responses import CSP, PROTECTION, compressed
-from dfs_core.gateway.metadata import matches
+from dfs_core.gateway.s3.metadata import matches
 
 _PAGE_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self' blob:;"

@@ -27,8 +27,8 @@ from dfs_core.gateway.drive.responses import JSON, json_reply, reply, send_file,
 from dfs_core.gateway.drive.selections import Selections, read_selection, selected_paths
 from dfs_core.gateway.drive.space import room_for_page, space_for_page
 from dfs_core.gateway.drive.undeletion import Undeletion
-from dfs_core.gateway.metadata import etag_of
-from dfs_core.gateway.spool import Spool
+from dfs_core.gateway.s3.metadata import etag_of
+from dfs_core.gateway.s3.spool import Spool
 
 DELETED_PER_PAGE = 500
 

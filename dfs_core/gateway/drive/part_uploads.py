@@ -11,13 +11,13 @@ from collections.abc import Mapping
 
 from aiohttp import web
 
-from dfs_core.gateway import s3_xml
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.files import properties_of
 from dfs_core.gateway.drive.responses import JSON, reply
 from dfs_core.gateway.drive.upload_target import committing, upload_target
-from dfs_core.gateway.metadata import content_attributes
-from dfs_core.gateway.request import S3Request
+from dfs_core.gateway.s3 import s3_xml
+from dfs_core.gateway.s3.metadata import content_attributes
+from dfs_core.gateway.s3.request import S3Request
 
 
 async def begin(request: DriveRequest) -> web.StreamResponse:

@@ -12,15 +12,15 @@ from urllib.parse import quote
 
 from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import to_nfc
-from dfs_core.gateway.body import Body
-from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.drive.paths import parent_of
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.http_sender import HttpSender
-from dfs_core.gateway.key_mapping import can_be_bucket, dfs_key, dfs_prefix, object_key
-from dfs_core.gateway.request import Access, S3Request, access_denied
-from dfs_core.gateway.server import NO_BODY
-from dfs_core.gateway.tags import tags_of
+from dfs_core.gateway.s3.body import Body
+from dfs_core.gateway.s3.dispatch import S3Dispatcher
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.http_sender import HttpSender
+from dfs_core.gateway.s3.key_mapping import can_be_bucket, dfs_key, dfs_prefix, object_key
+from dfs_core.gateway.s3.request import Access, S3Request, access_denied
+from dfs_core.gateway.s3.server import NO_BODY
+from dfs_core.gateway.s3.tags import tags_of
 
 _WILDCARD = re.compile(r"[*?$]")
 

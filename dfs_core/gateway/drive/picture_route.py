@@ -13,8 +13,8 @@ from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.history import History
 from dfs_core.gateway.drive.responses import PROTECTION, extension_of
 from dfs_core.gateway.drive.thumbnails import CACHE_BYTES, HEIC_EXTENSIONS
-from dfs_core.gateway.metadata import matches
-from dfs_core.gateway.request import S3Response
+from dfs_core.gateway.s3.metadata import matches
+from dfs_core.gateway.s3.request import S3Response
 
 _SIDES = [str(side) for side in CACHE_BYTES]
 _NO_HEIC = 'This drive cannot show HEIC photos, as iPhones take them. Ask its owner to install the extra "heic" of dfs.'

@@ -17,7 +17,7 @@ from dfs_core.gateway.drive.permissions import is_allowed
 from dfs_core.gateway.drive.responses import XML, http_date, reply, send_texts
 from dfs_core.gateway.drive.space import SpaceCache
 from dfs_core.gateway.drive.unfilled_files import unfilled_item
-from dfs_core.gateway.metadata import META
+from dfs_core.gateway.s3.metadata import META
 
 _SPACE = ("quota-available-bytes", "quota-used-bytes")
 _WINDOWS = "{urn:schemas-microsoft-com:}Win32"

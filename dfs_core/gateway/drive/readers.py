@@ -11,10 +11,10 @@ from collections.abc import Iterable
 from dfs_core.client import AccessEntry, KeyStatement
 from dfs_core.gateway.drive.files import Files
 from dfs_core.gateway.drive.paths import is_within, parent_of
-from dfs_core.gateway.key_mapping import has_prefix, object_key
-from dfs_core.gateway.policy import Statement, wildcard_match
-from dfs_core.gateway.public_access import bucket_policy
-from dfs_core.gateway.request import prefixes_in
+from dfs_core.gateway.s3.key_mapping import has_prefix, object_key
+from dfs_core.gateway.s3.policy import Statement, wildcard_match
+from dfs_core.gateway.s3.public_access import bucket_policy
+from dfs_core.gateway.s3.request import prefixes_in
 
 
 async def has_more_readers(files: Files, new: str, old: str) -> bool:

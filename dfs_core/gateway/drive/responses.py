@@ -18,11 +18,11 @@ from urllib.parse import quote
 from aiohttp import web
 
 from dfs_core.client import DfsError, KeyEntry
-from dfs_core.gateway.download_streaming import send_blocks
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.paths import name_of
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.request import S3Response
+from dfs_core.gateway.s3.download_streaming import send_blocks
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.request import S3Response
 
 CSP = "content-security-policy"
 PROTECTION = {

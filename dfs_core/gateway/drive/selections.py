@@ -14,7 +14,7 @@ from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.paths import path_of, url_of
-from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.s3.errors import S3Error
 
 BYTES_MAX = 4 * 1024 * 1024
 _KEPT_MAX = 8

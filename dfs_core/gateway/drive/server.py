@@ -14,8 +14,6 @@ from functools import partial
 from aiohttp import web
 
 from dfs_core.client import Client, DfsError, QuotaExceeded, confirmed_reads
-from dfs_core.gateway import server as s3_server
-from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.drive import (
     dav_xml,
     link_routes,
@@ -37,10 +35,12 @@ from dfs_core.gateway.drive.responses import ALLOW, XML, reply
 from dfs_core.gateway.drive.space import SpaceCache
 from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.drive.unfilled_files import UnfilledFiles
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.http_sender import sender_of
-from dfs_core.gateway.quotas import disclose
-from dfs_core.gateway.request import failing_over
+from dfs_core.gateway.s3 import server as s3_server
+from dfs_core.gateway.s3.dispatch import S3Dispatcher
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.http_sender import sender_of
+from dfs_core.gateway.s3.quotas import disclose
+from dfs_core.gateway.s3.request import failing_over
 from dfs_core.model.shared_links import check_drive_url
 
 LINGER_S = 30.0  # a browser shows the status of a refused upload only if it can finish sending

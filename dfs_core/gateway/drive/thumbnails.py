@@ -19,7 +19,7 @@ from weakref import WeakValueDictionary
 from dfs_core.client import KeyEntry
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.thumbnail_process import DecoderFailed, DecoderTimedOut, ThumbnailProcess
-from dfs_core.gateway.request import S3Response
+from dfs_core.gateway.s3.request import S3Response
 from dfs_core.util.pictures import reads_heic
 
 CACHE_BYTES = {320: 64 * 2**20, 1600: 32 * 2**20}  # for each side, so that previews do not evict tiles

@@ -17,7 +17,7 @@ from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import drive_error
 from dfs_core.gateway.drive.history import History
 from dfs_core.gateway.drive.paths import parent_of
-from dfs_core.gateway.quotas import disclose
+from dfs_core.gateway.s3.quotas import disclose
 
 _NOT_DELETED = "Something else has the name now, or it is no longer among the deleted files."
 

@@ -25,8 +25,8 @@ from dfs_core.gateway.drive import locks
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import PROPERTIES, Item, properties_of
 from dfs_core.gateway.drive.paths import is_within, name_of, parent_of
-from dfs_core.gateway.key_mapping import UPLOADS
-from dfs_core.gateway.request import page_of
+from dfs_core.gateway.s3.key_mapping import UPLOADS
+from dfs_core.gateway.s3.request import page_of
 
 PER_KEY_MAX = 2000
 UNFILLED_S = 7 * 86400  # a laptop may sleep between its LOCK and its upload

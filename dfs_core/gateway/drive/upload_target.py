@@ -10,8 +10,8 @@ from dfs_core.gateway.drive.drive_request import DriveRequest, unchanged
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Item
 from dfs_core.gateway.drive.responses import ALLOW, media_type
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.metadata import META
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.metadata import META
 
 
 class UploadTarget(NamedTuple):

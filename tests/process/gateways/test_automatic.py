@@ -7,9 +7,9 @@ from time import sleep
 from typing import Any
 
 from dfs_core.client import Client, NoMajority
-from dfs_core.gateway.buckets import Buckets
-from dfs_core.gateway.lifecycle import Lifecycle, LifecycleCounts
-from dfs_core.gateway.listing import Listings
+from dfs_core.gateway.s3.buckets import Buckets
+from dfs_core.gateway.s3.lifecycle import Lifecycle, LifecycleCounts
+from dfs_core.gateway.s3.listing import Listings
 from tests.support.waiting import eventually_sync
 
 from .conftest import start_endpoint, stop_endpoint
@@ -54,7 +54,7 @@ def test_lifecycle_rules_delete_by_age_even_if_the_nodes_were_offline(cluster, e
                 return await mark_removed(key, **more)
 
             monkeypatch.setattr(one, "mark_removed", fail_once)
-            monkeypatch.setattr("dfs_core.gateway.lifecycle.RETRY_DELAYS_S", (0.0,))
+            monkeypatch.setattr("dfs_core.gateway.s3.lifecycle.RETRY_DELAYS_S", (0.0,))
             return [await lifecycle(one).apply_rules(["aging"], now_ms + days * DAY_MS) for days in (0, 2, 4, 6, 9)]
 
     done = asyncio.run(carry_out())

@@ -20,8 +20,8 @@ from botocore.exceptions import ClientError
 
 from dfs_core.client import Client, DfsError, NotEnoughCopies, SmallFile
 from dfs_core.encoding.space_messages import FreeableFound
-from dfs_core.gateway.multipart import PART_BYTES_MIN
 from dfs_core.gateway.run import serve
+from dfs_core.gateway.s3.multipart import PART_BYTES_MIN
 from dfs_core.limits import INLINE_BYTES_MAX, KIB, MIB
 from dfs_core.model.space_account import COPIES, DELETED, KINDS, REMOVED, UNFINISHED, VERSIONS
 from tests.process.gateways.conftest import Endpoint

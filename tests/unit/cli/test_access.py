@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.encoding.control_messages import GetStatus
-from dfs_core.gateway.signing import SignedRequest, read_claim
+from dfs_core.gateway.s3.signing import SignedRequest, read_claim
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import ACL, LIFECYCLE, POLICY

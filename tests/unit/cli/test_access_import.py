@@ -8,10 +8,10 @@ from datetime import UTC, datetime
 
 import pytest
 
-from dfs_core.gateway.buckets import FROM_MINIO, Buckets
-from dfs_core.gateway.key_mapping import IMPORTED
-from dfs_core.gateway.key_policy import allows, shows_bucket
-from dfs_core.gateway.request import GrantedAccess, S3Request
+from dfs_core.gateway.s3.buckets import FROM_MINIO, Buckets
+from dfs_core.gateway.s3.key_mapping import IMPORTED
+from dfs_core.gateway.s3.key_policy import allows, shows_bucket
+from dfs_core.gateway.s3.request import GrantedAccess, S3Request
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.model.imported_keys import ALL_KEYS
 from dfs_core.s3_import import local_bucket

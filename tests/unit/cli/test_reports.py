@@ -20,7 +20,7 @@ from aiohttp.test_utils import RawTestServer
 from dfs_core.cli.main import OTHER_NAMES, VERBS
 from dfs_core.client.connections import connection
 from dfs_core.client.transfers import batch, upload
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.s3.server import S3Gateway
 from tests.support.interference import THEIRS, Fault, Interference, catalog_rows
 from tests.support.virtual_time import advance
 

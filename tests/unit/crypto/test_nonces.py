@@ -10,7 +10,7 @@ import tempfile
 from contextlib import closing
 
 from dfs_core.autolock.encrypted_file import EncryptedFile
-from dfs_core.gateway import spool as gateway_spool
+from dfs_core.gateway.s3 import spool as gateway_spool
 from dfs_core.replication.files import spool as node_spool
 
 ZEROS = bytes(256)

@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 import pytest_asyncio
 
-from dfs_core.gateway import buckets, public_access
+from dfs_core.gateway.s3 import buckets, public_access
 from tests.support.drive import visiting
 from tests.world import own_world, world, world_of_file
 

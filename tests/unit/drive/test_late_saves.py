@@ -11,7 +11,7 @@ from aiohttp.test_utils import RawTestServer
 from dfs_core.client import KeyStatement
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, original_name
 from dfs_core.gateway.drive import late_saves
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.s3.server import S3Gateway
 from tests.support.drive import LOCK, new_link
 from tests.support.rights_model import signed
 from tests.support.virtual_time import settle

@@ -10,7 +10,7 @@ import pytest_asyncio
 from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import AccessKey, KeyNotFound, KeyStatement
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.s3.server import S3Gateway
 from tests.support.drive import LOCK, Answer, new_link, opened, windows_date, zip_of
 from tests.support.pictures import photo
 from tests.support.rights_model import signed

@@ -14,10 +14,10 @@ from dfs_core.encoding.admin_messages import MarkKeyRemoved
 from dfs_core.encoding.control_messages import CopyKey, ListLevel, RemoveKeys
 from dfs_core.encoding.folder_move_messages import CopyKeys
 from dfs_core.errors import NoMajority
-from dfs_core.gateway import server
 from dfs_core.gateway.drive import file_changes, files, locks, responses
 from dfs_core.gateway.drive import server as drive_server
-from dfs_core.gateway.request import page_of
+from dfs_core.gateway.s3 import server
+from dfs_core.gateway.s3.request import page_of
 from tests.support.drive import LOCK, Visitor, proppatch, serving, windows_date
 from tests.support.virtual_time import settle
 

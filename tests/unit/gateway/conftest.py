@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from multidict import CIMultiDict
 
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.s3.server import S3Gateway
 from tests.support.kept_versions import KeptVersions
 from tests.support.rights_model import signed
 from tests.unit.server.conftest import client, node

@@ -11,11 +11,11 @@ import pytest
 from aiohttp import web
 
 from dfs_core.client.filename_key_mapping import to_nfc
-from dfs_core.gateway.dispatch import S3Dispatcher
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT
-from dfs_core.gateway.request import GrantedAccess, S3Request
-from dfs_core.gateway.server import S3Gateway, connection_to
+from dfs_core.gateway.s3.dispatch import S3Dispatcher
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.operation_table import ACTIONS, BUCKET, OBJECT
+from dfs_core.gateway.s3.request import GrantedAccess, S3Request
+from dfs_core.gateway.s3.server import S3Gateway, connection_to
 from tests.support.rights_model import FOLDERS, Ask, Requests, Rights, Who, may_itself, policy_of, request_of
 
 REQUESTS = 200

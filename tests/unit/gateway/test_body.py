@@ -10,11 +10,11 @@ import pytest
 from botocore.httpchecksum import AwsChunkedWrapper, Crc32Checksum
 from botocore.session import get_session
 
-from dfs_core.gateway import body as bodies
-from dfs_core.gateway.body import Body
-from dfs_core.gateway.checksums import ELEMENTS, combined, hasher
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.signing import SignedRequest, read_claim
+from dfs_core.gateway.s3 import body as bodies
+from dfs_core.gateway.s3.body import Body
+from dfs_core.gateway.s3.checksums import ELEMENTS, combined, hasher
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.signing import SignedRequest, read_claim
 
 from .conftest import Content
 

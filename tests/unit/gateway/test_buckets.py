@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from dfs_core.gateway.buckets import Buckets
+from dfs_core.gateway.s3.buckets import Buckets
 from tests.support.virtual_time import settle
 
 

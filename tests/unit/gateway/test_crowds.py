@@ -17,12 +17,12 @@ import pytest
 
 from dfs_core.client import Client, NodeBusy
 from dfs_core.client.api.gateway_reports import GatewayReporter
-from dfs_core.gateway import spool, upload_retry_buffer
 from dfs_core.gateway.drive.server import Drive, connection_to
 from dfs_core.gateway.http import idle_connections, tls_by_address, transfer_buffers
 from dfs_core.gateway.http.endpoint import Endpoint
 from dfs_core.gateway.http.listener import listening
-from dfs_core.gateway.request import s3_error
+from dfs_core.gateway.s3 import spool, upload_retry_buffer
+from dfs_core.gateway.s3.request import s3_error
 from dfs_core.limits import MIB
 from tests.support.certificates import self_signed
 from tests.support.drive import Visitor, zip_of

@@ -6,9 +6,9 @@ from unittest import mock
 import pytest
 from aiohttp import web
 
-from dfs_core.gateway.dispatch import S3Dispatcher
-from dfs_core.gateway.request import S3Response
-from dfs_core.gateway.server import S3Gateway, connection_to
+from dfs_core.gateway.s3.dispatch import S3Dispatcher
+from dfs_core.gateway.s3.request import S3Response
+from dfs_core.gateway.s3.server import S3Gateway, connection_to
 
 KIB = 1024
 SIZE = 4 * KIB * KIB

@@ -5,8 +5,8 @@ from itertools import product
 import pytest
 
 from dfs_core.client.filename_key_mapping import FOLDER_PART
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.key_mapping import can_be_bucket, check_new_bucket, dfs_key, dfs_prefix, new_key, object_key
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.key_mapping import can_be_bucket, check_new_bucket, dfs_key, dfs_prefix, new_key, object_key
 from dfs_core.model.ids import check_key
 
 

@@ -5,12 +5,12 @@ import asyncio
 import pytest
 
 from dfs_core.client import KeyEntry
-from dfs_core.gateway.buckets import Buckets
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.lifecycle import Lifecycle
-from dfs_core.gateway.lifecycle_config import check_lifecycle, read_lifecycle
-from dfs_core.gateway.listing import Listings
-from dfs_core.gateway.s3_xml import read
+from dfs_core.gateway.s3.buckets import Buckets
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.lifecycle import Lifecycle
+from dfs_core.gateway.s3.lifecycle_config import check_lifecycle, read_lifecycle
+from dfs_core.gateway.s3.listing import Listings
+from dfs_core.gateway.s3.s3_xml import read
 
 DAY_MS = 86_400_000
 VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"

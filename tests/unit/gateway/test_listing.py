@@ -4,9 +4,9 @@ import itertools
 
 import pytest
 
-from dfs_core.gateway.buckets import Buckets
-from dfs_core.gateway.key_mapping import dfs_key
-from dfs_core.gateway.listing import Listings
+from dfs_core.gateway.s3.buckets import Buckets
+from dfs_core.gateway.s3.key_mapping import dfs_key
+from dfs_core.gateway.s3.listing import Listings
 
 KEYS = ("a/", "a/.", "a/b", "a//b", "a/../c", "f/", "f/o", "of", "v", "x-1", "x-2", "‛folder")
 

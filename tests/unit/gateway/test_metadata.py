@@ -7,9 +7,9 @@ import msgspec
 import pytest
 
 from dfs_core.client import KeyEntry
-from dfs_core.gateway import metadata
-from dfs_core.gateway.buckets import timestamp
-from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.s3 import metadata
+from dfs_core.gateway.s3.buckets import timestamp
+from dfs_core.gateway.s3.errors import S3Error
 
 
 def entry(**attributes: str) -> KeyEntry:

@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.client import PeerUnreachable, VersionNotFound
 from dfs_core.client.connections.connection import THE_NODE
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.s3.server import S3Gateway
 
 
 async def test_a_bucket_has_only_its_own_uploads(store, ask, answer):

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 from blake3 import blake3
 
-from dfs_core.gateway import multipart_hashes
-from dfs_core.gateway.multipart_hashes import RunningHashes
+from dfs_core.gateway.s3 import multipart_hashes
+from dfs_core.gateway.s3.multipart_hashes import RunningHashes
 from tests.support.virtual_time import advance
 
 FOLDER = "‛uploads/bucket~1"

@@ -9,8 +9,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import KeyChanged, Refused
-from dfs_core.gateway import notifications
-from dfs_core.gateway.notifications import EventNotifier
+from dfs_core.gateway.s3 import notifications
+from dfs_core.gateway.s3.notifications import EventNotifier
 from tests.support.kept_versions import KeptVersions
 from tests.support.virtual_time import advance_until
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from dfs_core.gateway.key_mapping import SOURCE_VERSION_ID
+from dfs_core.gateway.s3.key_mapping import SOURCE_VERSION_ID
 
 
 @pytest.fixture

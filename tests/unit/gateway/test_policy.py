@@ -9,9 +9,9 @@ import pytest
 from aiohttp.test_utils import RawTestServer
 
 from dfs_core.encoding.admin_messages import AccessEntry
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.policy import read_policy
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.policy import read_policy
+from dfs_core.gateway.s3.server import S3Gateway
 
 from .conftest import policy
 
@@ -21,8 +21,8 @@ TAGGED = b"<Tagging><TagSet><Tag><Key>for</Key><Value>%b</Value></Tag></TagSet><
 @pytest.fixture
 async def box(store, ask, monkeypatch):
     """Sets the policy of the bucket `box`, in which is `k`, and returns the status."""
-    monkeypatch.setattr("dfs_core.gateway.buckets.CACHE_TTL_S", 0)
-    monkeypatch.setattr("dfs_core.gateway.public_access.CACHE_TTL_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.s3.buckets.CACHE_TTL_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.s3.public_access.CACHE_TTL_S", 0)
     store.access["guest"] = AccessEntry("guest", "guest", False, "guests", 0)
     await ask("PUT", "/box")
     await ask("PUT", "/guests")

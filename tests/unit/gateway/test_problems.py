@@ -14,13 +14,13 @@ from dfs_core import certificate_authority
 from dfs_core.client import Refused
 from dfs_core.client.api.gateway_reports import GatewayReporter
 from dfs_core.encoding.gateway_messages import ReportGateway
-from dfs_core.gateway import lifecycle, notifications
-from dfs_core.gateway.buckets import Buckets
 from dfs_core.gateway.http.certificate_expiry import expiry_problems, validities_in
 from dfs_core.gateway.http.certificates import GeneratedCertificates
 from dfs_core.gateway.http.endpoint import Endpoint
 from dfs_core.gateway.http.listener import running
 from dfs_core.gateway.run import serve_drive, serve_s3
+from dfs_core.gateway.s3 import lifecycle, notifications
+from dfs_core.gateway.s3.buckets import Buckets
 from dfs_core.server.problems import gateway_watch
 from dfs_core.util import task_record
 from tests.support.cli import draw_base_port

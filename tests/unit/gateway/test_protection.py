@@ -15,7 +15,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from dfs_core.encoding.admin_messages import AccessEntry
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.s3.server import S3Gateway
 
 from .conftest import policy
 
@@ -99,8 +99,8 @@ async def test_a_refused_delete_leaves_the_lock(store, ask):
 @pytest.fixture
 def public(store, ask, monkeypatch):
     """Whether anyone may list the bucket, and read the object `k` of it."""
-    monkeypatch.setattr("dfs_core.gateway.buckets.CACHE_TTL_S", 0)
-    monkeypatch.setattr("dfs_core.gateway.public_access.CACHE_TTL_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.s3.buckets.CACHE_TTL_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.s3.public_access.CACHE_TTL_S", 0)
 
     async def found() -> tuple[bool, bool]:
         return await ask("GET", "/box", by="") == 200, await ask("HEAD", "/box/k", by="") == 200

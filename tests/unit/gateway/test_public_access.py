@@ -9,8 +9,8 @@ TAGGED = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Ta
 
 @pytest.fixture
 def store(own_world, monkeypatch):
-    monkeypatch.setattr("dfs_core.gateway.buckets.CACHE_TTL_S", 0)
-    monkeypatch.setattr("dfs_core.gateway.public_access.CACHE_TTL_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.s3.buckets.CACHE_TTL_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.s3.public_access.CACHE_TTL_S", 0)
     return own_world.client
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.request import GrantedAccess, S3Request
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.request import GrantedAccess, S3Request
 
 LOCK = "laptop/locks/" + "0a" * 32
 

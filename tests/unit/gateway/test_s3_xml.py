@@ -2,8 +2,8 @@
 
 import pytest
 
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.s3_xml import read, to_xml
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.s3_xml import read, to_xml
 
 
 def test_xml_documents_round_trip():

@@ -8,10 +8,10 @@ import aiohttp
 from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import NoMajority
-from dfs_core.gateway import server
-from dfs_core.gateway.dispatch import S3Dispatcher
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.request import S3Response
+from dfs_core.gateway.s3 import server
+from dfs_core.gateway.s3.dispatch import S3Dispatcher
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.request import S3Response
 
 
 class Memory:

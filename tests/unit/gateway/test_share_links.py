@@ -8,9 +8,9 @@ import pytest
 from yarl import URL
 
 from dfs_core.client import InvalidInput
-from dfs_core.gateway.key_mapping import FOLDER_PART, TOP_LEVEL
+from dfs_core.gateway.s3.key_mapping import FOLDER_PART, TOP_LEVEL
+from dfs_core.gateway.s3.signing import presigned
 from dfs_core.gateway.share_links import link_to
-from dfs_core.gateway.signing import presigned
 from dfs_core.gateway.temporary_gateway import TemporaryGateway
 
 
@@ -82,7 +82,7 @@ async def test_a_gateway_for_the_network_serves_only_its_links_until_they_expire
         assert await fetch(link, "PUT") == 404
         assert await fetch(signed_by(await client.create_access("laptop"), gateway, "box/b")) == 404
         now = time.time
-        monkeypatch.setattr("dfs_core.gateway.server.time.time", lambda: now() + 62)
+        monkeypatch.setattr("dfs_core.gateway.s3.server.time.time", lambda: now() + 62)
         assert await fetch(link) == 403
 
 

@@ -10,9 +10,9 @@ from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.credentials import Credentials
 
-from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.policy import CONDITION_KEYS
-from dfs_core.gateway.signing import SignedRequest, read_claim
+from dfs_core.gateway.s3.errors import S3Error
+from dfs_core.gateway.s3.policy import CONDITION_KEYS
+from dfs_core.gateway.s3.signing import SignedRequest, read_claim
 
 KEY_ID, SECRET = "AKIDEXAMPLE", "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY"
 HOST = "127.0.0.1:7480"

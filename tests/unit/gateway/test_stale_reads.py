@@ -10,10 +10,10 @@ from aiohttp.test_utils import RawTestServer
 from dfs_core.client import Client, InvalidInput, NoMajority
 from dfs_core.encoding.control_messages import ListLevel
 from dfs_core.errors import from_wire
-from dfs_core.gateway import buckets, server
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.s3 import buckets, server
+from dfs_core.gateway.s3.server import S3Gateway
+from dfs_core.gateway.s3.stale_reads import refusal
 from dfs_core.gateway.share_links import link_to
-from dfs_core.gateway.stale_reads import refusal
 from dfs_core.problems.advice import STILL_READABLE
 from dfs_core.server.config import NodeConfig
 from tests.support.rights_model import signed

@@ -4,7 +4,7 @@ import pytest
 
 from dfs_core.client import PeerUnreachable
 from dfs_core.client.connections.connection import THE_NODE
-from dfs_core.gateway import upload_retry_buffer
+from dfs_core.gateway.s3 import upload_retry_buffer
 
 LOST = PeerUnreachable(THE_NODE, "the link was lost")
 

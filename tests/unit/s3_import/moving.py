@@ -11,8 +11,8 @@ import pytest_asyncio
 from aiohttp.test_utils import RawTestServer
 from botocore.config import Config
 
-from dfs_core.gateway import buckets, public_access
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.s3 import buckets, public_access
+from dfs_core.gateway.s3.server import S3Gateway
 from dfs_core.s3_import import local_bucket
 from dfs_core.s3_import.bucket import BucketImport
 from dfs_core.s3_import.source import Credentials, SourceBucket, SourceService

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from dfs_core.gateway.policy import read_policy
+from dfs_core.gateway.s3.policy import read_policy
 from dfs_core.s3_import.policies import convert
 
 READS = ["s3:GetObject", "s3:GetObjectVersion"]

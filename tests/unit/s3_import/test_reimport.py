@@ -10,8 +10,8 @@ from botocore.exceptions import ClientError
 from msgspec.structs import replace
 
 from dfs_core.client import KeyNotFound, KeyPage, NoMajority
-from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID
-from dfs_core.gateway.null_markers import NullMarkers
+from dfs_core.gateway.s3.key_mapping import IMPORTED, SOURCE_VERSION_ID
+from dfs_core.gateway.s3.null_markers import NullMarkers
 from dfs_core.s3_import.source import Response, SourceBucket
 
 from .moving import RULES
@@ -81,7 +81,7 @@ async def test_reimport_adds_the_metadata_that_release_0_7_0_omitted(moving):
 
 async def test_neither_an_import_nor_a_comparison_succeeds_on_a_stale_listing(moving, monkeypatch):
     """The source is a gateway of the same node. It keeps working, because it needs no page of keys for a known user."""
-    monkeypatch.setattr("dfs_core.gateway.server.ACCESS_CACHE_TTL_S", 3600.0)
+    monkeypatch.setattr("dfs_core.gateway.s3.server.ACCESS_CACHE_TTL_S", 3600.0)
     await moving.move()
     moving.world.changes[KeyPage] = lambda page: replace(page, stale=True)
     for work in (moving.move, moving.differences):

@@ -11,8 +11,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import KeyNotFound
-from dfs_core.gateway.metadata import CONTENT_HEADERS
-from dfs_core.gateway.tags import tags_of
+from dfs_core.gateway.s3.metadata import CONTENT_HEADERS
+from dfs_core.gateway.s3.tags import tags_of
 from dfs_core.s3_import.bucket import BucketImport
 from dfs_core.s3_import.source import Credentials, SourceBucket, SourceService
 

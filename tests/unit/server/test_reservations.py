@@ -14,7 +14,7 @@ from dfs_core.encoding.commands import Abandon, Refer, SetMember
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.encoding.space_messages import FreeSpace
 from dfs_core.errors import DfsError, NotEnoughCopies, Refused
-from dfs_core.gateway.request import s3_error
+from dfs_core.gateway.s3.request import s3_error
 from dfs_core.limits import MIB
 from dfs_core.model.ids import UPLOADS
 from dfs_core.replication.files import writer
