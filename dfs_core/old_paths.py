@@ -71,6 +71,7 @@ _MOVED = {
     "dfs_core.client.upload_journal": "dfs_core.client.transfers.upload_journal",
     "dfs_core.client.version_history": "dfs_core.client.api.version_history",
     "dfs_core.client.writing": "dfs_core.client.local_writer",
+    "dfs_core.directory_state": "dfs_core.machine.directory_state",
     "dfs_core.disk_advice": "dfs_core.problems.disk_advice",
     "dfs_core.encoding.message": "dfs_core.encoding.message_base",
     "dfs_core.encoding.upkeep_messages": "dfs_core.encoding.admin_messages",
@@ -132,12 +133,15 @@ _MOVED = {
     "dfs_core.macos_privacy": "dfs_core.problems.macos_privacy",
     "dfs_core.model.version": "dfs_core.model.file_version",
     "dfs_core.name_lists": "dfs_core.problems.name_lists",
+    "dfs_core.node_record": "dfs_core.machine.node_record",
     "dfs_core.places": "dfs_core.paths",
+    "dfs_core.rejection_mark": "dfs_core.machine.rejection_mark",
     "dfs_core.released_texts": "dfs_core.problems.released_texts",
     "dfs_core.server.cluster_init": "dfs_core.server.creation.cluster_init",
     "dfs_core.server.cluster_join": "dfs_core.server.creation.cluster_join",
     "dfs_core.server.founding": "dfs_core.server.creation.cluster_init",
     "dfs_core.server.joining": "dfs_core.server.creation.cluster_join",
+    "dfs_core.system_node": "dfs_core.machine.system_node",
 }
 # Old path -> the modules into which it was split.
 _SPLIT = {

@@ -8,7 +8,7 @@ back to the local cluster would send files to the wrong cluster whenever the own
 therefore the default only on a machine without a node of its own. A machine with neither uses the cluster that it has
 joined as an operator.
 
-The machine's node is the user's own one, or else the system node (`node_record.py`, `system_node.py`). A `DFS_HOME`
+The machine's node is the user's own one, or else the system node (`machine/node_record.py`, `machine/system_node.py`). A `DFS_HOME`
 other than the usual one hides the system node, and a user who may not use that node hides it with a local cluster or
 an operator's certificate.
 """
@@ -25,11 +25,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from dfs_core.directory_state import MARKER_NAME as MARKER_NAME
-from dfs_core.directory_state import State, state_on_disk
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, InvalidInput
-from dfs_core.node_record import (
+from dfs_core.machine.directory_state import MARKER_NAME as MARKER_NAME
+from dfs_core.machine.directory_state import State, state_on_disk
+from dfs_core.machine.node_record import (
     DEFAULT_SERVICE,
     RECORD_NAME,
     RecordedNode,
@@ -39,9 +39,9 @@ from dfs_core.node_record import (
     system_record_path,
     write_record,
 )
+from dfs_core.machine.rejection_mark import why_rejected
+from dfs_core.machine.system_node import may_use, system_node_in
 from dfs_core.problems.advice import FINISH_NODE, MAKE_NODE, MOUNT_NODE_DISK, START_NODE, START_SERVICE
-from dfs_core.rejection_mark import why_rejected
-from dfs_core.system_node import may_use, system_node_in
 from dfs_core.util.format import shell_word
 
 CLUSTER_NAME = "cluster.json"  # describes a local cluster; `dfs_core.local` writes it to the cluster's root

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from dfs_core.node_record import RecordedNode, system_record_path, write_record
+from dfs_core.machine.node_record import RecordedNode, system_record_path, write_record
 from dfs_core.paths import default_node
 from dfs_core.problems.suggestion_kinds import NO_PAGE_CHECKSUMS, NO_SERVICE, SLOW_FSYNC, UNENCRYPTED_SWAP
 from dfs_tui.app.dashboard import DfsApp

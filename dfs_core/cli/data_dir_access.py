@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from dfs_core.cli.terminal import say
 from dfs_core.errors import ConfigError, NotAllowed
+from dfs_core.machine.system_node import is_administrator, system_node_in
 from dfs_core.paths import MARKER_NAME, default_node, home, missing_node, node_data_dir, recorded_node
-from dfs_core.system_node import is_administrator, system_node_in
 from dfs_core.util.format import shell_word
 
 if TYPE_CHECKING:

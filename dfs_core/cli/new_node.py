@@ -18,10 +18,10 @@ from dfs_core.local.data_disk import check_mounted
 from dfs_core.local.environment_file import read_variables
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, service
 from dfs_core.local.system_account import acting_as
-from dfs_core.node_record import DEFAULT_SERVICE
+from dfs_core.machine.node_record import DEFAULT_SERVICE
+from dfs_core.machine.rejection_mark import why_rejected
+from dfs_core.machine.system_node import system_node
 from dfs_core.paths import is_prepared, missing_node, node_data_dir, own_node
-from dfs_core.rejection_mark import why_rejected
-from dfs_core.system_node import system_node
 from dfs_core.util.format import shell_word
 
 

@@ -21,7 +21,9 @@ from dfs_core.local.service_host import owner_name
 from dfs_core.local.service_plan import SYSTEM_DATA_DIR, SYSTEM_USER
 from dfs_core.local.state import is_node_running
 from dfs_core.local.systemd import user_units
-from dfs_core.node_record import DEFAULT_SERVICE, system_path
+from dfs_core.machine.node_record import DEFAULT_SERVICE, system_path
+from dfs_core.machine.rejection_mark import why_rejected
+from dfs_core.machine.system_node import system_node, system_node_in
 from dfs_core.paths import (
     MARKER_NAME,
     home,
@@ -33,9 +35,7 @@ from dfs_core.paths import (
     record_node,
     recorded_node,
 )
-from dfs_core.rejection_mark import why_rejected
 from dfs_core.store.data_dir import check_unused, marker_of
-from dfs_core.system_node import system_node, system_node_in
 from dfs_core.util.format import shell_word
 
 _ROOT = ("root", "0")

@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING
 from dfs_core.doctor.finding import Finding, Result, noted, passed
 from dfs_core.errors import DfsError, NodeLocked
 from dfs_core.limits import RESERVE_BYTES_MIN
+from dfs_core.machine.node_record import DEFAULT_SERVICE
+from dfs_core.machine.rejection_mark import why_rejected
+from dfs_core.machine.system_node import system_node_in
 from dfs_core.model.fullness import is_full
-from dfs_core.node_record import DEFAULT_SERVICE
 from dfs_core.paths import local_cluster_of
 from dfs_core.problems import machine_kinds as kinds
 from dfs_core.problems import suggestion_kinds
@@ -39,8 +41,6 @@ from dfs_core.problems.advice import (
 )
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import WARNING
-from dfs_core.rejection_mark import why_rejected
-from dfs_core.system_node import system_node_in
 from dfs_core.util.format import format_size, shell_word
 from dfs_core.util.installation import how_to_install
 

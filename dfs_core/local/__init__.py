@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from dfs_core.errors import DfsError, NodeFailed
+from dfs_core.machine.rejection_mark import why_rejected
 from dfs_core.paths import home, local_root, meant_node, node_data_dir, own_node
-from dfs_core.rejection_mark import why_rejected
 
 if TYPE_CHECKING:
     from dfs_core.local.cluster import NODES_DEFAULT, LocalCluster

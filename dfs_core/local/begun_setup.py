@@ -10,10 +10,10 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.directory_state import State, state_on_disk
 from dfs_core.errors import ConfigError
+from dfs_core.machine.directory_state import State, state_on_disk
+from dfs_core.machine.system_node import system_node
 from dfs_core.paths import home, is_default_home, own_node, record_own_node
-from dfs_core.system_node import system_node
 
 _NAME = "setup.json"
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from dfs_core.disk.mounts import mount_of
 from dfs_core.errors import StoreError
-from dfs_core.node_record import system_path
+from dfs_core.machine.node_record import system_path
 
 _MOUNT_PARENTS = (Path("/mnt"), Path("/media"), Path("/run/media"))
 _SYSTEM_MOUNTS = {Path(path) for path in ("/", "/dev", "/dev/shm", "/run")}  # always there, and mostly without a unit

@@ -19,8 +19,8 @@ from typing import NamedTuple
 from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
 from dfs_core.local.service_host import run_program
 from dfs_core.local.unit_file import address_unit_text
+from dfs_core.machine.node_record import system_path
 from dfs_core.model.address_holding import CONFIG_FILE, INTERFACE_HEADER, PREFERRED, SERVES, check_socket
-from dfs_core.node_record import system_path
 
 SERVICE = "dfs-address"
 # Identifies the files as ours, so it must not be reworded.

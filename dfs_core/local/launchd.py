@@ -27,7 +27,7 @@ from dfs_core.local.service_host import (
     write_service_file,
 )
 from dfs_core.local.service_plan import MADE_BY, SIGNALLED, FoldersPlan, ServicePlan, ServiceState
-from dfs_core.node_record import DEFAULT_SERVICE
+from dfs_core.machine.node_record import DEFAULT_SERVICE
 
 SYSTEM_LOGS = Path("/Library/Logs")
 

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from dfs_core.autolock.disk_key import available_key
 from dfs_core.autolock.slots import read_slots
-from dfs_core.directory_state import State, state_on_disk
 from dfs_core.errors import DfsError, NodeLocked, NodeNotRunning
 from dfs_core.local.begun_setup import begun_directory, recorded_directory
 from dfs_core.local.data_disk import missing_disk
@@ -24,11 +23,12 @@ from dfs_core.local.service import ServiceState, installed_services
 from dfs_core.local.service_plan import REJECTED_CODE
 from dfs_core.local.service_text import state_text
 from dfs_core.local.state import is_node_running
+from dfs_core.machine.directory_state import State, state_on_disk
+from dfs_core.machine.rejection_mark import why_rejected
+from dfs_core.machine.system_node import may_use, system_node_in
 from dfs_core.paths import record_naming
 from dfs_core.problems.advice import FORCE_FIRST
 from dfs_core.problems.released_texts import decode_message, decode_refusal, says_no_marker
-from dfs_core.rejection_mark import why_rejected
-from dfs_core.system_node import may_use, system_node_in
 
 ANSWER_S = 5.0
 VACANT = (State.NO_NODE, State.UNFINISHED)  # the states in which nothing stands in the way of a new node

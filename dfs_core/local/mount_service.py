@@ -18,7 +18,7 @@ from dfs_core.local.service_host import delete_service_file, write_service_file
 from dfs_core.local.service_plan import MountPlan
 from dfs_core.local.systemd import SystemdUnit, unit_directory
 from dfs_core.local.unit_file import mount_plan_in, needs_mount_drop_in_text
-from dfs_core.node_record import DEFAULT_SERVICE
+from dfs_core.machine.node_record import DEFAULT_SERVICE
 from dfs_core.paths import home, is_default_home
 
 _PREFIX = "dfs-mount-"

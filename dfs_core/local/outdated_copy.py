@@ -9,7 +9,7 @@ from pathlib import Path
 
 from dfs_core.catalog.log_end_marker import read_end_marker
 from dfs_core.errors import StoreError
-from dfs_core.rejection_mark import why_rejected
+from dfs_core.machine.rejection_mark import why_rejected
 from dfs_core.store.data_dir import marker_of
 from dfs_core.store.node_state import saved_incarnation
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.errors import InvalidInput, NodeLocked, NotAllowed
-from dfs_core.system_node import is_administrator, system_node_in
+from dfs_core.machine.system_node import is_administrator, system_node_in
 from dfs_core.util.format import short_id
 
 if TYPE_CHECKING:

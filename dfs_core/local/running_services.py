@@ -18,7 +18,7 @@ from dfs_core.local.service_plan import is_this_program, program
 from dfs_core.local.system_account import run_as
 from dfs_core.local.systemd import user_units
 from dfs_core.local.unit_file import CANNOT_EXECUTE
-from dfs_core.node_record import system_path
+from dfs_core.machine.node_record import system_path
 
 _COMMAND = re.compile(r"^ExecStart=\{ path=(.*?) ; argv\[\]=(.*?) ; ignore_errors=", re.MULTILINE)
 _DAEMONS = ("node", "folder run", "serve", "mount")  # other commands, such as a nightly `store`, must not be run again

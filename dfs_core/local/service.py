@@ -19,7 +19,7 @@ from dfs_core.local.launchd import LaunchdJob
 from dfs_core.local.service_host import run_program
 from dfs_core.local.service_plan import FINAL_CODES, MADE_BY, SIGNALLED, FoldersPlan, ServicePlan, ServiceState, program
 from dfs_core.local.systemd import SystemdUnit
-from dfs_core.node_record import DEFAULT_SERVICE
+from dfs_core.machine.node_record import DEFAULT_SERVICE
 from dfs_core.paths import recorded_node
 
 __all__ = [

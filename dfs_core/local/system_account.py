@@ -14,9 +14,9 @@ from pathlib import Path
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.local.service_host import COMMAND_TIMEOUT_S, owner_name, run_program
 from dfs_core.local.service_plan import SYSTEM_USER
-from dfs_core.node_record import system_path
+from dfs_core.machine.node_record import system_path
+from dfs_core.machine.system_node import uid_of
 from dfs_core.store.data_dir import IGNORED_NAMES, MARKER_NAME
-from dfs_core.system_node import uid_of
 from dfs_core.util.format import shell_word
 
 

@@ -37,7 +37,7 @@ from dfs_core.local.unit_file import (
     unit_text,
     wanted_units,
 )
-from dfs_core.node_record import DEFAULT_SERVICE, enabling_links, is_enabled, system_path
+from dfs_core.machine.node_record import DEFAULT_SERVICE, enabling_links, is_enabled, system_path
 
 _BY_SIGNAL = ("2", "3")  # CLD_KILLED, CLD_DUMPED: the status is the signal's number
 _RESTART_WAIT_S = 10.0  # after this time, the restart continues without systemctl

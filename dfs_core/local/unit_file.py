@@ -21,7 +21,7 @@ from dfs_core.local.service_plan import (
     MountPlan,
     ServicePlan,
 )
-from dfs_core.node_record import DEFAULT_SERVICE, UNIT_DESCRIPTION
+from dfs_core.machine.node_record import DEFAULT_SERVICE, UNIT_DESCRIPTION
 
 PACKAGE_PROGRAM = Path("/usr/bin/dfs-core")
 PACKAGE_PLAN = ServicePlan(SYSTEM_DATA_DIR, user=SYSTEM_USER, executable=PACKAGE_PROGRAM)

@@ -16,7 +16,7 @@ from typing import Literal
 
 from dfs_core.client import ConfigError, InvalidInput
 from dfs_core.disk.mounts import DFS_KIND, Mount, dfs_mounts
-from dfs_core.node_record import system_path
+from dfs_core.machine.node_record import system_path
 from dfs_core.util.format import tilde
 
 _HELPER = "fusermount3"

@@ -19,6 +19,7 @@ from contextlib import suppress
 from ipaddress import IPv4Address
 
 from dfs_core.encoding.peer_messages import NodeReport
+from dfs_core.machine.node_record import system_path
 from dfs_core.model.address_holding import (
     CONFIG_FILE,
     HOLDER,
@@ -29,7 +30,6 @@ from dfs_core.model.address_holding import (
     check_socket,
 )
 from dfs_core.model.shared_address import SharedAddress
-from dfs_core.node_record import system_path
 from dfs_core.problems.advice import CONNECT_INTERFACE, REINSTALL_ADDRESS
 from dfs_core.problems.node_kinds import ADDRESS_UNUSABLE
 from dfs_core.problems.problem import Problem

@@ -20,7 +20,7 @@ from dfs_core import __version__
 from dfs_core.disk import presence
 from dfs_core.errors import DfsError, Expelled, FileDamaged, NodeLocked, StoreFull
 from dfs_core.limits import FULL_WAIT_S
-from dfs_core.rejection_mark import rejection_message
+from dfs_core.machine.rejection_mark import rejection_message
 from dfs_core.replication import event_bus
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.databases.db_repair import NEXT_LOG_NAME, DatabaseRepairs, RestartRequired, restart_cause

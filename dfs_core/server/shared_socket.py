@@ -1,4 +1,4 @@
-"""The system node's shared socket, through which members of the group dfs use it (`dfs_core/system_node.py`).
+"""The system node's shared socket, through which members of the group dfs use it (`dfs_core/machine/system_node.py`).
 
 A member may send every request of a local program, except those that would reveal the cluster's secrets.
 """
@@ -14,8 +14,8 @@ from dfs_core.encoding.alert_messages import AddAlert
 from dfs_core.encoding.autolock_switch_messages import PreviewAutolock, SwitchAutolock
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.errors import NotAllowed, StoreError
-from dfs_core.node_record import RecordedNode
-from dfs_core.system_node import may_use, shared_socket, system_node_in, uid_of
+from dfs_core.machine.node_record import RecordedNode
+from dfs_core.machine.system_node import may_use, shared_socket, system_node_in, uid_of
 from dfs_core.transport.exchange import Exchange, Handler
 from dfs_core.transport.fd_passing import PassedFiles
 from dfs_core.transport.listener import ControlListener

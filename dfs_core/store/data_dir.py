@@ -3,7 +3,7 @@
     marker        "dfsF1" | check 16 | msgpack    identifies the node and its cluster; written last
     identity/marker                               a copy of the marker, written at the first start
     unfinished    empty                           the node is still being created and has never run
-    rejected      the reason                      the cluster has rejected the node (`rejection_mark.py`)
+    rejected      the reason                      the cluster has rejected the node (`machine/rejection_mark.py`)
     node.lock     process id                      locked (flock) while a process uses the directory
     disks.json    JSON                            the disks with chunks, if any was added (`disk_list.py`)
     autolock                                      the wrapped key of an encrypted directory (`dfs_core.autolock`)
@@ -44,17 +44,17 @@ from dfs_core.autolock import conversion_commit
 from dfs_core.autolock.disk_key import available_key, key_of, using_key
 from dfs_core.autolock.encrypted_file import from_stored, to_stored
 from dfs_core.autolock.slots import SLOTS_COPY, SLOTS_NAME, KeySlots, read_slots, slots_lost
-from dfs_core.directory_state import MARKER_NAME as MARKER_NAME
-from dfs_core.directory_state import UNFINISHED_NAME
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import check_file_type, open_file, restore_owner_access, truncate_trailing_hole
 from dfs_core.disk.io_error_classification import is_damage, read_or_empty, skip_damaged_file, translate_os_errors
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME
 from dfs_core.errors import Expelled, InvalidInput, StoreError
+from dfs_core.machine.directory_state import MARKER_NAME as MARKER_NAME
+from dfs_core.machine.directory_state import UNFINISHED_NAME
+from dfs_core.machine.rejection_mark import is_marked, why_rejected
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import check_role
 from dfs_core.problems.advice import FINISH_NODE, REJOIN_AS_NEW_NODE, explained
-from dfs_core.rejection_mark import is_marked, why_rejected
 from dfs_core.store.durable_io import Disk
 from dfs_core.util.format import shell_word
 

@@ -5,7 +5,7 @@ usual path is too long, the socket is created in another directory of the user, 
 directory, so clients still need to know only the data directory. That other directory must exist as long as the node
 runs, which rules out `XDG_RUNTIME_DIR` (deleted at logout). Any user who can open the socket controls the node, so the
 directory must be owned by the node's user and inaccessible to others. Members of the group dfs reach the system node
-through another socket (`dfs_core/system_node.py`).
+through another socket (`dfs_core/machine/system_node.py`).
 
 This module has few imports, since every command loads it.
 """
@@ -21,7 +21,7 @@ from pathlib import Path
 from dfs_core.disk.io_error_classification import read_or_empty
 from dfs_core.errors import StoreError
 from dfs_core.limits import CONTROL_PATH_BYTES_MAX
-from dfs_core.system_node import is_administrator, shared_socket, system_node_in
+from dfs_core.machine.system_node import is_administrator, shared_socket, system_node_in
 
 SOCKET_NAME = "control.sock"
 POINTER_NAME = "control.path"

@@ -25,10 +25,10 @@ from dfs_core.clock import awake_timeout
 from dfs_core.encoding.frame import HEADER_BYTES
 from dfs_core.errors import NodeNotRunning, NotAllowed, PeerUnreachable, RemoteProtocolError, StoreError
 from dfs_core.limits import ADDRESSES_MAX, HELLO_BYTES_MAX, SEND_QUEUE_BYTES_MAX
-from dfs_core.node_record import RecordedNode
+from dfs_core.machine.node_record import RecordedNode
+from dfs_core.machine.system_node import may_use, refusal, shared_socket, system_node, uid_of
 from dfs_core.problems.advice import RUN_AS, explained
 from dfs_core.problems.macos_privacy import network_note
-from dfs_core.system_node import may_use, refusal, shared_socket, system_node, uid_of
 from dfs_core.transport.control_socket import find_control_socket
 from dfs_core.transport.link_state_machine import Event, LinkStateMachine, Piece
 

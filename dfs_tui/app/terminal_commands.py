@@ -11,9 +11,9 @@ from functools import partial
 from pathlib import Path
 
 from dfs_core.client import DfsError
-from dfs_core.node_record import RecordedNode
+from dfs_core.machine.node_record import RecordedNode
+from dfs_core.machine.system_node import is_administrator, shared_socket, system_node
 from dfs_core.paths import default_node
-from dfs_core.system_node import is_administrator, shared_socket, system_node
 from dfs_core.util.child_python import python_environment
 from dfs_core.util.format import shell_line
 from dfs_tui.cluster.controller_base import Controller, user_environment

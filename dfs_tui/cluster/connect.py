@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from dfs_core.client import DfsError, NodeStatus
-from dfs_core.directory_state import State
+from dfs_core.machine.directory_state import State
 from dfs_core.paths import default_node, is_recorded, operator_dir
 from dfs_tui.cluster.empty_view_placeholders import CERTIFICATE
 from dfs_tui.cluster.local_fs import expand_home

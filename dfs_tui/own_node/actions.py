@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dfs_core.client import DfsError
+from dfs_core.machine.system_node import shared_socket, system_node
 from dfs_core.paths import is_node_missing, is_recorded
-from dfs_core.system_node import shared_socket, system_node
 from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.local_fs import expand_home

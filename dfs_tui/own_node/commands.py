@@ -8,7 +8,6 @@ from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs_core.directory_state import State
 from dfs_core.local.begun_setup import begun_setup
 from dfs_core.local.machine_state import Machine, node_directory
 from dfs_core.local.run_modes import RunMode, possible_modes, usual_data_dir
@@ -16,9 +15,10 @@ from dfs_core.local.service import installed_services
 from dfs_core.local.service_host import user_name
 from dfs_core.local.service_plan import SYSTEM_USER
 from dfs_core.local.state import is_node_running
-from dfs_core.node_record import DEFAULT_SERVICE
+from dfs_core.machine.directory_state import State
+from dfs_core.machine.node_record import DEFAULT_SERVICE
+from dfs_core.machine.system_node import may_use, system_node_in
 from dfs_core.paths import default_node, local_cluster_of
-from dfs_core.system_node import may_use, system_node_in
 from dfs_tui.cluster.core_command import CoreCommand
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client import DfsError
-from dfs_core.directory_state import State
-from dfs_core.node_record import DEFAULT_SERVICE
+from dfs_core.machine.directory_state import State
+from dfs_core.machine.node_record import DEFAULT_SERVICE
 from dfs_core.paths import forget_service
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.known_clusters import OWN_NODE_LABEL, usual_cluster

@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import DfsError
-from dfs_core.directory_state import State
+from dfs_core.machine.directory_state import State
 from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.known_clusters import OWN_NODE_LABEL

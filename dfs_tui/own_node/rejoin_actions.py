@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client import DfsError
-from dfs_core.directory_state import State
+from dfs_core.machine.directory_state import State
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.widgets import format as fmt

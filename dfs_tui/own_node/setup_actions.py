@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client import DfsError
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
-from dfs_core.directory_state import State, state_on_disk
+from dfs_core.machine.directory_state import State, state_on_disk
 from dfs_core.paths import expand_path, local_root, operator_dir
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.known_clusters import Cluster, joined_cluster, own_cluster

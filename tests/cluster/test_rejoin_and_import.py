@@ -17,8 +17,8 @@ from dfs_core.client.api.administration import all_readable
 from dfs_core.encoding.admin_messages import GetHealth, MemberChange
 from dfs_core.errors import Expelled
 from dfs_core.limits import GIB
+from dfs_core.machine.rejection_mark import mark_rejected
 from dfs_core.model.ids import Address
-from dfs_core.rejection_mark import mark_rejected
 from dfs_core.server import Node, init
 from dfs_core.server.recovery.abandoned_files import DOCUMENT
 from dfs_core.server.recovery.rejoin import rejoin

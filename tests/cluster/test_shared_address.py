@@ -2,9 +2,9 @@
 
 import pytest
 
+from dfs_core.machine.node_record import system_path
 from dfs_core.model.address_holding import CONFIG_FILE, PREFERRED, SERVES
 from dfs_core.model.storage_state import HUNG_S
-from dfs_core.node_record import system_path
 from dfs_core.server.problems.gateway_reach import FORGOTTEN_AFTER_S
 from tests.cluster.problems.cluster_setup import start_again
 from tests.cluster.problems.table import listed_on

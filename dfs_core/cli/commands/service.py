@@ -27,11 +27,11 @@ from dfs_core.local.launchd_permissions import folders_warning
 from dfs_core.local.running_services import RunningService, running_services
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, runs_node_in, service
 from dfs_core.local.service_text import state_text
-from dfs_core.node_record import DEFAULT_SERVICE, is_disabled
+from dfs_core.machine.node_record import DEFAULT_SERVICE, is_disabled
+from dfs_core.machine.rejection_mark import why_rejected
+from dfs_core.machine.system_node import system_node
 from dfs_core.paths import forget_service, is_prepared, missing_node, own_node
 from dfs_core.problems.advice import REPAIR_SERVICE, with_advice
-from dfs_core.rejection_mark import why_rejected
-from dfs_core.system_node import system_node
 from dfs_core.util.format import counted, shell_word
 from dfs_core.util.sudo import add_sudo, with_sudo
 

@@ -21,9 +21,9 @@ import dfs_core
 from dfs_core.disk import presence
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import ConfigError, InvalidInput, NotFound
+from dfs_core.machine.system_node import system_node_in
 from dfs_core.paths import home
 from dfs_core.problems.advice import Explanation
-from dfs_core.system_node import system_node_in
 from dfs_core.util.format import shell_word
 
 LIST_NAME, LOCK_NAME, PID_FILE_NAME = "folders.json", "lock", "runner"

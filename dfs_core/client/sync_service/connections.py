@@ -11,8 +11,8 @@ from dfs_core.client.sync_service.config import NodeTarget
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged
 from dfs_core.encoding.message_base import Done, Message
 from dfs_core.errors import DfsError, NotAdmitted, PeerUnreachable
+from dfs_core.machine.system_node import system_node
 from dfs_core.paths import SelectedNode, meant_node, operator_dir
-from dfs_core.system_node import system_node
 
 
 class SharedClient:

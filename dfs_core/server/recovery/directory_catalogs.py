@@ -24,7 +24,7 @@ from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
-from dfs_core.rejection_mark import REJOINING_NAME
+from dfs_core.machine.rejection_mark import REJOINING_NAME
 from dfs_core.server.databases.db_repair import CATALOG_NAME
 from dfs_core.server.recovery.locked_directories import key_from_sheet
 from dfs_core.server.recovery.rejoin import FORMER_PREFIX, former_directories

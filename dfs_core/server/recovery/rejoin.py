@@ -32,11 +32,11 @@ from dfs_core.disk.fsync import fsync_path
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAllowed
+from dfs_core.machine.rejection_mark import REJOINING_NAME, rejection_reason
 from dfs_core.model.member import check_zone
 from dfs_core.model.node_names import check_name
 from dfs_core.paths import expand_path
 from dfs_core.problems.released_texts import decode_refusal
-from dfs_core.rejection_mark import REJOINING_NAME, rejection_reason
 from dfs_core.server.config import IDENTITY_NAME, OBJECTS_NAME, NodeConfig
 from dfs_core.server.creation.cluster_join import JoinAttempt, check_away, join_request, redeem, write_member_files
 from dfs_core.server.databases.db_repair import STATE_NAME

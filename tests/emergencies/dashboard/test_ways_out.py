@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.directory_state import State
+from dfs_core.machine.directory_state import State
 from tests.emergencies.dashboard.follow_up_steps import finished
 from tests.emergencies.dashboard.screen import Screen
 from tests.emergencies.dashboard.table import ROWS

@@ -18,7 +18,6 @@ from dfs_core.cli.new_node import place_for_node
 from dfs_core.client.sync_service.add import examine, new_synced_folder
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders
 from dfs_core.client.sync_service.connections import connect
-from dfs_core.directory_state import State
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.local import begun_setup, machine_state
 from dfs_core.local.data_disk import mount_point_of, mount_unit
@@ -27,14 +26,15 @@ from dfs_core.local.mount_service import installed_mounts, mount_service, plan_f
 from dfs_core.local.running_services import RunningService
 from dfs_core.local.service import MADE_BY, FoldersPlan, ServicePlan, data_dir_of, program, service, services_of
 from dfs_core.local.unit_file import package_unit_text
+from dfs_core.machine.directory_state import State
+from dfs_core.machine.rejection_mark import mark_rejected, rejection_message
+from dfs_core.machine.system_node import system_node
 from dfs_core.mount import mount_point
 from dfs_core.paths import meant_node, record_node
 from dfs_core.problems.released_texts import GIVEN_UP, WAS_REMOVED
-from dfs_core.rejection_mark import mark_rejected, rejection_message
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.recovery.restore import RestoreResult, SnapshotSummary
 from dfs_core.store.data_dir import DataDir
-from dfs_core.system_node import system_node
 from dfs_tui.own_node.commands import default_service_command
 
 

@@ -9,8 +9,8 @@ import pytest
 from dfs_core.client import Client
 from dfs_core.encoding.autolock_switch_messages import SwitchAutolock
 from dfs_core.errors import NotAllowed, PeerUnreachable
-from dfs_core.node_record import RecordedNode, system_record_path, write_record
-from dfs_core.system_node import shared_socket
+from dfs_core.machine.node_record import RecordedNode, system_record_path, write_record
+from dfs_core.machine.system_node import shared_socket
 from dfs_core.transport.link import connect_local
 
 STRANGER = 54321  # a user id that is in no group

@@ -19,7 +19,7 @@ from dfs_core.errors import DfsError
 from dfs_core.local import keepalived
 from dfs_core.local.running_services import RunningService, running_services
 from dfs_core.local.systemd import SystemdUnit
-from dfs_core.node_record import system_path
+from dfs_core.machine.node_record import system_path
 
 _PROGRAM = "/usr/lib/dfs/bin/dfs-core"
 _STOPPED = Path("/run/dfs-package-stopped")

@@ -10,8 +10,8 @@ import os
 from enum import StrEnum
 from pathlib import Path
 
-from dfs_core.node_record import RecordedNode
-from dfs_core.rejection_mark import why_rejected
+from dfs_core.machine.node_record import RecordedNode
+from dfs_core.machine.rejection_mark import why_rejected
 
 MARKER_NAME = "marker"  # marks a node's data directory (`store.data_dir`)
 UNFINISHED_NAME = "unfinished"

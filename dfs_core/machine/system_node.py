@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from dfs_core.errors import ConfigError
-from dfs_core.node_record import (
+from dfs_core.machine.node_record import (
     DEFAULT_SERVICE,
     RecordedNode,
     read_record,
