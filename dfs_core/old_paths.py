@@ -14,6 +14,7 @@ from types import ModuleType
 _MOVED = {
     "dfs_core.advice": "dfs_core.problems.advice",
     "dfs_core.catalog.settings": "dfs_core.model.settings",
+    "dfs_core.certificate_authority": "dfs_core.tls.certificate_authority",
     "dfs_core.cli.mount_report": "dfs_core.doctor.mount_report",
     "dfs_core.client.administration": "dfs_core.client.api.administration",
     "dfs_core.client.atomic_file_swap": "dfs_core.client.local_files.atomic_file_swap",
@@ -142,6 +143,8 @@ _MOVED = {
     "dfs_core.server.founding": "dfs_core.server.creation.cluster_init",
     "dfs_core.server.joining": "dfs_core.server.creation.cluster_join",
     "dfs_core.system_node": "dfs_core.machine.system_node",
+    "dfs_core.util.tls_ciphers": "dfs_core.tls.tls_ciphers",
+    "dfs_core.util.tls_keys": "dfs_core.tls.tls_keys",
 }
 # Old path -> the modules into which it was split.
 _SPLIT = {

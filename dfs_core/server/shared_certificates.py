@@ -13,13 +13,13 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.certificate_authority import Authority, authorities_in, fingerprint_of, new_authority
 from dfs_core.crypto.access_keys import open_secret, seal_secret
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.shared_address_messages import HostCertificates
 from dfs_core.model.ids import ClusterId
 from dfs_core.model.shared_address import SharedAddress, SharedAuthority
+from dfs_core.tls.certificate_authority import Authority, authorities_in, fingerprint_of, new_authority
 
 _NO_NAME = "dfs.invalid"  # reserved; an authority without any permitted name could vouch for every name
 _SEALED_AS = "shared address"  # no access key has this id

@@ -14,8 +14,8 @@ from collections.abc import Callable, Sequence
 from dfs_core.crypto.identity import Identity, node_id_of_certificate
 from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import NodeId
-from dfs_core.util.tls_ciphers import prefer_fast_cipher
-from dfs_core.util.tls_keys import load_key
+from dfs_core.tls.tls_ciphers import prefer_fast_cipher
+from dfs_core.tls.tls_keys import load_key
 
 
 def server_context(identity: Identity, members: Sequence[bytes]) -> ssl.SSLContext:

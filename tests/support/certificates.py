@@ -50,4 +50,4 @@ def is_accepted_by_gnutls(chain: str, host: str, authority: str, folder: Path) -
 def as_in_0_15():
     """Return a context in which gateways' certificates get a common name, as they did in that release."""
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "dfs gateway")])
-    return patch("dfs_core.certificate_authority.SERVER_SUBJECT", name)
+    return patch("dfs_core.tls.certificate_authority.SERVER_SUBJECT", name)

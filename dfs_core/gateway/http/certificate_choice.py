@@ -10,9 +10,9 @@ import ssl
 from collections.abc import Sequence
 from contextlib import suppress
 
-from dfs_core.certificate_authority import fingerprint_of
 from dfs_core.gateway.http.certificates import GeneratedCertificates, OwnCertificate, ServedCertificates
 from dfs_core.gateway.http.shared_address import SharedCertificate, SharedPort
+from dfs_core.tls.certificate_authority import fingerprint_of
 from dfs_core.util.host_names import is_address
 
 

@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 from cryptography import x509
 
-from dfs_core.certificate_authority import RENEWAL_MARGIN, Authority
 from dfs_core.problems.advice import RENEW_CERTIFICATE, REPLACE_AUTHORITY
 from dfs_core.problems.node_kinds import GATEWAY_CERTIFICATE
 from dfs_core.problems.problem import ERROR, WARNING, Problem
+from dfs_core.tls.certificate_authority import RENEWAL_MARGIN, Authority
 
 NOTICE = timedelta(days=14)
 # ACME clients renew when a third of the lifetime is left, which for a short-lived certificate is less than NOTICE.

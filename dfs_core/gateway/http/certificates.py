@@ -21,17 +21,17 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import NoReturn
 
-from dfs_core.certificate_authority import Authority, authorities_in, create_authority, is_among, load_server_file
 from dfs_core.client import ConfigError, InvalidInput, NodeLocked, StoreError
 from dfs_core.client.api.gateway_reports import GatewayReporter, GatewayTask
 from dfs_core.gateway.http.certificate_expiry import Validity, expiry_problems, generated_validities, validities_in
 from dfs_core.gateway.http.client_url import hosts_in
 from dfs_core.gateway.http.endpoint import Endpoint
 from dfs_core.problems.advice import REMOVE_PASSWORD, explained
+from dfs_core.tls.certificate_authority import Authority, authorities_in, create_authority, is_among, load_server_file
+from dfs_core.tls.tls_ciphers import prefer_fast_cipher
 from dfs_core.util.format import shell_word
 from dfs_core.util.host_names import certified_host, is_address
 from dfs_core.util.machine_addresses import machine_addresses
-from dfs_core.util.tls_ciphers import prefer_fast_cipher
 
 CERTIFICATE_POLL_S = 3600.0  # hourly is enough: a generated certificate is renewed weeks before it expires
 FILE_POLL_S = 10.0  # the owner who replaces an expired certificate is waiting

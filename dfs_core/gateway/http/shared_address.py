@@ -14,7 +14,6 @@ from typing import NoReturn
 from aiohttp import web
 from cryptography import x509
 
-from dfs_core.certificate_authority import RENEWAL_MARGIN
 from dfs_core.client import Client, DfsError, SharedAddress
 from dfs_core.client.api.gateway_reports import GatewayReporter, GatewayTask
 from dfs_core.client.api.shared_certificates import HostCertificates, shared_certificates
@@ -22,8 +21,9 @@ from dfs_core.gateway.http.certificate_expiry import shared_validities
 from dfs_core.gateway.http.certificates import CERTIFICATE_POLL_S, server_context
 from dfs_core.gateway.http.floating_socket import floating_socket
 from dfs_core.gateway.http.idle_connections import Handler
+from dfs_core.tls.certificate_authority import RENEWAL_MARGIN
+from dfs_core.tls.tls_keys import load_key
 from dfs_core.util.machine_addresses import is_on_network_of
-from dfs_core.util.tls_keys import load_key
 
 RETRY_S = 5.0
 HOLDER_HEADER = "x-dfs-holder"

@@ -15,7 +15,6 @@ import msgspec
 
 from dfs_core.catalog.apply_context import ApplyResult, SharedAddressChanged
 from dfs_core.catalog.query import SharedAddressRecord
-from dfs_core.certificate_authority import is_refused_by_gnutls
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import SetSharedAddress
 from dfs_core.encoding.shared_address_messages import (
@@ -46,6 +45,7 @@ from dfs_core.server.dispatch import answers
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.records.shared_state import checksum
 from dfs_core.server.shared_certificates import KeptAuthority, from_new_authority, from_own_authorities
+from dfs_core.tls.certificate_authority import is_refused_by_gnutls
 from dfs_core.transport.exchange import Exchange
 
 _CERTIFY_TIMEOUT_S = 10.0

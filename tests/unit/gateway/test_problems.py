@@ -10,7 +10,6 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from dfs_core import certificate_authority
 from dfs_core.client import Refused
 from dfs_core.client.api.gateway_reports import GatewayReporter
 from dfs_core.encoding.gateway_messages import ReportGateway
@@ -22,6 +21,7 @@ from dfs_core.gateway.run import serve_drive, serve_s3
 from dfs_core.gateway.s3 import lifecycle, notifications
 from dfs_core.gateway.s3.buckets import Buckets
 from dfs_core.server.problems import gateway_watch
+from dfs_core.tls import certificate_authority
 from dfs_core.util import task_record
 from tests.support.cli import draw_base_port
 from tests.support.dated_certificates import dated_chain

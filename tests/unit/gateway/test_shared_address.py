@@ -12,7 +12,6 @@ from unittest.mock import patch
 import pytest
 from cryptography import x509
 
-from dfs_core.certificate_authority import fingerprint_of
 from dfs_core.client import InvalidInput, NotAllowed, Refused, RunningDrive
 from dfs_core.client.api.shared_certificates import shared_certificates
 from dfs_core.encoding.peer_messages import NodeReport
@@ -21,6 +20,7 @@ from dfs_core.gateway.http.endpoint import Endpoint
 from dfs_core.gateway.http.listener import running
 from dfs_core.gateway.run import serve_drive, serve_s3
 from dfs_core.server.status import status_source
+from dfs_core.tls.certificate_authority import fingerprint_of
 from tests.cluster.problems.table import listed_on
 from tests.support.certificates import as_in_0_15, is_accepted_by_gnutls, self_signed
 from tests.support.drive import basic

@@ -33,8 +33,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from dfs_core.autolock.encrypted_file import from_stored, to_stored
 from dfs_core.disk.fsync import fsync_path
+from dfs_core.tls.tls_keys import load_key
 from dfs_core.util.host_names import is_address
-from dfs_core.util.tls_keys import load_key
 
 AUTHORITY_LIFETIME = timedelta(days=20 * 365)
 SERVER_LIFETIME = timedelta(days=397)
