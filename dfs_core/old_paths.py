@@ -76,6 +76,7 @@ _MOVED = {
     "dfs_core.disk_advice": "dfs_core.problems.disk_advice",
     "dfs_core.encoding.message": "dfs_core.encoding.message_base",
     "dfs_core.encoding.upkeep_messages": "dfs_core.encoding.admin_messages",
+    "dfs_core.exit_code_meanings": "dfs_core.problems.exit_code_meanings",
     "dfs_core.gateway.acls": "dfs_core.gateway.s3.acls",
     "dfs_core.gateway.authorization": "dfs_core.gateway.s3.authorization",
     "dfs_core.gateway.body": "dfs_core.gateway.s3.body",

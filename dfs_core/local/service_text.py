@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from pathlib import Path
 from signal import NSIG, strsignal
 
-from dfs_core.exit_code_meanings import MEANINGS
 from dfs_core.local.data_disk import missing_disk
 from dfs_core.local.service import SIGNALLED, ServiceState
+from dfs_core.problems.exit_code_meanings import MEANINGS
 
 # systemd exits with a code from 200 up if it cannot set up the process (systemd.exec(5)).
 _SYSTEMD_CODES = range(200, 246)
