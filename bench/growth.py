@@ -26,7 +26,7 @@ from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.encoding.commands import AnyCommand, Commit, encode_batch, encode_command
 from dfs_core.errors import DfsError
 from dfs_core.local import LocalCluster, LocalNode
-from dfs_core.model.raft_types import COMMAND, LogEntry
+from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 
 DEFAULTS = (1_000_000, 10_000, 5)
 BASE_PORTS = {"new": 21_000, "full": 21_010}

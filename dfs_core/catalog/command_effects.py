@@ -33,7 +33,7 @@ from dfs_core.encoding.commands import (
     decode_command,
 )
 from dfs_core.limits import KIB
-from dfs_core.model.raft_types import COMMAND, LogEntry
+from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 from dfs_core.util.zstd import zstd
 
 RECORD_BYTES_MAX = 256 * KIB  # for all segments of a snapshot, because each snapshot writes its root anew

@@ -48,8 +48,7 @@ from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.limits import MIB
-from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft_types import (
     CONFIGURATION,
     ENTRY_OVERHEAD_BYTES,
     TERM_JUMP_MAX,
@@ -60,6 +59,7 @@ from dfs_core.model.raft_types import (
     LogStart,
     SnapshotPlace,
 )
+from dfs_core.model.ids import NodeId
 
 MARKER = int.from_bytes(b"dfsL", "big")
 SCHEMA_VERSION = 1

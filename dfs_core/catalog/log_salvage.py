@@ -18,7 +18,7 @@ from dfs_core.db.page_encryption import decrypt_page
 from dfs_core.db.wal_check import Wal
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import read_data
-from dfs_core.model.raft_types import LogEntry
+from dfs_core.model.consensus.raft_types import LogEntry
 
 _PAGE_BYTES = 4096
 _NO_WAL, _SIZE_UNKNOWN = (slice(18, 20), b"\1\1"), (slice(92, 96), b"\0\0\0\0")  # patches to the database header

@@ -42,7 +42,7 @@ from dfs_core.db.page_usage import page_usage
 from dfs_core.db.rewrite import Rewrite
 from dfs_core.encoding.commands import BeginGeneration, KeepSnapshot
 from dfs_core.errors import IntegrityError, StoreError, StoreFull
-from dfs_core.model.raft_types import Configuration, HardState, LogEntry, SnapshotPlace
+from dfs_core.model.consensus.raft_types import Configuration, HardState, LogEntry, SnapshotPlace
 
 
 @dataclass(frozen=True, slots=True)

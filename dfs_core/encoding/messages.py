@@ -34,7 +34,7 @@ from dfs_core.encoding import (
     trash_messages,
 )
 from dfs_core.encoding.message_base import NODES, Done, Failed, Message
-from dfs_core.model.raft_types import RaftMessage
+from dfs_core.model.consensus.raft_types import RaftMessage
 
 RAFT_MESSAGES: tuple[type[msgspec.Struct], ...] = get_args(RaftMessage)
 

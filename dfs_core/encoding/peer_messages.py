@@ -1,6 +1,6 @@
 """The messages that nodes send to each other.
 
-Raft's messages are defined with its state machine (`model/raft_types.py`). Messages about the cluster's health are in
+Raft's messages are defined with its state machine (`model/consensus/raft_types.py`). Messages about the cluster's health are in
 `admin_messages`, because clients read the same reports. Cluster secrets are only sent between full nodes on the member
 list, in `HoldSecret` and `SecretTold`, whose reprs hide them.
 """

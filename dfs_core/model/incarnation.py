@@ -20,8 +20,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
+from dfs_core.model.consensus.raft_types import TERMS_SKIPPED
 from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import TERMS_SKIPPED
 from dfs_core.problems.advice import FORCE_FIRST, REJOIN, REJOIN_HERE, RESTORE, SAME_ROLE, with_advice
 from dfs_core.problems.released_texts import COPIED, ORIGINAL_RUNS, REFUSED
 

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Iterable
 
 from dfs_core.errors import IntegrityError
 from dfs_core.limits import ENTRY_BYTES_MAX, MESSAGE_BYTES_MAX
-from dfs_core.model.raft_types import LogEntry
+from dfs_core.model.consensus.raft_types import LogEntry
 from dfs_core.replication.snapshot_delta import ReadRange
 
 _RECORD = struct.Struct(">QQBI")

@@ -17,7 +17,7 @@ from dfs_core.clock import Clock, SystemClock
 from dfs_core.crypto.identity import Identity
 from dfs_core.disk.mounts import kernel_id
 from dfs_core.limits import LOG_KEPT_BYTES
-from dfs_core.model.raft_types import RaftSettings
+from dfs_core.model.consensus.raft_types import RaftSettings
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.durable_io import DiskReserve

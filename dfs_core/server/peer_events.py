@@ -23,8 +23,8 @@ from dfs_core.encoding.peer_messages import (
     ShareAddresses,
     ShareRecovery,
 )
+from dfs_core.model.consensus.raft_types import RaftMessage
 from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import RaftMessage
 from dfs_core.model.storage_state import FAILED
 from dfs_core.problems.released_texts import LOST_LINK
 from dfs_core.replication.log.consensus import Consensus

@@ -12,10 +12,10 @@ from dataclasses import replace
 
 import pytest
 
-from dfs_core.model.raft import Raft
-from dfs_core.model.raft_leader import LeaderState
-from dfs_core.model.raft_log import RaftLog
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft import Raft
+from dfs_core.model.consensus.raft_leader import LeaderState
+from dfs_core.model.consensus.raft_log import RaftLog
+from dfs_core.model.consensus.raft_types import (
     AppendAnswer,
     AppendEntries,
     HardState,

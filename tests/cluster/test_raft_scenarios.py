@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from dfs_core.errors import InvalidInput, Refused
-from dfs_core.model.raft import TIMEOUT_FACTOR_MAX, Raft
-from dfs_core.model.raft_leader import LeaderState
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft import TIMEOUT_FACTOR_MAX, Raft
+from dfs_core.model.consensus.raft_leader import LeaderState
+from dfs_core.model.consensus.raft_types import (
     AppendEntries,
     Configuration,
     LogEntry,

@@ -17,7 +17,7 @@ from unittest.mock import patch
 from dfs_core.client import Client
 from dfs_core.client.api.gateway_reports import GatewayReporter
 from dfs_core.model import incidents
-from dfs_core.model.raft_types import RaftSettings
+from dfs_core.model.consensus.raft_types import RaftSettings
 from dfs_core.replication import clock_trust
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.alerts import outbox, service

@@ -11,8 +11,8 @@ from random import Random
 from typing import Any
 
 from dfs_core.errors import InvalidInput, NotLeader, Refused
-from dfs_core.model.raft import Raft
-from dfs_core.model.raft_types import CONFIGURATION, Configuration
+from dfs_core.model.consensus.raft import Raft
+from dfs_core.model.consensus.raft_types import CONFIGURATION, Configuration
 from tests.simulation.raft_cluster import NotReached, RaftCluster, RaftViolation, SimNode
 
 RECOVER_WITHIN_S = 20.0  # simulated time in which the cluster must converge after the last fault

@@ -18,8 +18,8 @@ from typing import Self
 
 import msgspec
 
-from dfs_core.model.raft import Raft
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft import Raft
+from dfs_core.model.consensus.raft_types import (
     CONFIGURATION,
     Configuration,
     Envelope,

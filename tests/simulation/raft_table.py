@@ -10,8 +10,8 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from random import Random
 
-from dfs_core.model.raft import Raft
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft import Raft
+from dfs_core.model.consensus.raft_types import (
     COMMAND,
     Configuration,
     Envelope,

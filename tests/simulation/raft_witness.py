@@ -1,7 +1,7 @@
 """Simulate two full voters and a witness under random faults, and then lose one full voter permanently.
 
 The other full voter and the witness must continue with every acknowledged command. As in a real witness,
-`dfs_core.model.raft_witness` decides which entries may be discarded. Each rule in `RULES` can be disabled to show that
+`dfs_core.model.consensus.raft_witness` decides which entries may be discarded. Each rule in `RULES` can be disabled to show that
 it is needed.
 """
 
@@ -10,9 +10,9 @@ from dataclasses import replace
 from random import Random
 
 from dfs_core.errors import InvalidInput, NotLeader
-from dfs_core.model.raft import Raft
-from dfs_core.model.raft_types import RaftMessage, Ready, Role, SnapshotPlace, SnapshotWanted
-from dfs_core.model.raft_witness import WitnessCompaction, committed_here, shared_position
+from dfs_core.model.consensus.raft import Raft
+from dfs_core.model.consensus.raft_types import RaftMessage, Ready, Role, SnapshotPlace, SnapshotWanted
+from dfs_core.model.consensus.raft_witness import WitnessCompaction, committed_here, shared_position
 from tests.simulation.raft_cluster import SETTINGS, Disk, RaftCluster, RaftViolation, SimNode, node_id
 
 WITNESS = node_id(3)

@@ -11,7 +11,7 @@ import sys
 from itertools import islice
 from operator import attrgetter
 
-from dfs_core.model import raft
+from dfs_core.model.consensus import raft
 from dfs_core.replication.log import snapshots
 from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.log.rollback_detection import StartCounter

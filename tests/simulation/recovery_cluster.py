@@ -13,8 +13,8 @@ from dfs_core.catalog.untrusted_snapshot import delete_catalog
 from dfs_core.cli.commands import recovery_chunks
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.errors import ChunkNotFound, PeerUnreachable
+from dfs_core.model.consensus.raft_types import RaftSettings
 from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import RaftSettings
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.server.config import CONFIG_NAME, NodeConfig, render_config
 from dfs_core.server.node import Node

@@ -14,7 +14,7 @@ from random import Random
 
 import pytest
 
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft_types import (
     COMMAND,
     CONFIGURATION,
     Configuration,

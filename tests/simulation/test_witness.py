@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
-from dfs_core.model.raft_types import Configuration
-from dfs_core.model.raft_witness import shared_position
+from dfs_core.model.consensus.raft_types import Configuration
+from dfs_core.model.consensus.raft_witness import shared_position
 from tests.simulation.raft_cluster import RaftCluster, RaftViolation, node_id
 from tests.simulation.raft_witness import ONLY_COMMITTED, RULES, UNLIMITED, WitnessChaos, WitnessCluster
 

@@ -15,7 +15,7 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.schema import MARKER, SCHEMA_VERSION
 from dfs_core.catalog.snapshot import write_snapshot
 from dfs_core.db.connection import open_readonly, snapshot
-from dfs_core.model.raft_types import NOOP, HardState, LogEntry
+from dfs_core.model.consensus.raft_types import NOOP, HardState, LogEntry
 from dfs_core.store.node_state import NodeState
 from tests.support.autolock import also_with_encrypted_databases
 from tests.support.crash_disk import Step, make_tree, moved, on_disk, power_cuts, recorded_sqlite

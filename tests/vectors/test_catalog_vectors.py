@@ -8,7 +8,7 @@ import pytest
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.model.raft_types import COMMAND, LogEntry
+from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 
 VECTORS = json.loads(Path(__file__).with_name("catalog.json").read_text())
 ENTRIES = [LogEntry(index, 1, COMMAND, bytes.fromhex(step["entry"])) for index, step in enumerate(VECTORS["steps"], 1)]

@@ -18,7 +18,7 @@ from dfs_core.encoding.commands import (
     decode_command,
 )
 from dfs_core.limits import MIB
-from dfs_core.model.raft_types import COMMAND, LogEntry
+from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 
 # A restored cluster does not miss these. Several of them follow every snapshot.
 _BOOKKEEPING = (Tick, Settle, Refer, Condemn, Forget, KeepSnapshot, DropSnapshot, RecordReceipt, RaiseLevel)

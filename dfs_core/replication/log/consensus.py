@@ -1,4 +1,4 @@
-"""The Raft driver: connects the state machine in `model.raft` to the network and the disk.
+"""The Raft driver: connects the state machine in `model.consensus.raft` to the network and the disk.
 
 It proposes commands, applies committed entries and serves linearizable reads (ReadIndex). Three tasks run concurrently:
 
@@ -55,9 +55,8 @@ from dfs_core.errors import (
     StoreFull,
 )
 from dfs_core.limits import COMMIT_TIMEOUT_S, ENTRY_COMMANDS_MAX, FULL_WAIT_S
-from dfs_core.model.ids import NodeId
-from dfs_core.model.raft import Raft
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft import Raft
+from dfs_core.model.consensus.raft_types import (
     AppendEntries,
     Configuration,
     Envelope,
@@ -70,7 +69,8 @@ from dfs_core.model.raft_types import (
     SnapshotPlace,
     SnapshotWanted,
 )
-from dfs_core.model.raft_witness import committed_here, shared_position
+from dfs_core.model.consensus.raft_witness import committed_here, shared_position
+from dfs_core.model.ids import NodeId
 from dfs_core.model.round_trips import FAR_S
 from dfs_core.model.storage_state import Operations
 from dfs_core.problems.advice import (

@@ -3,7 +3,7 @@
 This saves bandwidth on a slow uplink. The leader sends a large AppendEntries message only to the nearest distant
 follower. That follower sends its response first, since it may need the same uplink, and then forwards the message. The
 messages are compressed, because each small file adds hundreds of bytes of metadata to its content. The leader
-retransmits whatever is lost along the chain (`model.raft_leader.Progress`).
+retransmits whatever is lost along the chain (`model.consensus.raft_leader.Progress`).
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ import msgspec
 from dfs_core.encoding.peer_messages import PassEntries
 from dfs_core.errors import RemoteProtocolError
 from dfs_core.limits import KIB, MESSAGE_BYTES_MAX
+from dfs_core.model.consensus.raft_types import AppendEntries, RaftMessage
 from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import AppendEntries, RaftMessage
 from dfs_core.model.round_trips import FAR_S
 from dfs_core.transport.mesh import Mesh
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
-from dfs_core.model.raft_types import AppendEntries, Envelope
+from dfs_core.model.consensus.raft_types import AppendEntries, Envelope
 
 COMMIT_DELAY_S = 0.02
 

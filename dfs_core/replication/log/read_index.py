@@ -13,8 +13,8 @@ from collections.abc import Collection
 from dfs_core.clock import Clock
 from dfs_core.encoding.peer_messages import AskTerm, TermTold
 from dfs_core.errors import DfsError
+from dfs_core.model.consensus.raft import Raft
 from dfs_core.model.ids import NodeId
-from dfs_core.model.raft import Raft
 from dfs_core.transport.mesh import Mesh
 
 TIMEOUT_S_MIN = 0.02  # the minimum time to wait for a voter before falling back to a heartbeat round

@@ -15,7 +15,7 @@ is no current stamp, such as the first start after an upgrade. A disk image pres
 restored image is not detected here, but by peers that have seen a higher number (`model.incarnation`).
 
 Only the other voters know what a rolled-back log lacks. A node whose log was or may have been rolled back therefore
-takes part in elections only after all of them have reported their logs (`is_whole` in `model.raft`).
+takes part in elections only after all of them have reported their logs (`is_whole` in `model.consensus.raft`).
 """
 
 from __future__ import annotations

@@ -36,8 +36,8 @@ from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.peer_messages import FetchSnapshot, SnapshotPage
 from dfs_core.errors import DfsError, InvalidInput, RemoteProtocolError, StoreError, StoreFull
 from dfs_core.limits import MIB, SNAPSHOT_PAGE_BYTES
+from dfs_core.model.consensus.raft_types import SnapshotPlace, SnapshotWanted
 from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import SnapshotPlace, SnapshotWanted
 from dfs_core.problems.node_kinds import CATCH_UP_FAILED
 from dfs_core.problems.problem import Problem
 from dfs_core.transport.mesh import Mesh

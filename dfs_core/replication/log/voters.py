@@ -6,8 +6,8 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from dfs_core.errors import NotLeader, Refused
+from dfs_core.model.consensus.raft_types import Configuration
 from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import Configuration
 from dfs_core.model.storage_state import FAILED
 from dfs_core.model.voter_choice import next_configuration, with_better_voter, with_successor
 from dfs_core.replication.log.node_context import FullContext

@@ -31,8 +31,7 @@ from dfs_core.disk import presence
 from dfs_core.encoding.peer_messages import AskLogPlace, LogPlace, MembersKnown, PassEntries
 from dfs_core.errors import InvalidInput, NotLeader, SealBroken, StoreError, StoreFull
 from dfs_core.limits import FULL_WAIT_S, GIB, MIB
-from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft_types import (
     COMMAND,
     AppendEntries,
     Configuration,
@@ -42,7 +41,8 @@ from dfs_core.model.raft_types import (
     SnapshotPlace,
     SnapshotWanted,
 )
-from dfs_core.model.raft_witness import WitnessCompaction
+from dfs_core.model.consensus.raft_witness import WitnessCompaction
+from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.problems.advice import FREE_DISK, LET_ANOTHER_VOTE, START
 from dfs_core.problems.node_kinds import WITNESS_FILLING, WITNESS_STOPPED
 from dfs_core.problems.problem import Problem

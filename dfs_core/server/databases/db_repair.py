@@ -9,7 +9,7 @@ quarantine/, and the node starts again in the same process. Every start recreate
     catalog.sqlite   rebuilt from the log if that has all entries; otherwise from a snapshot of another full node, or,
                      failing that, from the newest snapshot that was stored as chunks (`CatalogRenewal`)
     log.sqlite       begins after the catalog's last entry. The node may have acknowledged entries that are now lost;
-                     `model.raft` describes what it must not do until it has them again. A node that is the only voter
+                     `model.consensus.raft` describes what it must not do until it has them again. A node that is the only voter
                      salvages the entries that are still readable in the damaged log
 
 A repair can therefore be interrupted at any point, and a deleted file is handled like a damaged one.
@@ -34,8 +34,7 @@ from dfs_core.clock import Clock
 from dfs_core.db.connection import damage_listeners, damaged_files
 from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileDamaged, StoreError
-from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft_types import (
     CONFIGURATION,
     TERM_JUMP_MAX,
     TERMS_SKIPPED,
@@ -44,6 +43,7 @@ from dfs_core.model.raft_types import (
     SnapshotPlace,
     SnapshotWanted,
 )
+from dfs_core.model.ids import NodeId
 from dfs_core.problems.advice import FORCE_AGAIN, REJOIN_AS_NEW_NODE, explained
 from dfs_core.problems.node_kinds import CATALOG_MISSING
 from dfs_core.problems.problem import Problem

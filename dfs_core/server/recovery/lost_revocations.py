@@ -19,7 +19,7 @@ from dfs_core.disk import presence
 from dfs_core.encoding.commands import GrantAccess, RevokeAccess, SetMember, decode_batch, decode_command
 from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
-from dfs_core.model.raft_types import COMMAND
+from dfs_core.model.consensus.raft_types import COMMAND
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.task_record import TaskRecord

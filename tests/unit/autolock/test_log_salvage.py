@@ -10,7 +10,7 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.log_salvage import readable_entries
 from dfs_core.db.page_encryption import decrypt_page
 from dfs_core.errors import FileDamaged
-from dfs_core.model.raft_types import COMMAND, HardState, LogEntry
+from dfs_core.model.consensus.raft_types import COMMAND, HardState, LogEntry
 
 pytestmark = pytest.mark.needs("sqlite3mc")
 

@@ -14,8 +14,8 @@ from dfs_core.encoding.commands import (
     encode_batch,
     encode_command,
 )
+from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 from dfs_core.model.layout import FEATURE_LEVEL
-from dfs_core.model.raft_types import COMMAND, LogEntry
 
 from .drafts import Drafts
 

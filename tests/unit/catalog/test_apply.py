@@ -10,8 +10,8 @@ from dfs_core.catalog import apply as apply_module
 from dfs_core.catalog.apply import Applier
 from dfs_core.encoding.commands import Tick, encode_batch, encode_command
 from dfs_core.errors import CatalogHalted, StoreError, StoreFull
+from dfs_core.model.consensus.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry
 from dfs_core.model.ids import partition_of, split_addresses
-from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry
 from tests.support.autolock import also_with_encrypted_databases
 
 from .conftest import rows_of

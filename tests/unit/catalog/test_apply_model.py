@@ -29,8 +29,8 @@ from dfs_core.encoding.commands import (
     encode_command,
 )
 from dfs_core.encoding.peer_messages import MemberRecord
+from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 from dfs_core.model.ids import split_addresses
-from dfs_core.model.raft_types import COMMAND, LogEntry
 
 from .conftest import rows_of
 

@@ -19,8 +19,8 @@ from dfs_core.catalog.schema import logical_rows, open_catalog
 from dfs_core.db import page_checksums
 from dfs_core.encoding.commands import encode_batch, encode_command
 from dfs_core.errors import FileDamaged
+from dfs_core.model.consensus.raft_types import NOOP, HardState, LogEntry
 from dfs_core.model.ids import Address
-from dfs_core.model.raft_types import NOOP, HardState, LogEntry
 from dfs_core.store import node_state
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.object_index import Entry, ObjectIndex

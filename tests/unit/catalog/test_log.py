@@ -10,7 +10,7 @@ import pytest
 from dfs_core.catalog.log import LogStore
 from dfs_core.db import page_checksums
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft_types import (
     COMMAND,
     CONFIGURATION,
     NOOP,

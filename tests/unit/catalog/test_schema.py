@@ -37,8 +37,8 @@ from dfs_core.encoding.commands import (
     SetSharedAddress,
     TrackLink,
 )
+from dfs_core.model.consensus.raft_types import CONFIGURATION, Configuration, LogEntry
 from dfs_core.model.layout import FEATURE_LEVEL
-from dfs_core.model.raft_types import CONFIGURATION, Configuration, LogEntry
 from dfs_core.model.receipt import Receipt
 
 INTERNALS = Path(__file__).parents[3] / "docs/internals"

@@ -16,7 +16,7 @@ from dfs_core.encoding.messages import ALL_MESSAGES, tag_of
 from dfs_core.encoding.peer_messages import AskChunks, StoreChunk
 from dfs_core.errors import LocalProtocolError, RemoteProtocolError
 from dfs_core.limits import MESSAGE_BYTES_MAX
-from dfs_core.model.raft_types import LogEntry
+from dfs_core.model.consensus.raft_types import LogEntry
 
 PLAIN: dict[Any, tuple[Any, ...]] = {
     int: (0, -1, 200, 2**63 - 1, -(2**63)),

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.errors import InvalidInput, NotLeader, ProtocolError, Refused, RemoteProtocolError
-from dfs_core.model.raft import Raft
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft import Raft
+from dfs_core.model.consensus.raft_types import (
     COMMAND,
     CONFIGURATION,
     NOOP,

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dfs_core.model.raft_leader import CHAIN_MAX, LeaderState, Progress, ReadRounds
-from dfs_core.model.raft_log import Membership, RaftLog
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft_leader import CHAIN_MAX, LeaderState, Progress, ReadRounds
+from dfs_core.model.consensus.raft_log import Membership, RaftLog
+from dfs_core.model.consensus.raft_types import (
     COMMAND,
     AppendAnswer,
     AppendEntries,

@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs_core.errors import InvalidInput
-from dfs_core.model.raft_log import Membership, RaftLog
-from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry, LogStart
+from dfs_core.model.consensus.raft_log import Membership, RaftLog
+from dfs_core.model.consensus.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry, LogStart
 
 
 def entries(first: int, *terms: int, size: int = 0) -> list[LogEntry]:

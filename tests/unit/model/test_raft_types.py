@@ -3,7 +3,15 @@
 import pytest
 
 from dfs_core.errors import InvalidInput
-from dfs_core.model.raft_types import COMMAND, Configuration, HardState, LogEntry, RaftSettings, Ready, SnapshotPlace
+from dfs_core.model.consensus.raft_types import (
+    COMMAND,
+    Configuration,
+    HardState,
+    LogEntry,
+    RaftSettings,
+    Ready,
+    SnapshotPlace,
+)
 
 A, B, C = (bytes([number]) * 32 for number in (1, 2, 3))
 

@@ -15,8 +15,8 @@ from dfs_core.encoding.control_messages import FileStored
 from dfs_core.encoding.peer_messages import MemberRecord
 from dfs_core.errors import DfsError
 from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.model.consensus.raft_types import COMMAND, Configuration, LogEntry
 from dfs_core.model.ids import Address, ClusterId, NodeId, VersionId
-from dfs_core.model.raft_types import COMMAND, Configuration, LogEntry
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader

@@ -22,8 +22,8 @@ from dfs_core.errors import (
     StoreFull,
 )
 from dfs_core.limits import COMMIT_TIMEOUT_S, ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, WAN_ENTRY_BYTES
+from dfs_core.model.consensus.raft_types import Configuration
 from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import Configuration
 from dfs_core.replication.log import proposals as proposals_module
 from dfs_core.replication.log.consensus import demotion_for_removal
 from dfs_core.replication.log.follower_relay import QUEUED_BYTES

@@ -10,7 +10,7 @@ import pytest
 from dfs_core.encoding.peer_messages import PassEntries
 from dfs_core.errors import RemoteProtocolError
 from dfs_core.limits import MESSAGE_BYTES_MAX
-from dfs_core.model.raft_types import AppendEntries, Envelope, LogEntry
+from dfs_core.model.consensus.raft_types import AppendEntries, Envelope, LogEntry
 from dfs_core.replication.log import outbox
 from dfs_core.replication.log.follower_relay import EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox

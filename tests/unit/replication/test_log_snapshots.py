@@ -18,7 +18,7 @@ from dfs_core.disk import fsync
 from dfs_core.encoding.commands import FoundCluster, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import FetchSnapshot
 from dfs_core.errors import InvalidInput, PeerUnreachable, StoreError
-from dfs_core.model.raft_types import COMMAND, NOOP, LogEntry, SnapshotWanted
+from dfs_core.model.consensus.raft_types import COMMAND, NOOP, LogEntry, SnapshotWanted
 from dfs_core.replication.log import snapshots
 from dfs_core.replication.log.compaction import LogCompactor
 from dfs_core.replication.log.snapshots import INCOMING_NAME, KEPT_S, PART_NAME, SnapshotSource, finish_incoming

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from dfs_core.catalog.log import LogStore
+from dfs_core.model.consensus.raft_types import NOOP, HardState, LogEntry
 from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import NOOP, HardState, LogEntry
 from dfs_core.replication.log import rollback_detection, stamp_file
 from dfs_core.replication.log.rollback_detection import STAMP_INTERVAL_S, StartCounter
 from dfs_core.replication.log.stamp_file import REPLACEMENTS_MAX, STAMP_NAME, StampFile

@@ -9,8 +9,8 @@ from dfs_core.encoding.commands import Outcome, SecretEpoch
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskSecret, HoldSecret, MembersKnown, SecretTold
 from dfs_core.errors import NoMajority, PeerUnreachable, Refused
+from dfs_core.model.consensus.raft_types import Configuration
 from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import Configuration
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.recovery.secret_rotation import Rotation
 from tests.support.clock import ManualClock

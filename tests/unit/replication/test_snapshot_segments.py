@@ -15,8 +15,8 @@ from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.errors import IntegrityError, NotFound
 from dfs_core.limits import KIB, MIB, SNAPSHOTS_KEPT
+from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 from dfs_core.model.ids import Address
-from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.replication.snapshot_content import open_snapshot_root
 from dfs_core.replication.snapshot_delta import decode_delta
 from dfs_core.replication.snapshot_segments import decode_entries, encode_entries

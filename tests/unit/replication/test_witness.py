@@ -11,8 +11,7 @@ import pytest
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.peer_messages import LogPlace, MemberRecord, MembersKnown
 from dfs_core.errors import PeerUnreachable, SealBroken
-from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft_types import (
     COMMAND,
     CONFIGURATION,
     AppendAnswer,
@@ -25,6 +24,7 @@ from dfs_core.model.raft_types import (
     RequestVote,
     VoteAnswer,
 )
+from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.replication.log import witness as witness_module
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.rollback_detection import StartCounter

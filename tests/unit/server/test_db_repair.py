@@ -22,8 +22,16 @@ from dfs_core.db.wal_check import was_open_at_power_cut
 from dfs_core.encoding.commands import FoundCluster, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import CatalogDigest, MemberRecord
 from dfs_core.errors import FileDamaged, StoreError
+from dfs_core.model.consensus.raft_types import (
+    COMMAND,
+    CONFIGURATION,
+    NOOP,
+    TERM_JUMP_MAX,
+    Configuration,
+    HardState,
+    LogEntry,
+)
 from dfs_core.model.ids import NodeId
-from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, TERM_JUMP_MAX, Configuration, HardState, LogEntry
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.server.databases.db_repair import (
     NEXT_LOG_NAME,

@@ -16,7 +16,7 @@ from dfs_core.errors import (
     PeerUnreachable,
     RemoteProtocolError,
 )
-from dfs_core.model.raft_types import TimeoutNow
+from dfs_core.model.consensus.raft_types import TimeoutNow
 from tests.support.virtual_time import advance_until, settle
 
 from .nodes import BEN, dial, hello_of, linked, listening

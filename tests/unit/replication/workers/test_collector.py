@@ -19,8 +19,8 @@ from dfs_core.encoding.commands import (
 )
 from dfs_core.errors import NoMajority, StoreError, StoreFull
 from dfs_core.limits import CHUNK_BYTES_MIN, PACKED_BYTES_MAX, SEALED_BYTES_MAX
+from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 from dfs_core.model.ids import Address, partition_of
-from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.replication.chunks.condemnation import Condemnation
 from dfs_core.replication.workers import gc, gc_candidates
 from dfs_core.replication.workers.gc import STORING_MS, GcWorker

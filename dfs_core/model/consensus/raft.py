@@ -94,9 +94,9 @@ from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
 from dfs_core.errors import InvalidInput, NotLeader, Refused, RemoteProtocolError
-from dfs_core.model.raft_leader import LeaderState
-from dfs_core.model.raft_log import Membership, RaftLog
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft_leader import LeaderState
+from dfs_core.model.consensus.raft_log import Membership, RaftLog
+from dfs_core.model.consensus.raft_types import (
     COMMAND,
     CONFIGURATION,
     LOSS_MARK,
@@ -126,7 +126,7 @@ from dfs_core.model.raft_types import (
     TimeoutNow,
     VoteAnswer,
 )
-from dfs_core.model.raft_vote_guard import PeerLogEnds
+from dfs_core.model.consensus.raft_vote_guard import PeerLogEnds
 
 _NOTHING = Ready(0)
 _ROUND_TRIPS = 3  # slow round trips that fit into the shortest election timeout

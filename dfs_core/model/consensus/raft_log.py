@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 
 from dfs_core.errors import InvalidInput
-from dfs_core.model.raft_types import CONFIGURATION, Configuration, LogEntry, LogStart
+from dfs_core.model.consensus.raft_types import CONFIGURATION, Configuration, LogEntry, LogStart
 
 
 class RaftLog:

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
 
-from dfs_core.model.raft import Raft
-from dfs_core.model.raft_types import SnapshotPlace
+from dfs_core.model.consensus.raft import Raft
+from dfs_core.model.consensus.raft_types import SnapshotPlace
 
 
 def committed_here(raft: Raft) -> int:

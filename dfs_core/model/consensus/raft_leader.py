@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 
-from dfs_core.model.raft_log import Membership, RaftLog
-from dfs_core.model.raft_types import (
+from dfs_core.model.consensus.raft_log import Membership, RaftLog
+from dfs_core.model.consensus.raft_types import (
     AppendAnswer,
     AppendEntries,
     Envelope,
