@@ -21,7 +21,7 @@ from blake3 import blake3
 from dfs_core.limits import GIB
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.model.placement import GROUP_BYTES, GROUP_COUNT, _plan, achievable_shares, holders
 
 COPIES = 3

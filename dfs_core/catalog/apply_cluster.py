@@ -100,7 +100,7 @@ from dfs_core.model.layout import (
     LEVEL_S3,
     LEVEL_VAULT_COPIES,
 )
-from dfs_core.model.member import PERMISSIONS, ROLES, STATES, check_addresses
+from dfs_core.model.members.member import PERMISSIONS, ROLES, STATES, check_addresses
 from dfs_core.model.settings import refusal
 from dfs_core.model.shared_links import LINK, PER_ISSUER_MAX, is_link_id
 
@@ -282,7 +282,7 @@ def _check_member(record: MemberRecord) -> None:
 
 
 def _check_zone(zone: str) -> None:
-    # Do not replace this with `model.member.check_zone`: that may change between releases, and outcomes must not.
+    # Do not replace this with `model.members.member.check_zone`: that may change between releases, and outcomes must not.
     fits = len(zone.encode()) <= ZONE_BYTES_MAX and not any(
         ord(character) < 0x20 or 0x7F <= ord(character) < 0xA0 for character in zone
     )

@@ -348,7 +348,7 @@ Node = TypeVar("Node", bound=NamedNode)
 
 def nodes_named(nodes: Iterable[Node], name: str) -> list[Node]:
     """Return the nodes that `name` matches, as a name or as an id prefix. Case is ignored."""
-    from dfs_core.model.node_names import resolve_node  # most commands do not need it
+    from dfs_core.model.members.node_names import resolve_node  # most commands do not need it
 
     nodes = list(nodes)
     found = resolve_node(name, ((node.node, label_of(node)) for node in nodes))
@@ -366,7 +366,7 @@ def find_node(nodes: Iterable[Node], name: str, listed_by: str, operators: Itera
     found = nodes_named(everyone, name)
     matching = [node for node in nodes if node in found]
     if not matching:
-        from dfs_core.model.node_names import no_match_error
+        from dfs_core.model.members.node_names import no_match_error
 
         why = no_match_error(name, ((node.node, label_of(node)) for node in nodes))
         raise InvalidInput(f"{why}; '{listed_by}' lists the nodes")

@@ -28,7 +28,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import CERTIFICATE_BYTES_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import check_addresses
+from dfs_core.model.members.member import check_addresses
 
 PUBLIC_KEY_BYTES = 32
 SIGNATURE_BYTES = 64

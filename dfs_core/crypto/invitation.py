@@ -33,7 +33,7 @@ from dfs_core.crypto.identity import (
 )
 from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import ROLES, Role, check_addresses, check_role
+from dfs_core.model.members.member import ROLES, Role, check_addresses, check_role
 from dfs_core.problems.advice import GET_NEW_INVITATION, Explanation
 
 PREFIX = "dfs1-"

@@ -40,7 +40,7 @@ class Message(msgspec.Struct, frozen=True):
     """
 
     reply: ClassVar[type[msgspec.Struct] | None] = None
-    right: ClassVar[str] = "manage"  # permission that an operator needs to send it (`model.member.PERMISSIONS`)
+    right: ClassVar[str] = "manage"  # permission that an operator needs to send it (`model.members.member.PERMISSIONS`)
     idempotent: ClassVar[bool] = False  # a repetition does no harm, although `right` is not "read"
     senders: ClassVar[frozenset[str]] = frozenset()
     protocol: ClassVar[int] = 1  # the protocol version that introduced the message

@@ -583,7 +583,7 @@ class Silence(msgspec.Struct, frozen=True):
 class Met(msgspec.Struct, frozen=True):
     """The latest start of a voter that the sender has seen. `boot` counts that voter's starts (its incarnation).
 
-    Nodes compare these records to detect cloned or rolled-back data directories (`model/incarnation.py`).
+    Nodes compare these records to detect cloned or rolled-back data directories (`model/members/incarnation.py`).
     """
 
     node: RawId
@@ -665,7 +665,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     storage: str = ""  # working | slow | full | failed (`model/storage_state.py`); empty from an older node
     storage_reason: str = ""
     failed_s: float = 0.0  # how long its storage has been failed
-    kernel: str = ""  # equal for running nodes on one machine (`model/machine_zones.py`); never sent to vaults
+    kernel: str = ""  # equal for running nodes on one machine (`model/members/machine_zones.py`); never sent to vaults
     automatic_zone: bool = False  # it is new enough to get the zone of its machine without the owner's consent
     restore_points: int = 0  # counts the changes to this vault's receipts since it started
     drives: list[RunningDrive] = []

@@ -18,7 +18,7 @@ from dfs_core.local.service_plan import SYSTEM_DATA_DIR
 from dfs_core.machine.directory_state import UNFINISHED_NAME, has_remains, state_on_disk
 from dfs_core.machine.node_record import DEFAULT_SERVICE, system_path
 from dfs_core.machine.system_node import system_node, system_node_in
-from dfs_core.model.member import split_host_port
+from dfs_core.model.members.member import split_host_port
 from dfs_core.paths import is_default_home, node_data_dir, own_node
 
 

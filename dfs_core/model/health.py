@@ -33,7 +33,7 @@ from dfs_core.model.fullness import why_full
 from dfs_core.model.health_finding import as_finding
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.model.placement import holders
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.replacement_advice import add_instead_of, replace_absent

@@ -20,7 +20,7 @@ from functools import cached_property
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_DEFAULT, COPIES_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member, Role
+from dfs_core.model.members.member import Member, Role
 
 
 @dataclass(frozen=True)

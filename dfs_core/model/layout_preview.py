@@ -9,7 +9,7 @@ from dfs_core.errors import InvalidInput
 from dfs_core.model.capacity import NodeSpace, capacities, estimate_capacity
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member, State
+from dfs_core.model.members.member import Member, State
 from dfs_core.model.placement import holders
 
 SAMPLE_CHUNKS = 4096  # gives each node's share with an error of a few percent

@@ -50,7 +50,7 @@ from typing import NamedTuple
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 
 GROUP_BYTES = 2  # the first bytes of an address, which name its placement group
 GROUP_COUNT = 256**GROUP_BYTES

@@ -10,7 +10,7 @@ from dfs_core.problems.advice import ADD, INVITE, REMOVE_REPLACED, REPLACE, STAY
 from dfs_core.problems.name_lists import some_names
 
 if TYPE_CHECKING:
-    from dfs_core.model.member import Member
+    from dfs_core.model.members.member import Member
 
 
 def replace_absent(absent: Sequence[Member], add_command: str) -> str:

@@ -21,7 +21,7 @@ from dfs_core.disk.io_error_classification import read_or_empty
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.limits import MIB, ZONE_BYTES_MAX
 from dfs_core.model.ids import as_list
-from dfs_core.model.member import check_listen, check_zone, split_host_port
+from dfs_core.model.members.member import check_listen, check_zone, split_host_port
 from dfs_core.model.quantities import parse_duration, parse_size
 from dfs_core.model.shared_links import check_drive_url
 from dfs_core.paths import expand_path

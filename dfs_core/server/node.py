@@ -23,7 +23,7 @@ from dfs_core.errors import FileDamaged, IntegrityError, NotAllowed, StoreError
 from dfs_core.limits import COMMIT_TIMEOUT_S
 from dfs_core.machine.rejection_mark import mark_rejected
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
-from dfs_core.model.member import check_listen
+from dfs_core.model.members.member import check_listen
 from dfs_core.problems.node_kinds import GATEWAY_DOWN
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.released_texts import reworded

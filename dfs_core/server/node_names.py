@@ -23,7 +23,7 @@ from dfs_core.encoding.peer_messages import MembersKnown, TakeName
 from dfs_core.errors import InvalidInput, PeerUnreachable, Refused
 from dfs_core.limits import NODE_NAME_BYTES_MAX, REQUEST_TIMEOUT_S
 from dfs_core.model.ids import SHORT_HEX, NodeId
-from dfs_core.model.node_names import (
+from dfs_core.model.members.node_names import (
     check_name,
     clean_name,
     folded,

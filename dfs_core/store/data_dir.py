@@ -53,7 +53,7 @@ from dfs_core.machine.directory_state import MARKER_NAME as MARKER_NAME
 from dfs_core.machine.directory_state import UNFINISHED_NAME
 from dfs_core.machine.rejection_mark import is_marked, why_rejected
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.member import check_role
+from dfs_core.model.members.member import check_role
 from dfs_core.problems.advice import FINISH_NODE, REJOIN_AS_NEW_NODE, explained
 from dfs_core.store.durable_io import Disk
 from dfs_core.util.format import shell_word

@@ -22,7 +22,7 @@ from blake3 import blake3
 
 from dfs_core.limits import ADDRESSES_MAX
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.member import split_host_port
+from dfs_core.model.members.member import split_host_port
 
 if TYPE_CHECKING:
     from zeroconf.asyncio import AsyncServiceBrowser, AsyncZeroconf

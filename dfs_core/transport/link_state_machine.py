@@ -52,7 +52,7 @@ from dfs_core.limits import (
     STREAM_STALL_S,
     WINDOW_RECENT_S,
 )
-from dfs_core.model.round_trips import RoundTrips, timeout_factor
+from dfs_core.model.members.round_trips import RoundTrips, timeout_factor
 from dfs_core.transport.hello import Hello, LinkTerms, decode_hello, encode_hello, negotiate
 from dfs_core.transport.streams import Inbox, ReceiveStream, SendStream
 

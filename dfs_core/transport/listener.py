@@ -35,7 +35,7 @@ from dfs_core.limits import (
     SHORT_CREDIT_BYTES,
 )
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import split_host_port
+from dfs_core.model.members.member import split_host_port
 from dfs_core.problems.released_texts import (
     PORT_IN_USE,
     decode_refusal,

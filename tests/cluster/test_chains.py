@@ -8,7 +8,7 @@ import pytest
 
 from dfs_core.limits import CHUNK_BYTES_MIN, MIB
 from dfs_core.model.ids import Address
-from dfs_core.model.round_trips import HALF_LIFE
+from dfs_core.model.members.round_trips import HALF_LIFE
 from dfs_core.replication.chunks.chain_holder import KeptChunks, with_large_chunks
 from dfs_core.store.open import open_store
 from tests.cluster.test_lagging_holders import CONTENT, READS, WRITES, copy_counts, hanging, simulated, store

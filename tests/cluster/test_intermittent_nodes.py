@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from dfs_core.errors import NotEnoughCopies
-from dfs_core.model import voter_choice
 from dfs_core.model.layout import Layout
-from dfs_core.model.liveness import OutDecision, decide_out
-from dfs_core.model.member import Member
+from dfs_core.model.members import voter_choice
+from dfs_core.model.members.liveness import OutDecision, decide_out
+from dfs_core.model.members.member import Member
 from dfs_core.replication.workers import mark_out
 from tests.ablations import with_and_without_rule
 from tests.cluster.gc_scenarios import RaceSteps

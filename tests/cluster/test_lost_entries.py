@@ -9,8 +9,8 @@ import pytest
 
 from dfs_core.encoding.commands import SetMember
 from dfs_core.errors import NoMajority
-from dfs_core.model import incarnation
 from dfs_core.model.consensus import raft
+from dfs_core.model.members import incarnation
 from dfs_core.replication.log import lost_member_lists, rollback_detection, snapshots
 from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker

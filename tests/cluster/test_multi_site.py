@@ -11,7 +11,7 @@ import pytest
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.errors import NoMajority, OutcomeUnknown
 from dfs_core.model.ids import VersionId
-from dfs_core.model.round_trips import FAR_S
+from dfs_core.model.members.round_trips import FAR_S
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.writer import UploadRequest
 from dfs_core.replication.log import leader_transfer

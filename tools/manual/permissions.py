@@ -12,7 +12,7 @@ from dfs_core.gateway.s3.errors import S3Error
 from dfs_core.gateway.s3.operation_table import ACTIONS, OBJECT
 from dfs_core.gateway.s3.policy import ACTION_NAMES, VERSIONED
 from dfs_core.gateway.s3.request import GrantedAccess, S3Request
-from dfs_core.model.member import PERMISSIONS
+from dfs_core.model.members.member import PERMISSIONS
 
 PLACE = Path(__file__).parents[2] / "docs/reference/permissions.md"
 INTRODUCTION = """# Permissions

@@ -730,8 +730,8 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
 
     from dfs_core.client.texts.removal_preview import preview_removal, remove_stolen
     from dfs_core.model.ids import NodeId
-    from dfs_core.model.member import require_permission
-    from dfs_core.model.node_names import clean_name, no_match_error, sharing_name
+    from dfs_core.model.members.member import require_permission
+    from dfs_core.model.members.node_names import clean_name, no_match_error, sharing_name
 
     as_key = {"remove a key": retyped(node, command="rm", drop=["--force", "--stolen", "--yes"])}
     if clean_name(node) != node and not set(node.lower()) <= set("0123456789abcdef"):

@@ -20,7 +20,7 @@ from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
 from dfs_core.cli.terminal import confirm_with_yes, confirmed, out, printable, say
 from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.errors import PeerTooOld
-from dfs_core.model.member import require_permission
+from dfs_core.model.members.member import require_permission
 from dfs_core.problems.cluster_kinds import FILES_INCOMPLETE
 from dfs_core.problems.follow_up_kinds import BEFORE_LIFT
 from dfs_core.problems.kinds import kind_of

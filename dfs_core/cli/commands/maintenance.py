@@ -281,7 +281,7 @@ def _hash_of(path: Path) -> str:
 
 
 async def _abandon_versions(client: Client, found: Sequence[HealthItem], *, yes: bool) -> int:
-    from dfs_core.model.member import require_permission  # imported late: `status` starts faster without it
+    from dfs_core.model.members.member import require_permission  # imported late: `status` starts faster without it
 
     require_permission(client.permission, "manage")
     question = f"Permanently delete {counted(len(found), 'version')} and their remaining chunks?"

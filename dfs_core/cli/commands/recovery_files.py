@@ -270,7 +270,7 @@ async def _open_vaults(
     Yields the opened sources, the catalogs found in the data directories, and the full nodes that responded. Raises
     InvalidInput if a name has none of the three forms.
     """
-    from dfs_core.model.member import split_host_port
+    from dfs_core.model.members.member import split_host_port
     from dfs_core.server.config import chunks_setting
     from dfs_core.server.recovery.directory_catalogs import catalogs_in
     from dfs_core.server.recovery.surviving_nodes import Survivors

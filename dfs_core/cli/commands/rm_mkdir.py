@@ -29,7 +29,7 @@ from dfs_core.client.operations.warning_types import EarlierNames, SettingsEnd, 
 from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound
 from dfs_core.model.ids import check_key
-from dfs_core.model.member import require_permission
+from dfs_core.model.members.member import require_permission
 from dfs_core.util.format import counted
 
 if TYPE_CHECKING:

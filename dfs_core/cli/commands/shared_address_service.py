@@ -23,7 +23,7 @@ from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
 from dfs_core.local.service_plan import program
 from dfs_core.model.address_holding import HOLDER
 from dfs_core.model.ids import ClusterId
-from dfs_core.model.member import split_host_port
+from dfs_core.model.members.member import split_host_port
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, NodeStatus

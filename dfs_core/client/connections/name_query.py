@@ -11,8 +11,8 @@ from dfs_core.client.connections.connection import first_link
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.encoding.peer_messages import AskName, NameChecked
 from dfs_core.errors import DfsError
-from dfs_core.model.member import split_host_port
-from dfs_core.model.node_names import own_name
+from dfs_core.model.members.member import split_host_port
+from dfs_core.model.members.node_names import own_name
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.tls import joiner_context

@@ -30,7 +30,7 @@ from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAdmitted, PeerUnreachable
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import check_addresses, split_host_port
+from dfs_core.model.members.member import check_addresses, split_host_port
 from dfs_core.problems.advice import Explanation
 from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.transport.hello import Hello, HelloFields

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.machine.system_node import system_node_in
-from dfs_core.model.member import is_local_only, is_private_address
+from dfs_core.model.members.member import is_local_only, is_private_address
 from dfs_core.model.quantities import exact_duration
 from dfs_core.paths import local_add_command
 from dfs_core.util.format import short_id

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfs_core.errors import NotAllowed
-from dfs_core.model.member import require_permission
+from dfs_core.model.members.member import require_permission
 
 
 def permission_refusal(can: str, needed: str, action: str) -> str:

@@ -15,7 +15,7 @@ from dfs_core.clock import awake_timeout
 from dfs_core.encoding.peer_messages import CopyChunks, FetchChunks
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.round_trips import FAR_S
+from dfs_core.model.members.round_trips import FAR_S
 from dfs_core.replication.chunks.chunk_requests import FETCH_TIMEOUT_S
 from dfs_core.store.base import Buffer, ChunkStore, intact
 from dfs_core.transport.mesh import Mesh

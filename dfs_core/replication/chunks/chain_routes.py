@@ -14,7 +14,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from dfs_core.encoding.peer_messages import CopyChunks, FetchChunks
 from dfs_core.limits import KIB, SEALED_BYTES_DEFAULT
 from dfs_core.model.ids import NodeId
-from dfs_core.model.round_trips import FAR_S
+from dfs_core.model.members.round_trips import FAR_S
 from dfs_core.replication.chunks.transfer_limits import PeerShares
 from dfs_core.replication.log.node_context import NodeContext
 

@@ -71,7 +71,7 @@ from dfs_core.model.consensus.raft_types import (
 )
 from dfs_core.model.consensus.raft_witness import committed_here, shared_position
 from dfs_core.model.ids import NodeId
-from dfs_core.model.round_trips import FAR_S
+from dfs_core.model.members.round_trips import FAR_S
 from dfs_core.model.storage_state import Operations
 from dfs_core.problems.advice import (
     AWAIT_LEADER,

@@ -21,7 +21,7 @@ from dfs_core.errors import RemoteProtocolError
 from dfs_core.limits import KIB, MESSAGE_BYTES_MAX
 from dfs_core.model.consensus.raft_types import AppendEntries, RaftMessage
 from dfs_core.model.ids import NodeId
-from dfs_core.model.round_trips import FAR_S
+from dfs_core.model.members.round_trips import FAR_S
 from dfs_core.transport.mesh import Mesh
 
 # Send more only while a link's queue is below this: enough to keep a slow uplink busy without delaying heartbeats.

@@ -17,7 +17,7 @@ from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member, check_permission, check_role, check_state
+from dfs_core.model.members.member import Member, check_permission, check_role, check_state
 from dfs_core.transport.hello import Hello
 
 JUMP_MAX = 100 * GAP  # the largest plausible revision jump; each restore or forced quorum adds GAP

@@ -12,7 +12,7 @@ If the log, or both copies of state.sqlite, have a lower number than another fil
 agree but `node.stamp` or `node.start` is no longer the file that the node wrote, the whole data directory was copied.
 The copy may be an old backup, or may just have been moved to another disk. `node.start` covers the cases in which there
 is no current stamp, such as the first start after an upgrade. A disk image preserves inodes and birth times, so a
-restored image is not detected here, but by peers that have seen a higher number (`model.incarnation`).
+restored image is not detected here, but by peers that have seen a higher number (`model.members.incarnation`).
 
 Only the other voters know what a rolled-back log lacks. A node whose log was or may have been rolled back therefore
 takes part in elections only after all of them have reported their logs (`is_whole` in `model.consensus.raft`).

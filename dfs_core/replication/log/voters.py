@@ -1,4 +1,4 @@
-"""The leader's task that moves the Raft voters towards the choice of `model/voter_choice.py`, one at a time."""
+"""The leader's task that moves the Raft voters towards the choice of `model/members/voter_choice.py`, one at a time."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 from dfs_core.errors import NotLeader, Refused
 from dfs_core.model.consensus.raft_types import Configuration
 from dfs_core.model.ids import NodeId
+from dfs_core.model.members.voter_choice import next_configuration, with_better_voter, with_successor
 from dfs_core.model.storage_state import FAILED
-from dfs_core.model.voter_choice import next_configuration, with_better_voter, with_successor
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import lacks_log_room
 

@@ -1,7 +1,7 @@
 """The leader's worker that marks a node "out" once it has been unreachable for too long, so that its copies are
 rebuilt.
 
-The setting `out_ms` is the timeout (`model/settings.py`), and `model/liveness.py` has the rules.
+The setting `out_ms` is the timeout (`model/settings.py`), and `model/members/liveness.py` has the rules.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Mapping
 
 from dfs_core.encoding.commands import SetMember
 from dfs_core.model.ids import NodeId
-from dfs_core.model.liveness import OutDecision, decide_out
+from dfs_core.model.members.liveness import OutDecision, decide_out
 from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
@@ -28,7 +28,7 @@ ID_BYTES = 16
 class MarkOutWorker:
     """The leader's worker that marks unreachable nodes out, and marks them in again when they return.
 
-    `model.liveness` decides once a second, based on this node's view of its peers, the views in their reports, the
+    `model.members.liveness` decides once a second, based on this node's view of its peers, the views in their reports, the
     member list and the setting `out_ms`. Each change is a log entry that names the expected previous state, so it
     cannot undo another decision. A new leader needs no history, because every node measures how long its peers have
     been silent.

@@ -36,7 +36,7 @@ from dfs_core.encoding.autolock_messages import (
 )
 from dfs_core.errors import DfsError, NotAllowed, Refused, RemoteProtocolError, StoreError
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import split_host_port
+from dfs_core.model.members.member import split_host_port
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.autolock.kept_keys import KeptKey, KeptKeys, rules_in, save_kept_keys
 from dfs_core.server.autolock.key_request import REPLY_TIMEOUT_S, ticket_digest

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 
 NEIGHBOURS = 8
 VAULTS_MAX = 8

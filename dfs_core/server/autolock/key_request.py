@@ -9,7 +9,7 @@ from dfs_core.encoding.autolock_messages import AskUnlockKey, UnlockKeyTold
 from dfs_core.errors import DfsError, NotAllowed, PeerError, PeerUnreachable
 from dfs_core.limits import HANDSHAKE_TIMEOUT_S
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import split_host_port
+from dfs_core.model.members.member import split_host_port
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import connect_tls
 from dfs_core.transport.tls import joiner_context

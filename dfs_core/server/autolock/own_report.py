@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import split_host_port
+from dfs_core.model.members.member import split_host_port
 from dfs_core.server.autolock.keeper import Keeper
 from dfs_core.server.autolock.slot_renewal import SlotRenewal
 from dfs_core.server.node_facts import AutolockFacts

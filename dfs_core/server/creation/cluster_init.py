@@ -31,8 +31,8 @@ from dfs_core.errors import (
 from dfs_core.limits import CHUNK_BYTES_DEFAULT, COPIES_DEFAULT, GIB, MIB, RESERVE_BYTES_MIN, RESERVE_FILE_BYTES
 from dfs_core.model.consensus.raft_types import COMMAND, Configuration, HardState, LogEntry
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.member import check_zone
-from dfs_core.model.node_names import check_name
+from dfs_core.model.members.member import check_zone
+from dfs_core.model.members.node_names import check_name
 from dfs_core.model.settings import refusal
 from dfs_core.paths import expand_path
 from dfs_core.server.config import IDENTITY_NAME, SECRETS_NAME, NodeConfig, merged_config

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Collection
 
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.problems import follow_up_kinds as kinds
 from dfs_core.problems.cluster_kinds import SHEET_UNCONFIRMED
 from dfs_core.problems.problem import Problem

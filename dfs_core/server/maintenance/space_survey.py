@@ -31,7 +31,7 @@ from dfs_core.encoding.space_messages import (
 from dfs_core.errors import DfsError
 from dfs_core.limits import MIB, PARTS_KEPT_MS
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.model.space_account import (
     COPIES,
     DEAD,

@@ -15,7 +15,7 @@ from dfs_core.encoding.peer_messages import MembersKnown, ShareAddresses
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.limits import ADDRESSES_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import check_listen, split_host_port
+from dfs_core.model.members.member import check_listen, split_host_port
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.node_info import NodeInfo

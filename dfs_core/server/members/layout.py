@@ -28,7 +28,7 @@ from dfs_core.limits import ASK_CHUNKS_MAX, AWAY_S_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PLACEMENT_GROUPS, Layout
 from dfs_core.model.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, edited_layout, preview
-from dfs_core.model.member import Member, check_state
+from dfs_core.model.members.member import Member, check_state
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail

@@ -1,4 +1,4 @@
-"""Find out which nodes share a machine, and let the leader give them a common zone (`model/machine_zones.py`)."""
+"""Find out which nodes share a machine, and let the leader give them a common zone (`model/members/machine_zones.py`)."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import asyncio
 from dfs_core.encoding.commands import SetMember
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.ids import NodeId
-from dfs_core.model.machine_zones import ZoneChange, zone_changes
-from dfs_core.model.member import split_host_port
+from dfs_core.model.members.machine_zones import ZoneChange, zone_changes
+from dfs_core.model.members.member import split_host_port
 from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.node_info import NodeInfo

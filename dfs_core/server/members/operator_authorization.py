@@ -18,7 +18,7 @@ from dfs_core.encoding.messages import permission_for
 from dfs_core.encoding.peer_messages import OperatorSeen
 from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import require_permission
+from dfs_core.model.members.member import require_permission
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.node_state import NodeState

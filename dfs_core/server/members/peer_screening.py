@@ -25,7 +25,7 @@ from dfs_core.clock import Clock
 from dfs_core.errors import StoreError
 from dfs_core.limits import DIAL_BACKOFF_S_MAX, SUSPECT_AFTER_S
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import KNOWN_LOSS, clone_refusal
+from dfs_core.model.members.incarnation import KNOWN_LOSS, clone_refusal
 from dfs_core.problems.advice import STOP_CLONE
 from dfs_core.problems.node_kinds import CLONED
 from dfs_core.problems.problem import Problem

@@ -26,8 +26,8 @@ from dfs_core.crypto.identity import AddressRecord
 from dfs_core.encoding.peer_messages import MembersKnown, Met
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import KNOWN_LOSS, Incarnation, Incarnations
-from dfs_core.model.member import Member
+from dfs_core.model.members.incarnation import KNOWN_LOSS, Incarnation, Incarnations
+from dfs_core.model.members.member import Member
 from dfs_core.problems import node_kinds
 from dfs_core.problems.advice import AWAIT_REJOIN, REJOIN_HERE, with_advice
 from dfs_core.problems.name_lists import some_names

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dfs_core.encoding.control_messages import ReportTheft
 from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import NodeId
-from dfs_core.model.node_names import resolve_node
+from dfs_core.model.members.node_names import resolve_node
 from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail

@@ -20,7 +20,7 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import StoreError
 from dfs_core.model.address_holding import HOLDER
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import split_host_port
+from dfs_core.model.members.member import split_host_port
 from dfs_core.model.shared_address import SharedAddress
 from dfs_core.problems import advice
 from dfs_core.problems.cluster_kinds import ADDRESS_CONFLICT, ADDRESS_MISMATCH, ADDRESS_UNHELD, GATEWAY_OFFLINE

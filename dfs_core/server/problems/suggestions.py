@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dfs_core import __version__
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.problems import advice
 from dfs_core.problems import suggestion_kinds as kinds
 from dfs_core.problems.name_lists import some_names

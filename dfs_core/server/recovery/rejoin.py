@@ -33,8 +33,8 @@ from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAllowed
 from dfs_core.machine.rejection_mark import REJOINING_NAME, rejection_reason
-from dfs_core.model.member import check_zone
-from dfs_core.model.node_names import check_name
+from dfs_core.model.members.member import check_zone
+from dfs_core.model.members.node_names import check_name
 from dfs_core.paths import expand_path
 from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.server.config import IDENTITY_NAME, OBJECTS_NAME, NodeConfig

@@ -80,7 +80,7 @@ from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, NodeId, is_hidden
 from dfs_core.model.layout import FEATURE_LEVEL, Layout
 from dfs_core.model.manifest import SECRET_BYTES
-from dfs_core.model.member import check_listen, check_zone
+from dfs_core.model.members.member import check_listen, check_zone
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.member_list import record_of

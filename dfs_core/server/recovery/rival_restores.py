@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection
 from dfs_core.errors import NotEnoughCopies
 from dfs_core.model.health import vault_of_other_restore
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.problems.advice import explained
 from dfs_core.problems.released_texts import OTHER_RESTORE
 from dfs_core.replication.log.member_list import is_restored

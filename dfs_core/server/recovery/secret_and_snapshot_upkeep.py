@@ -49,7 +49,7 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.errors import DfsError, InvalidInput, NotAllowed, Refused
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import split_host_port
+from dfs_core.model.members.member import split_host_port
 from dfs_core.problems import cluster_kinds
 from dfs_core.problems.advice import LIFT
 from dfs_core.problems.problem import Problem

@@ -34,7 +34,7 @@ from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, Pee
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.disk_report import DISKS_MAX
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.member import split_host_port
+from dfs_core.model.members.member import split_host_port
 from dfs_core.model.receipt import Receipt
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.recovery.arrival_order import Arrival, chained

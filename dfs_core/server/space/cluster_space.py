@@ -16,7 +16,7 @@ from dfs_core.model.copy_shortage import shortages
 from dfs_core.model.fullness import full_below, largest_chunk_bytes
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 
 Reports = Mapping[NodeId, NodeReport]
 

@@ -37,7 +37,7 @@ from dfs_core.model.capacity import CapacityEstimate, NodeSpace, estimate_capaci
 from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.problems.advice import FREE_SPACE, START, explained
 from dfs_core.problems.disk_advice import lost_disk_advice
 from dfs_core.problems.name_lists import some_names

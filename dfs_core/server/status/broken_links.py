@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfs_core.model.ids import NodeId
-from dfs_core.model.liveness import BrokenLink, broken_links
+from dfs_core.model.members.liveness import BrokenLink, broken_links
 from dfs_core.replication.log.node_context import NodeContext
 
 

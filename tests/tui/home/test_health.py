@@ -11,7 +11,7 @@ from dfs_core.model.health import Totals, cluster_health
 from dfs_core.model.health_finding import HealthFinding, as_finding
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.problems import wordings
 from dfs_core.problems.advice import START, with_advice
 from dfs_core.problems.cluster_kinds import UNREACHABLE

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.server.autolock.keeper_choice import choose_keepers
 
 

@@ -15,7 +15,7 @@ from dfs_core.model.expected_summary import NOTHING_EXPECTED, UNREFERENCED, Summ
 from dfs_core.model.health import expected_copies
 from dfs_core.model.ids import PARTITION_COUNT, NodeId, partition_bounds, partition_of, sum_of
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.model.partition_audit import audit_partition
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks import expected_summaries, expected_summary_file

@@ -14,7 +14,7 @@ from dfs_core.crypto.invitation import Invitation, redeem_proof, secret_hash, ve
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import ADDRESSES_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import ROLES
+from dfs_core.model.members.member import ROLES
 
 ANNA, BERT = Identity.from_seed(b"a" * 32), Identity.from_seed(b"b" * 32)
 INVITATION = Invitation(("192.168.1.4:3000", "nas.local:7000"), ANNA.node_id, "full", b"0123456789abcdef")

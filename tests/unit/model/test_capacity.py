@@ -11,7 +11,7 @@ from dfs_core.limits import GIB, MIB
 from dfs_core.model.capacity import NodeSpace, capacities, estimate_capacity, offered_bytes
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.model.placement import ranked
 from dfs_core.server.space.cluster_space import cluster_capacity
 

@@ -33,7 +33,7 @@ from dfs_core.model.ids import (
     sum_of,
 )
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.model.partition_audit import audit_partition, check_releases
 from dfs_core.model.placement import holders, ranked
 from dfs_core.model.storage_state import FAILED, Storage

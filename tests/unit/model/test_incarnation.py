@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import Incarnation, Incarnations
+from dfs_core.model.members.incarnation import Incarnation, Incarnations
 from dfs_core.problems.released_texts import REMOVED, decode_refusal
 
 NODE, OTHER = NodeId(b"n" * 32), NodeId(b"o" * 32)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.ids import NodeId
-from dfs_core.model.liveness import (
+from dfs_core.model.members.liveness import (
     HELD_FACTOR,
     SAME_TIME_S,
     BrokenLink,
@@ -18,7 +18,7 @@ from dfs_core.model.liveness import (
     decide_out,
     silent_s,
 )
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 
 UNKNOWN, UP, SUSPECT, DOWN = PeerState.UNKNOWN, PeerState.UP, PeerState.SUSPECT, PeerState.DOWN
 

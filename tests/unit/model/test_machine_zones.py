@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from dfs_core.model.ids import NodeId
-from dfs_core.model.machine_zones import zone_changes
-from dfs_core.model.member import Member
+from dfs_core.model.members.machine_zones import zone_changes
+from dfs_core.model.members.member import Member
 
 MADE = "machine-0123abcd"
 

@@ -7,7 +7,7 @@ import pytest
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import ADDRESSES_MAX, CAPACITY_BYTES_MAX, CERTIFICATE_BYTES_MAX, ZONE_BYTES_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import ROLES, STATES, Member, is_local_only, split_host_port
+from dfs_core.model.members.member import ROLES, STATES, Member, is_local_only, split_host_port
 
 FULL = Member(NodeId(bytes(32)), b"certificate", "full", "attic", 10**12, "joined", ("192.168.1.4:3000",), 7)
 

@@ -5,7 +5,7 @@ import pytest
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import NODE_NAME_BYTES_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.node_names import (
+from dfs_core.model.members.node_names import (
     check_name,
     clean_name,
     labels_of,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.model.round_trips import HALF_LIFE, LOADED_PINGS, TIMEOUT_FACTOR_MAX, RoundTrips, timeout_factor
+from dfs_core.model.members.round_trips import HALF_LIFE, LOADED_PINGS, TIMEOUT_FACTOR_MAX, RoundTrips, timeout_factor
 
 
 def measured(*seconds: float) -> RoundTrips:

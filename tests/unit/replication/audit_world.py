@@ -19,7 +19,7 @@ from dfs_core.limits import GIB
 from dfs_core.model.expected_summary import UNREFERENCED, SummaryCodec
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_of, split_addresses
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member, State
+from dfs_core.model.members.member import Member, State
 from dfs_core.model.placement import holders
 from dfs_core.model.surplus_copies import GracePeriod
 from dfs_core.replication.chunks.expected_summaries import SummaryPage

@@ -11,10 +11,10 @@ import pytest
 from dfs_core.encoding.peer_messages import MembersKnown
 from dfs_core.errors import InvalidInput, NotLeader, Refused
 from dfs_core.limits import VOTERS_MAX
-from dfs_core.model import voter_choice
 from dfs_core.model.consensus.raft_types import Configuration, FollowerProgress
-from dfs_core.model.member import Member
-from dfs_core.model.voter_choice import (
+from dfs_core.model.members import voter_choice
+from dfs_core.model.members.member import Member
+from dfs_core.model.members.voter_choice import (
     effective_target_voters,
     next_configuration,
     target_voters,

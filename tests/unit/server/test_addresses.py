@@ -13,7 +13,7 @@ from dfs_core.crypto.identity import AddressRecord, Identity
 from dfs_core.errors import ConfigError
 from dfs_core.limits import GIB
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.member import Member, check_addresses
+from dfs_core.model.members.member import Member, check_addresses
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.creation.cluster_init import init

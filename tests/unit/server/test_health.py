@@ -14,7 +14,7 @@ from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.count_basis import CountBasis
 from dfs_core.model.health import Totals
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.problems.advice import Explanation
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import MemberList, known_members

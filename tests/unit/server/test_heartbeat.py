@@ -14,7 +14,7 @@ from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport
 from dfs_core.errors import DfsError, PeerTimeout
 from dfs_core.limits import COPIES_DEFAULT, PING_INTERVAL_S
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import IDLE_RECIPIENTS, ROUTINE_RECIPIENTS, Heartbeat, PeerRecords, load_members

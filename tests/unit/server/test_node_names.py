@@ -5,7 +5,7 @@ import pytest
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.signed_node_names import NameRecord
 from dfs_core.errors import InvalidInput, Refused
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server import node_names
 from dfs_core.server.node_names import NameRegistry, choose_name, name_at_start, saved_name_records

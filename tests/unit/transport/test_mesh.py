@@ -28,7 +28,7 @@ from dfs_core.errors import NotAllowed, PeerTimeout, PeerUnreachable, RemoteProt
 from dfs_core.limits import DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, DOWN_AFTER_S, MIB, RECONNECT_WAIT_S, SUSPECT_AFTER_S
 from dfs_core.model.consensus.raft_types import TimeoutNow
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 from dfs_core.transport.hello import HelloFields
 from dfs_core.transport.link import Link
 from dfs_core.transport.link_state_machine import Timing

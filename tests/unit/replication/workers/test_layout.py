@@ -15,8 +15,8 @@ from dfs_core.errors import NoMajority, Refused
 from dfs_core.limits import GIB
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_VAULT_COPIES, Layout
-from dfs_core.model.liveness import HELD_FACTOR
-from dfs_core.model.member import Member, State
+from dfs_core.model.members.liveness import HELD_FACTOR
+from dfs_core.model.members.member import Member, State
 from dfs_core.model.settings import SETTINGS
 from dfs_core.replication.files.link_reader import LinkReader
 from dfs_core.replication.log.feature_level import POLL_S, REPORT_WAIT_S, FeatureLevels

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 
 _GENERATED = re.compile(r"machine-[0-9a-f]{8}")
 

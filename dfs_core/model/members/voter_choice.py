@@ -8,7 +8,7 @@ from functools import partial
 
 from dfs_core.limits import VOTERS_MAX
 from dfs_core.model.consensus.raft_types import Configuration
-from dfs_core.model.member import Member
+from dfs_core.model.members.member import Member
 
 
 def target_voters(full_nodes: int) -> int:

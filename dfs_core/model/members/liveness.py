@@ -35,8 +35,8 @@ from enum import Enum
 
 from dfs_core.limits import DOWN_AFTER_S, SUSPECT_AFTER_S
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import Member
-from dfs_core.model.round_trips import timeout_factor
+from dfs_core.model.members.member import Member
+from dfs_core.model.members.round_trips import timeout_factor
 
 
 class PeerState(Enum):
