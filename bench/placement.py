@@ -19,10 +19,10 @@ import numpy as np
 from blake3 import blake3
 
 from dfs_core.limits import GIB
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import GROUP_BYTES, GROUP_COUNT, _plan, achievable_shares, holders
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.member import Member
-from dfs_core.model.placement import GROUP_BYTES, GROUP_COUNT, _plan, achievable_shares, holders
 
 COPIES = 3
 BATCH = 250_000

@@ -21,8 +21,8 @@ from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.encoding.commands import AnyCommand, Commit, ManifestPage, RaiseLevel, encode_batch, encode_command
 from dfs_core.limits import MIB
 from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import PARTITION_COUNT, Address
-from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.packs import Packs
 

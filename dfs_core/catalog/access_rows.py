@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfs_core.catalog.schema import ACCESS, GIVEN_SECRET, GRANT, LINK_STATE, Rows
-from dfs_core.model.layout import LEVEL_IMPORTED_SECRETS, LEVEL_LINKS, LEVEL_PERMISSIONS
+from dfs_core.model.copies.layout import LEVEL_IMPORTED_SECRETS, LEVEL_LINKS, LEVEL_PERMISSIONS
 from dfs_core.model.shared_links import LINK
 
 

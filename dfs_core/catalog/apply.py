@@ -121,8 +121,8 @@ from dfs_core.encoding.commands import (
 from dfs_core.errors import CatalogHalted, ChunksCondemned, Refused, RemoteProtocolError, StoreError, StoreFull
 from dfs_core.limits import MIB
 from dfs_core.model.consensus.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry, SnapshotPlace
+from dfs_core.model.copies.layout import LEVEL_HEAD_ROWID, LEVEL_INDEXES
 from dfs_core.model.ids import PARTITION_COUNT, is_hidden
-from dfs_core.model.layout import LEVEL_HEAD_ROWID, LEVEL_INDEXES
 from dfs_core.model.quotas import Quotas
 
 __all__ = ["Applier", "ApplyResult", "LogMoment"]

@@ -86,8 +86,7 @@ from dfs_core.limits import (
     ZONE_BYTES_MAX,
 )
 from dfs_core.model.access_rules import RULES, RULES_BYTES_MAX
-from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
-from dfs_core.model.layout import (
+from dfs_core.model.copies.layout import (
     FEATURE_LEVEL,
     LEVEL_ACCESS_RULES,
     LEVEL_HEAD_ROWID,
@@ -100,6 +99,7 @@ from dfs_core.model.layout import (
     LEVEL_S3,
     LEVEL_VAULT_COPIES,
 )
+from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.members.member import PERMISSIONS, ROLES, STATES, check_addresses
 from dfs_core.model.settings import refusal
 from dfs_core.model.shared_links import LINK, PER_ISSUER_MAX, is_link_id

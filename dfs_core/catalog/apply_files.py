@@ -54,9 +54,15 @@ from dfs_core.limits import (
     PAGE_SEALED_BYTES_MAX,
     SEALED_BYTES_MAX,
 )
+from dfs_core.model.copies.layout import (
+    LEVEL_COMPRESSION,
+    LEVEL_FOLDER_COPIES,
+    LEVEL_MOVES,
+    LEVEL_PLANNED_PURGES,
+    LEVEL_S3,
+)
 from dfs_core.model.file_history import FileHistory, Move, changed_text, expired, locked_text
 from dfs_core.model.ids import NodeId, VersionId, check_key, is_hidden, split_addresses
-from dfs_core.model.layout import LEVEL_COMPRESSION, LEVEL_FOLDER_COPIES, LEVEL_MOVES, LEVEL_PLANNED_PURGES, LEVEL_S3
 from dfs_core.model.settings import SETTINGS
 from dfs_core.model.version_retention import Policy
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from dfs_core.catalog.apply_context import INTEGER_MAX, ApplyContext, require, require_level, require_valid
 from dfs_core.catalog.schema import FOLDER_MOVE
 from dfs_core.encoding.commands import BeginMove, EndMove, Outcome
+from dfs_core.model.copies.layout import LEVEL_FOLDER_MOVES
 from dfs_core.model.ids import NodeId, check_key
-from dfs_core.model.layout import LEVEL_FOLDER_MOVES
 
 
 def begin_move(context: ApplyContext, command: BeginMove) -> Outcome:

@@ -16,8 +16,8 @@ from dfs_core.catalog.link_rule import LinkState
 from dfs_core.catalog.schema import ACCESS, LINK_STATE, Rows
 from dfs_core.encoding.commands import Outcome, PauseLink, TrackLink
 from dfs_core.errors import Refused
+from dfs_core.model.copies.layout import LEVEL_LINK_STATES
 from dfs_core.model.ids import check_key
-from dfs_core.model.layout import LEVEL_LINK_STATES
 from dfs_core.model.shared_links import is_link_id
 
 _CREATED_MS = ACCESS.names.index("stored_ms")

@@ -12,8 +12,8 @@ from dfs_core.catalog.apply_files import COMPLIANCE, GOVERNANCE, add_tombstone, 
 from dfs_core.catalog.schema import LOCKED, VERSION
 from dfs_core.encoding.commands import CommitLocked, LockVersion, MarkRemoved, Outcome
 from dfs_core.errors import Refused
+from dfs_core.model.copies.layout import LEVEL_LOCKED_COMMITS, LEVEL_OBJECT_LOCK
 from dfs_core.model.ids import check_key
-from dfs_core.model.layout import LEVEL_LOCKED_COMMITS, LEVEL_OBJECT_LOCK
 
 UNCHANGED = "-"
 FOR_MS_MAX = 1000 * 366 * 86_400_000

@@ -9,8 +9,8 @@ from dfs_core.catalog.apply_context import ApplyContext, require, require_level,
 from dfs_core.catalog.listing import key_range
 from dfs_core.catalog.schema import Rows
 from dfs_core.encoding.commands import Outcome, SetQuota
+from dfs_core.model.copies.layout import LEVEL_QUOTAS
 from dfs_core.model.ids import check_key, is_hidden
-from dfs_core.model.layout import LEVEL_QUOTAS
 from dfs_core.model.quotas import QUOTA_BYTES_MAX, Quota, enclosing
 
 

@@ -13,7 +13,7 @@ from dfs_core.catalog.apply_context import ApplyContext, require_level
 from dfs_core.catalog.apply_gc import pause_gc
 from dfs_core.catalog.schema import LOST_BEFORE, SNAPSHOT_SKIP_LIMIT, Rows
 from dfs_core.encoding.commands import Outcome, ReviseMembers, SkipNumbers
-from dfs_core.model.layout import LEVEL_SKIPPED_NUMBERS
+from dfs_core.model.copies.layout import LEVEL_SKIPPED_NUMBERS
 
 VERSIONS_GAP = 10**10
 VERSIONS_SKIPPED_MIN = 10**9

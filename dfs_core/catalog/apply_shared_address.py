@@ -6,7 +6,7 @@ from dfs_core.catalog.apply_context import ApplyContext, SharedAddressChanged, r
 from dfs_core.catalog.schema import SHARED_ADDRESS
 from dfs_core.encoding.commands import Outcome, SetSharedAddress
 from dfs_core.errors import Refused
-from dfs_core.model.layout import LEVEL_SHARED_ADDRESS
+from dfs_core.model.copies.layout import LEVEL_SHARED_ADDRESS
 
 
 def set_shared_address(context: ApplyContext, command: SetSharedAddress) -> Outcome:

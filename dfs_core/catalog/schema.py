@@ -20,8 +20,7 @@ from blake3 import blake3
 
 from dfs_core.db.connection import SqliteConnection, batched_in_clauses, open_readonly, open_writable
 from dfs_core.errors import StoreError
-from dfs_core.model.ids import FOLDER_PART, partition_of
-from dfs_core.model.layout import (
+from dfs_core.model.copies.layout import (
     FEATURE_LEVEL,
     LEVEL_FOLDER_COPIES,
     LEVEL_IMPORTED_SECRETS,
@@ -35,6 +34,7 @@ from dfs_core.model.layout import (
     LEVEL_S3,
     LEVEL_SHARED_ADDRESS,
 )
+from dfs_core.model.ids import FOLDER_PART, partition_of
 from dfs_core.model.quotas import Quota
 
 MARKER = int.from_bytes(b"dfsC", "big")

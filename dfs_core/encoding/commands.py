@@ -44,7 +44,7 @@ class Admit(Command, frozen=True, tag="admit"):
     """Add a member that has redeemed an invitation.
 
     The invitation's `secret_hash` can never be used again; repeating the command with the same certificate changes
-    nothing. `level` is the newest feature level that the joining node supports (`model/layout.py`).
+    nothing. `level` is the newest feature level that the joining node supports (`model/copies/layout.py`).
     """
 
     secret_hash: bytes
@@ -300,7 +300,7 @@ class LiftHold(Command, frozen=True, tag="lift_hold"):
 
 
 class RaiseLevel(Command, frozen=True, tag="raise_level"):
-    """Raise the cluster's feature level, so that later entries may use the features of `level` (`model/layout.py`).
+    """Raise the cluster's feature level, so that later entries may use the features of `level` (`model/copies/layout.py`).
 
     Every member on the member list of `revision` has reported that it supports this level. The command is refused if
     the list has changed since.

@@ -502,7 +502,7 @@ class Redeem(Message, frozen=True, tag="redeem"):
     A joining node sends it only after checking that the other side has the key named in the
     invitation. `proof` is the joining node's signature of the transcript (`crypto/invitation.py`). Repeating the
     request with the same key gets the same response; other keys are refused. `level` is the newest feature level that
-    the joining node supports (`model/layout.py`). `name` is its signed name record, or empty.
+    the joining node supports (`model/copies/layout.py`). `name` is its signed name record, or empty.
     """
 
     secret: bytes
@@ -634,7 +634,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     scrub_ms: int = 0
     log_term: int = 0  # the highest durable term in its log; 0 if it has no log
     met: list[Met] = []
-    level: int = 0  # the newest feature level that it supports (`model/layout.py`)
+    level: int = 0  # the newest feature level that it supports (`model/copies/layout.py`)
     gateways: list[str] = []  # addresses of the gateways that are attached to it
     operators: list[OperatorSeen] = []
     digests: list[CatalogDigest] = []  # catalog digests at its newest entries and at the last periodic checkpoint

@@ -18,10 +18,10 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from dfs_core.limits import COPIES_MAX
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import GROUP_BYTES, GROUP_COUNT, holders
 from dfs_core.model.health import Finding
 from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, NodeId, PartitionSum, digest_term
-from dfs_core.model.layout import Layout
-from dfs_core.model.placement import GROUP_BYTES, GROUP_COUNT, holders
 
 UNREFERENCED = -1  # in place of a chunk's target number of copies
 # Records in one partition: 192, or 30 MB in all. That is enough for each placement group with each value of `copies`.

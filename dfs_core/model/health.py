@@ -29,12 +29,12 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from dfs_core.limits import SNAPSHOTS_KEPT
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.fullness import why_full
 from dfs_core.model.health_finding import as_finding
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.member import Member
-from dfs_core.model.placement import holders
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.replacement_advice import add_instead_of, replace_absent
 from dfs_core.model.single_copies import single_copy_suggestions

@@ -19,8 +19,8 @@ from dfs_core.limits import (
     KIB,
     MIB,
 )
+from dfs_core.model.copies.layout import FEATURE_LEVEL, LEVEL_COMPRESSION, LEVEL_UNLOCK_SETTINGS
 from dfs_core.model.ids import ClusterId
-from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_COMPRESSION, LEVEL_UNLOCK_SETTINGS
 from dfs_core.model.setting_values import UNLOCK_FROM, UNLOCK_WITHIN, WORDS, is_duration, is_size
 
 _MINUTE_MS = 60_000

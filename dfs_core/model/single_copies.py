@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from dfs_core.model.layout import Layout
+from dfs_core.model.copies.layout import Layout
 from dfs_core.problems.advice import MORE_COPIES
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import SINGLE_COPIES, SINGLE_COPY_FOLDERS

@@ -10,9 +10,9 @@ import datetime
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
 
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import Layout
-from dfs_core.model.placement import holders
 from dfs_core.problems.advice import FREE_COPIES, START, it, with_advice
 from dfs_core.problems.name_lists import some_names
 

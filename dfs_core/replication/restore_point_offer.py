@@ -16,9 +16,9 @@ from dfs_core.catalog.query import KeptSnapshot
 from dfs_core.encoding.peer_messages import AskListSums, ListSumsTold, OfferRestorePoint, ReplaceListed
 from dfs_core.limits import LIST_PREFIXES_MAX
 from dfs_core.model.address_prefixes import DIGITS, EMPTY_SUM, SUM_BYTES, bounds, sums_of_children, with_prefix
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import Layout
-from dfs_core.model.placement import holders
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.log.node_context import FullContext

@@ -14,8 +14,8 @@ from dfs_core.catalog.query import KeptSnapshot
 from dfs_core.encoding.commands import RecordReceipt
 from dfs_core.encoding.peer_messages import AskReceipts, ReceiptsTold, SupersedeRestorePoints
 from dfs_core.errors import DfsError
+from dfs_core.model.copies.layout import LEVEL_RECEIPTS, Layout, members_below
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import LEVEL_RECEIPTS, Layout, members_below
 from dfs_core.model.receipt import Receipt, has_partners
 from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.log.changes import LogChanges

@@ -52,8 +52,8 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, NotAllowed, RemoteProtocolError, StoreError
 from dfs_core.limits import ASK_CHUNKS_MAX, ASSUMED_CHUNK_BYTES, CONFIRM_CHUNKS_MAX, OWE_CHUNKS_MAX, SEALED_BYTES_MAX
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId, split_addresses
-from dfs_core.model.placement import holders
 from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.chunks.arrivals import Arrivals
 from dfs_core.replication.chunks.chain_holder import KeptChunks, fetch_from_source, split_chunks, with_large_chunks

@@ -1,6 +1,6 @@
 """One chunk store that is made of the chunk stores of a node's disks.
 
-A new chunk goes to the disk that its partition belongs on (`model/disk_placement.py`), or to the next one if that is
+A new chunk goes to the disk that its partition belongs on (`model/copies/disk_placement.py`), or to the next one if that is
 full. No table records this: each disk knows in memory which partitions it has chunks of, so a call wakes only the disks
 that it needs. A lost disk is left out, so its chunks count as missing. Only without any disk do calls fail.
 
@@ -22,7 +22,7 @@ from blake3 import blake3
 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import PACKED_BYTES_MAX
-from dfs_core.model.disk_placement import disk_rank
+from dfs_core.model.copies.disk_placement import disk_rank
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage, size_of

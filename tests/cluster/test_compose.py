@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from dfs_core.errors import KeyNotFound
+from dfs_core.model.copies.layout import LEVEL_S3
 from dfs_core.model.ids import VersionId
-from dfs_core.model.layout import LEVEL_S3
 from dfs_core.replication.files import version_operations
 from dfs_core.replication.files.version_operations import KeyRemover
 from dfs_core.replication.files.writer import UploadRequest

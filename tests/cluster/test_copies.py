@@ -8,8 +8,8 @@ import pytest
 
 from dfs_core.encoding.commands import Commit, SetCopies
 from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES
 from dfs_core.model.ids import Address
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES
 from dfs_core.replication.files.previous_version import CopyCounter
 from dfs_core.replication.workers import resync
 from dfs_core.replication.workers.repair_requests import Schedule

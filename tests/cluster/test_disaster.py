@@ -10,7 +10,7 @@ import pytest
 from dfs_core.catalog.log import LogStore
 from dfs_core.encoding.commands import Condemn, Remove, SetMember, SetPresence, SetSetting
 from dfs_core.errors import InvalidInput, StoreError
-from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
+from dfs_core.model.copies.layout import LEVEL_INTERMITTENT_NODES
 from dfs_core.replication.log.voters import VoterManager
 from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.quorum_recovery.force_quorum import NEXT_LOG_NAME, force_quorum

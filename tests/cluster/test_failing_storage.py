@@ -19,8 +19,8 @@ import pytest_asyncio
 
 from dfs_core.errors import NoMajority, NotEnoughCopies, StoreError
 from dfs_core.limits import PACKED_BYTES_MAX
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address
-from dfs_core.model.placement import holders
 from dfs_core.model.storage_state import HUNG_S
 from dfs_core.server import Node
 from dfs_core.store import local_backend, object_backend, object_directory_client

@@ -15,7 +15,7 @@ from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.encoding.commands import GrantAccess, Remove, RevokeAccess, SetMember
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.model.consensus.raft_types import NOOP, LogEntry
-from dfs_core.model.layout import LEVEL_LINKS
+from dfs_core.model.copies.layout import LEVEL_LINKS
 from dfs_core.model.shared_links import LINK, link_id
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.server.members import abandoned_log

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.errors import NotEnoughCopies
-from dfs_core.model.layout import Layout
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.members import voter_choice
 from dfs_core.model.members.liveness import OutDecision, decide_out
 from dfs_core.model.members.member import Member

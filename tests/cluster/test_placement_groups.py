@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from dfs_core.model.layout import LEVEL_PLACEMENT_GROUPS
+from dfs_core.model.copies.layout import LEVEL_PLACEMENT_GROUPS
 from dfs_core.replication.log import feature_level
 from dfs_core.server.creation import cluster_join
 from dfs_core.server.creation.cluster_init import init

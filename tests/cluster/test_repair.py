@@ -8,7 +8,7 @@ import pytest
 
 from dfs_core.encoding.commands import SetSetting
 from dfs_core.errors import ChunkNotFound, NotEnoughCopies
-from dfs_core.model.placement import holders
+from dfs_core.model.copies.placement import holders
 from tests.ablations import raises_unless, with_and_without_rule
 from tests.cluster.gc_scenarios import RaceSteps
 from tests.simulation.cluster import SimChunkStore, SimCluster

@@ -7,8 +7,8 @@ import pytest_asyncio
 
 from dfs_core.client import MemberChange
 from dfs_core.limits import KIB
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import ClusterId
-from dfs_core.model.placement import holders
 from tests.support.virtual_time import advance, advance_until
 
 FILES = {str(number): Random(number).randbytes(60 * KIB) for number in range(200)}

@@ -22,8 +22,8 @@ from dfs_core.errors import (
     Refused,
 )
 from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.model.copies.layout import LEVEL_MOVES
 from dfs_core.model.ids import VersionId
-from dfs_core.model.layout import LEVEL_MOVES
 from dfs_core.replication.chunks.counted_copies import HOLDER_LEFT
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.previous_version import REUSE_BYTES_MIN

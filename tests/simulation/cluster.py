@@ -27,8 +27,8 @@ from dfs_core.encoding.peer_messages import Admitted, Redeem
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.limits import CHUNK_BYTES_MIN, GIB, LOG_KEPT_BYTES, PACKED_BYTES_MAX
 from dfs_core.model.consensus.raft_types import RaftSettings
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.log.member_admission import WITNESS
 from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, NodeConfig

@@ -12,8 +12,8 @@ from random import Random
 from dfs_core.encoding.commands import SetCopies, SetMember
 from dfs_core.errors import DfsError, Refused
 from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES
 from dfs_core.model.ids import VersionId
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from tests.simulation.clients import read_range
 from tests.simulation.cluster import SimCluster, SimNode

@@ -17,8 +17,8 @@ from random import Random
 
 from dfs_core.encoding.commands import SetCopies, SetMember, SetPresence
 from dfs_core.errors import DfsError, NoMajority, OutcomeUnknown, Refused
+from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES, LEVEL_INTERMITTENT_NODES
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_INTERMITTENT_NODES
 from dfs_core.model.members.member import State
 from tests.simulation.cluster import AWAY_MS, CAPACITY_BYTES, Newcomer, NodeDied, SimCluster, SimNode
 from tests.simulation.rollback import restore_files

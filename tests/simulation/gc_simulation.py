@@ -32,8 +32,8 @@ from dfs_core.encoding.commands import AnyCommand, Commit, Condemn, Outcome, Set
 from dfs_core.encoding.space_messages import AskRelied
 from dfs_core.errors import ChunkNotFound, DfsError, KeyNotFound
 from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES
 from dfs_core.model.ids import Address, VersionId, partition_of
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES
 from dfs_core.replication.chunks import condemnation
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.version_operations import KeyRemover

@@ -29,10 +29,10 @@ from dfs_core.limits import (
     LOG_KEPT_BYTES,
     SEAL_OVERHEAD_BYTES,
 )
+from dfs_core.model.copies.layout import LEVEL_COMPRESSION
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import LEVEL_COMPRESSION
-from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.server.databases.db_repair import POLL_INTERVAL_S as DAMAGE_POLL_S

@@ -6,8 +6,8 @@ import pytest
 
 from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.encoding.commands import Commit, ManifestPage, SetSetting
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address
-from dfs_core.model.placement import holders
 from dfs_core.replication.workers import audit
 from tests.simulation.cluster import SimCluster
 from tests.simulation.scenarios import run_scenario

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import DiskReport, Refused
 from dfs_core.clock import SystemClock
-from dfs_core.model.layout import LEVEL_UNLOCK_SETTINGS
+from dfs_core.model.copies.layout import LEVEL_UNLOCK_SETTINGS
 from dfs_core.server.creation.cluster_join import join
 from dfs_tui.cluster.connect import connected
 from dfs_tui.nodes import upkeep_actions

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import achievable_shares, draw_weights, log2_table, ranked
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.member import Member
-from dfs_core.model.placement import achievable_shares, draw_weights, log2_table, ranked
 
 VECTORS = json.loads(Path(__file__).with_name("placement.json").read_text())
 

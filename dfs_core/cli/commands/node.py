@@ -324,7 +324,7 @@ def downgrade_command(data_dir: Path | None) -> int:
     chunk to a file of its own again, which takes a few minutes per million chunks. Afterwards, install the older
     release and start the node.
     """
-    from dfs_core.model.layout import LEVEL_S3
+    from dfs_core.model.copies.layout import LEVEL_S3
     from dfs_core.store.downgrade import downgrade, refuse_autolock
 
     directory = enter_data_dir(data_dir)

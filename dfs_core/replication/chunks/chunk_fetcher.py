@@ -42,8 +42,8 @@ from dfs_core.errors import (
     PeerUnreachable,
 )
 from dfs_core.limits import ASK_CHUNKS_MAX, SEALED_BYTES_MAX
+from dfs_core.model.copies.placement import holders, ranked
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.placement import holders, ranked
 from dfs_core.problems.advice import Explanation
 from dfs_core.replication.chunks.arrivals import Arrivals, Claim, ReadCopyWriter
 from dfs_core.replication.chunks.chunk_requests import (

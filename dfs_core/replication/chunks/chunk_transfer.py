@@ -24,10 +24,10 @@ from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import ChunksCopied, CopyChunks, StoreChunk, StoreChunks
 from dfs_core.errors import NO_ROOM, DfsError, NotEnoughCopies, PeerUnreachable, StoreError, StoreFull
 from dfs_core.limits import ASK_CHUNKS_MAX, KIB
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import holders, ranked
+from dfs_core.model.copies.write_quorum import WriteQuorum
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import Layout
-from dfs_core.model.placement import holders, ranked
-from dfs_core.model.write_quorum import WriteQuorum
 from dfs_core.replication.chunks.arrivals import Arrivals, ReadCopyWriter
 from dfs_core.replication.chunks.chain_routes import ChainRoutes, step_timeout_s
 from dfs_core.replication.chunks.chunk_fetcher import ChunkFetcher

@@ -23,9 +23,9 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.reference_changes import CatalogPosition, ReferenceView
 from dfs_core.clock import Clock
 from dfs_core.errors import StoreError
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.expected_summary import ExpectedSummary, ReferenceChange, SummaryCodec, totals_of
 from dfs_core.model.ids import PARTITION_COUNT, partition_of, runs_of
-from dfs_core.model.layout import Layout
 from dfs_core.replication.chunks.expected_summary_file import SavedSummaries, SummaryFile
 from dfs_core.util.task_record import TaskRecord
 

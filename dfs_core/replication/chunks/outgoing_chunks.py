@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from dfs_core.errors import PeerUnreachable
+from dfs_core.model.copies.write_quorum import WriteQuorum
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.write_quorum import WriteQuorum
 from dfs_core.replication.chunks.lagging_holders import Urgency
 
 

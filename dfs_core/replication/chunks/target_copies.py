@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.query import CatalogReader
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import Address
-from dfs_core.model.layout import Layout
 from dfs_core.store.blocking_io import InlineRunner
 
 

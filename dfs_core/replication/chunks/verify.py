@@ -16,8 +16,8 @@ from dataclasses import dataclass
 
 from dfs_core.encoding.peer_messages import CheckChunk, ChunkChecked
 from dfs_core.errors import DfsError
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_requests import CHECK_TIMEOUT_S
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.local_copies import reread

@@ -1,6 +1,6 @@
 """The cluster's feature level, which determines the kinds of log entries that every member understands.
 
-The levels are defined in `model/layout.py`.
+The levels are defined in `model/copies/layout.py`.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from contextlib import suppress
 from dfs_core.encoding.commands import PlaceGroups, RaiseLevel
 from dfs_core.errors import NoMajority, OutcomeUnknown, Refused
 from dfs_core.limits import SLOW_WAIT_S_MAX
+from dfs_core.model.copies.layout import FEATURE_LEVEL, LEVEL_PLACEMENT_GROUPS, Layout, members_below
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_PLACEMENT_GROUPS, Layout, members_below
 from dfs_core.problems.advice import START, UPGRADE, it, with_advice
 from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from dfs_core.encoding.commands import ReviseMembers, Tick, encode_command
 from dfs_core.errors import NoMajority, NotLeader, OutcomeUnknown
-from dfs_core.model.layout import LEVEL_SKIPPED_NUMBERS
+from dfs_core.model.copies.layout import LEVEL_SKIPPED_NUMBERS
 from dfs_core.replication.log.node_context import FullContext
 
 CHECK_INTERVAL_S = 1.0  # matches the interval of node reports

@@ -29,8 +29,8 @@ from dfs_core.encoding.commands import Admit, SetMember, SetPresence
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord, Redeem
 from dfs_core.errors import InvalidInput, NotAllowed, Refused, StoreFull
 from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_LOST_PART, UPTIME_SAVE_PERIOD_S
+from dfs_core.model.copies.layout import FEATURE_LEVEL, LEVEL_INTERMITTENT_NODES
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_INTERMITTENT_NODES
 from dfs_core.model.members.member import Member, Role, check_permission, check_role
 from dfs_core.problems.advice import GET_NEW_INVITATION, explained
 from dfs_core.replication.log.feature_level import FeatureLevels

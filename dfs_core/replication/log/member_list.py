@@ -15,8 +15,8 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.snapshot import GAP
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import InvalidInput
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.member import Member, check_permission, check_role, check_state
 from dfs_core.transport.hello import Hello
 

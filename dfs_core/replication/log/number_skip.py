@@ -15,7 +15,7 @@ import msgspec
 
 from dfs_core.encoding.commands import SkipNumbers, encode_batch, encode_command
 from dfs_core.errors import StoreFull
-from dfs_core.model.layout import LEVEL_SKIPPED_NUMBERS
+from dfs_core.model.copies.layout import LEVEL_SKIPPED_NUMBERS
 from dfs_core.model.members.member import Member
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.node_state import NodeState

@@ -36,6 +36,7 @@ from dfs_core.encoding.admin_messages import SEARCHING
 from dfs_core.encoding.control_messages import Repair
 from dfs_core.encoding.peer_messages import AskRepairs, RepairsListed
 from dfs_core.errors import DfsError, NotLeader, Refused
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.count_basis import CountBasis
 from dfs_core.model.expected_summary import NOTHING_EXPECTED, ExpectedSummary, audit_summary
 from dfs_core.model.health import (
@@ -57,7 +58,6 @@ from dfs_core.model.ids import (
     runs_of,
     sum_of,
 )
-from dfs_core.model.layout import Layout
 from dfs_core.model.partition_audit import audit_partition, keep_surplus
 from dfs_core.model.storage_state import Storage
 from dfs_core.model.surplus_copies import GracePeriod, why_surplus_waits

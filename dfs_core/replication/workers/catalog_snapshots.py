@@ -34,9 +34,9 @@ from dfs_core.limits import (
     SNAPSHOT_CHUNK_BYTES,
     SNAPSHOTS_KEPT,
 )
+from dfs_core.model.copies.layout import LEVEL_LOG_SEGMENTS
 from dfs_core.model.fullness import has_room, log_room
 from dfs_core.model.ids import Address, NodeId, VersionId
-from dfs_core.model.layout import LEVEL_LOG_SEGMENTS
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.problems.advice import MAKE_SPACE, explained
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies

@@ -11,8 +11,8 @@ import logging
 from dataclasses import replace
 
 from dfs_core.encoding.commands import PlaceOnVaults, RaiseLevel, Recount, Tick, TrackLink
-from dfs_core.model.capacity import capacities, estimate_capacity
-from dfs_core.model.layout import (
+from dfs_core.model.copies.capacity import capacities, estimate_capacity
+from dfs_core.model.copies.layout import (
     LEVEL_FOLDER_COPIES,
     LEVEL_HEAD_ROWID,
     LEVEL_INDEXES,

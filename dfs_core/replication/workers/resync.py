@@ -47,9 +47,9 @@ from dfs_core.limits import (
     REPAIR_WINDOW_BYTES,
     RESYNC_BACKOFF_S_MAX,
 )
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import Layout
-from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.arrivals import CLAIM_S
 from dfs_core.replication.chunks.chunk_requests import FETCH_TIMEOUT_S, SEND_TIMEOUT_S, query_held
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager

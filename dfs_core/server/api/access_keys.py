@@ -40,7 +40,7 @@ from dfs_core.model.access_rules import (
     BucketScope,
     stored_rules,
 )
-from dfs_core.model.layout import (
+from dfs_core.model.copies.layout import (
     LEVEL_ACCESS_RULES,
     LEVEL_IMPORTED_SECRETS,
     LEVEL_PERMISSIONS,

@@ -18,9 +18,9 @@ from dfs_core.encoding.control_messages import WatchStarted
 from dfs_core.encoding.folder_move_messages import AnnounceFolderMove, EndFolderMove, PrepareFolderCopy
 from dfs_core.errors import DfsError, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
+from dfs_core.model.copies.layout import LEVEL_FOLDER_MOVES
 from dfs_core.model.folder_move import check_folders, copies_at
 from dfs_core.model.ids import check_key, is_hidden
-from dfs_core.model.layout import LEVEL_FOLDER_MOVES
 from dfs_core.replication.files.writer import FileWriter, refusal_error
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext

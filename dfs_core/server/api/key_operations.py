@@ -22,6 +22,7 @@ from dfs_core.limits import (
     PURGE_NAMES_MAX,
 )
 from dfs_core.model.bucket_settings import bucket_of_entry
+from dfs_core.model.copies.layout import LEVEL_MOVES
 from dfs_core.model.ids import (
     VersionId,
     check_key,
@@ -29,7 +30,6 @@ from dfs_core.model.ids import (
     known_normal_form,
     normal_forms,
 )
-from dfs_core.model.layout import LEVEL_MOVES
 from dfs_core.model.object_acl import has_public_acl
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
 from dfs_core.replication.log.feature_level import FeatureLevels

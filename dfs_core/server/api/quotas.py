@@ -14,8 +14,8 @@ from dfs_core.encoding.quota_messages import (
     QuotasListed,
 )
 from dfs_core.errors import InvalidInput
+from dfs_core.model.copies.layout import LEVEL_QUOTAS
 from dfs_core.model.ids import check_key, known_normal_form
-from dfs_core.model.layout import LEVEL_QUOTAS
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext

@@ -29,8 +29,8 @@ from dfs_core.encoding.shared_address_messages import (
     SharedCertificates,
 )
 from dfs_core.errors import InvalidInput, Refused, SealBroken
+from dfs_core.model.copies.layout import LEVEL_SHARED_ADDRESS
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import LEVEL_SHARED_ADDRESS
 from dfs_core.model.members.member import split_host_port
 from dfs_core.model.shared_address import AUTHORITIES_MAX, NO_AUTHORITY, SharedAddress, checked_address
 from dfs_core.paths import certificates_directory

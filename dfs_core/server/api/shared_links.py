@@ -30,7 +30,7 @@ from dfs_core.encoding.link_messages import (
     SharePath,
 )
 from dfs_core.errors import KeyNotFound, Refused
-from dfs_core.model.layout import LEVEL_LINK_STATES, LEVEL_LINKS
+from dfs_core.model.copies.layout import LEVEL_LINK_STATES, LEVEL_LINKS
 from dfs_core.model.shared_links import LINK, check_validity, issuer_name, link_id
 from dfs_core.replication.files.link_reader import LinkReader
 from dfs_core.replication.files.writer import FileWriter

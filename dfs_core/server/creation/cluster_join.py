@@ -33,8 +33,8 @@ from dfs_core.errors import (
     StoreError,
 )
 from dfs_core.limits import AWAY_S_MAX, HANDSHAKE_TIMEOUT_S
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.members.member import check_listen, check_zone, split_host_port
 from dfs_core.model.members.node_names import check_name, own_name
 from dfs_core.paths import expand_path

@@ -18,8 +18,8 @@ from dfs_core.catalog.physical_size import PhysicalSize
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.space_messages import FolderCopies
 from dfs_core.errors import StoreFull
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId, split_addresses
-from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 
 SAMPLE_CHUNKS = 4096  # for all folders of one request together

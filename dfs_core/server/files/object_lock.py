@@ -10,8 +10,8 @@ import asyncio
 from dfs_core.encoding.admin_messages import LockKeyVersion
 from dfs_core.encoding.commands import LockVersion
 from dfs_core.errors import Refused
+from dfs_core.model.copies.layout import LEVEL_OBJECT_LOCK
 from dfs_core.model.ids import check_key
-from dfs_core.model.layout import LEVEL_OBJECT_LOCK
 from dfs_core.problems.advice import SET_CLOCK, explained
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import StoredBuckets

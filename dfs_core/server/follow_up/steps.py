@@ -16,8 +16,8 @@ import msgspec
 from dfs_core.catalog.query import AccessKeyRecord, CatalogReader
 from dfs_core.crypto.access_keys import PUBLIC_PREFIX
 from dfs_core.crypto.seal import epoch_of_part
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.member import Member
 from dfs_core.problems import follow_up_kinds as kinds
 from dfs_core.problems.cluster_kinds import SHEET_UNCONFIRMED

@@ -25,9 +25,9 @@ from dfs_core.encoding.message_base import CLIENTS
 from dfs_core.encoding.peer_messages import AskChunks, ChunksHeld
 from dfs_core.errors import DfsError, InvalidInput, NotLeader, Refused, StaleLayout
 from dfs_core.limits import ASK_CHUNKS_MAX, AWAY_S_MAX
+from dfs_core.model.copies.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PLACEMENT_GROUPS, Layout
+from dfs_core.model.copies.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, edited_layout, preview
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PLACEMENT_GROUPS, Layout
-from dfs_core.model.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, edited_layout, preview
 from dfs_core.model.members.member import Member, check_state
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext

@@ -47,8 +47,8 @@ from dfs_core.encoding.commands import (
 from dfs_core.errors import DfsError, InvalidInput, StoreError
 from dfs_core.limits import MIB
 from dfs_core.model.consensus.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.node_names import resolve_node
 from dfs_core.problems.released_texts import decode_event
 from dfs_core.replication.event_bus import EventBus

@@ -1,4 +1,4 @@
-"""Refuse more copies of a folder or file if a node has no room for its share of them (`model/copy_shortage.py`).
+"""Refuse more copies of a folder or file if a node has no room for its share of them (`model/copies/copy_shortage.py`).
 
 The check looks at a sample of the chunks, and is exact for a small folder. Like a reservation, it is advisory: if space
 runs out later, `health` names the node that the missing copies wait for.
@@ -12,10 +12,10 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NO_ROOM, NotEnoughCopies
-from dfs_core.model.copy_shortage import Held, NeededCopies, missing_bytes, required_holders
+from dfs_core.model.copies.copy_shortage import Held, NeededCopies, missing_bytes, required_holders
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import Layout
 from dfs_core.problems.advice import explained
 from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager

@@ -33,7 +33,7 @@ from dfs_core.errors import (
     StaleLayout,
 )
 from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, REPORT_LAG_S
-from dfs_core.model.capacity import CapacityEstimate, NodeSpace, estimate_capacity, storable_bytes
+from dfs_core.model.copies.capacity import CapacityEstimate, NodeSpace, estimate_capacity, storable_bytes
 from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import NodeId

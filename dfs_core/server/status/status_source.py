@@ -20,10 +20,10 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.peer_messages import NodeReport, Silence
 from dfs_core.encoding.space_messages import HeldHere
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.disk_report import DISKS_MAX, are_all_lost
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.members.liveness import BrokenLink
 from dfs_core.model.members.machine_zones import ZoneChange
 from dfs_core.model.members.member import Member

@@ -15,7 +15,7 @@ from dfs_core.encoding.commands import (
     encode_command,
 )
 from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
-from dfs_core.model.layout import FEATURE_LEVEL
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 
 from .drafts import Drafts
 

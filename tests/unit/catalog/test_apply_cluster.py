@@ -9,8 +9,8 @@ from dfs_core.db.connection import open_readonly
 from dfs_core.encoding.commands import ConfirmSheet, DropSnapshot, Outcome, PlaceOnVaults, RaiseLevel, SetPresence
 from dfs_core.errors import CatalogHalted, StoreError
 from dfs_core.limits import SNAPSHOTS_KEPT
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import split_addresses
-from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.settings import SETTINGS, refusal, user_minimums, user_refusal
 
 

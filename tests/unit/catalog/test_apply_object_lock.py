@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import asdict
 
 from dfs_core.encoding.commands import CommitLocked, EndVersion, Expire, LockVersion, MarkRemoved, RaiseLevel
-from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_OBJECT_LOCK
+from dfs_core.model.copies.layout import FEATURE_LEVEL, LEVEL_OBJECT_LOCK
 
 DAY_MS = 86_400_000
 

@@ -8,7 +8,7 @@ import pytest
 from dfs_core.catalog import folder_target_copies as module
 from dfs_core.catalog.schema import logical_rows, open_catalog, recompute
 from dfs_core.encoding.commands import EndVersion, RaiseLevel, Recount, SetCopies
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_QUORUM_AFTER_PURGE
+from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES, LEVEL_QUORUM_AFTER_PURGE
 
 FOLDERS = ("a", "a/b", "a/b/c", "a!", "b")
 KEYS = (*(f"{folder}/{name}" for folder in FOLDERS for name in "12"), "a", "c")

@@ -11,7 +11,7 @@ from dfs_core.catalog.snapshot import check_snapshot, write_snapshot
 from dfs_core.catalog.untrusted_snapshot import check_untrusted
 from dfs_core.encoding.commands import RaiseLevel
 from dfs_core.errors import StoreFull
-from dfs_core.model.layout import LEVEL_HEAD_ROWID
+from dfs_core.model.copies.layout import LEVEL_HEAD_ROWID
 from dfs_core.server.databases import catalog_migration
 from tests.support.autolock import also_with_encrypted_databases
 from tests.support.crash_disk import on_disk, power_cuts, recorded_sqlite

@@ -38,7 +38,7 @@ from dfs_core.encoding.commands import (
     TrackLink,
 )
 from dfs_core.model.consensus.raft_types import CONFIGURATION, Configuration, LogEntry
-from dfs_core.model.layout import FEATURE_LEVEL
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.receipt import Receipt
 
 INTERNALS = Path(__file__).parents[3] / "docs/internals"

@@ -8,8 +8,8 @@ import pytest
 from dfs_core.catalog import physical_size, query, size_index
 from dfs_core.catalog.schema import open_catalog
 from dfs_core.encoding.commands import EndVersion
+from dfs_core.model.copies.layout import LEVEL_INDEXES
 from dfs_core.model.ids import FOLDER_PART
-from dfs_core.model.layout import LEVEL_INDEXES
 from tests.support.virtual_time import advance
 from tests.world import own_world  # noqa: F401
 

@@ -34,8 +34,8 @@ from dfs_core.db import page_checksums
 from dfs_core.encoding.commands import BeginGeneration, GrantAccess, RaiseLevel, encode_batch, encode_command
 from dfs_core.errors import StoreError
 from dfs_core.model.consensus.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import PARTITION_COUNT
-from dfs_core.model.layout import FEATURE_LEVEL
 from tests.support.autolock import also_with_encrypted_databases
 
 from .conftest import rows_of

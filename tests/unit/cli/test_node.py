@@ -12,8 +12,8 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.encoding.commands import RaiseLevel, encode_batch, encode_command
 from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
+from dfs_core.model.copies.layout import LEVEL_PERMISSIONS, LEVEL_S3
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import LEVEL_PERMISSIONS, LEVEL_S3
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.store.data_dir import DataDir
 from tests.unit.catalog.drafts import Drafts

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import LeftOver
 from dfs_core.limits import GIB, MIB
-from dfs_core.model.capacity import NodeSpace, capacities, estimate_capacity, offered_bytes
+from dfs_core.model.copies.capacity import NodeSpace, capacities, estimate_capacity, offered_bytes
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import ranked
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.member import Member
-from dfs_core.model.placement import ranked
 from dfs_core.server.space.cluster_space import cluster_capacity
 
 

@@ -1,7 +1,7 @@
 """Which nodes lack the space for additional copies."""
 
-from dfs_core.model.capacity import NodeSpace
-from dfs_core.model.copy_shortage import shortages
+from dfs_core.model.copies.capacity import NodeSpace
+from dfs_core.model.copies.copy_shortage import shortages
 from dfs_core.model.ids import NodeId
 
 ONE, TWO = NodeId(bytes([1]) * 32), NodeId(bytes([2]) * 32)

@@ -6,6 +6,8 @@ from random import Random
 import pytest
 
 from dfs_core.encoding.admin_messages import HealthReport
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import holders, ranked
 from dfs_core.model.health import (
     AT_RISK,
     DEGRADED,
@@ -32,10 +34,8 @@ from dfs_core.model.ids import (
     partition_of,
     sum_of,
 )
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.member import Member
 from dfs_core.model.partition_audit import audit_partition, check_releases
-from dfs_core.model.placement import holders, ranked
 from dfs_core.model.storage_state import FAILED, Storage
 from dfs_core.problems.health_kinds import DATA_LOST, NO_MAJORITY
 

@@ -6,8 +6,8 @@ import pytest
 
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
+from dfs_core.model.copies.layout import LEVEL_VAULT_COPIES, Layout, members_below, needed_level
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import LEVEL_VAULT_COPIES, Layout, members_below, needed_level
 from dfs_core.model.members.member import Member
 
 

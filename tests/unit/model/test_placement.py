@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 
 from dfs_core.errors import InvalidInput, PeerUnreachable
 from dfs_core.limits import GIB, MIB
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.layout_preview import MemberEdit, edited_layout, preview
+from dfs_core.model.copies.placement import achievable_shares, draw_weights, holders, ranked
+from dfs_core.model.copies.write_quorum import WriteQuorum
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import Layout
-from dfs_core.model.layout_preview import MemberEdit, edited_layout, preview
 from dfs_core.model.members.member import Member
-from dfs_core.model.placement import achievable_shares, draw_weights, holders, ranked
-from dfs_core.model.write_quorum import WriteQuorum
 
 
 def named(name: str) -> NodeId:

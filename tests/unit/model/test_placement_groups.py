@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfs_core.model.layout import Layout
-from dfs_core.model.placement import GROUP_BYTES, GROUP_COUNT, achievable_shares, holders, ranked
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import GROUP_BYTES, GROUP_COUNT, achievable_shares, holders, ranked
 
 from .test_placement import addresses, layout, mixed_lists
 

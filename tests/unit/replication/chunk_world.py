@@ -24,8 +24,8 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.errors import DfsError, PeerUnreachable
 from dfs_core.limits import ASK_CHUNKS_MAX, GIB
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.member import Member
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import GcFence

@@ -24,8 +24,8 @@ from dfs_core.errors import (
     StoreFull,
 )
 from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.model.copies.placement import ranked
 from dfs_core.model.ids import Address, VersionId
-from dfs_core.model.placement import ranked
 from dfs_core.replication.chunks import chunk_fetcher
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.chunks.outgoing_chunks import OutgoingChunk

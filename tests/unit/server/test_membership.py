@@ -17,8 +17,8 @@ from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Redeem
 from dfs_core.errors import InvalidInput, NoMajority, NotAllowed, NotLeader, PeerError, Refused, StoreFull
 from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_SAVE_PERIOD_S
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.replication.log.member_admission import TimedInvitations
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.creation.cluster_join import join

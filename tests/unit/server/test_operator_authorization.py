@@ -23,7 +23,7 @@ from dfs_core.client import (
 )
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.messages import ALL_MESSAGES, permission_for, senders_of, tag_of
-from dfs_core.model.layout import LEVEL_PERMISSIONS
+from dfs_core.model.copies.layout import LEVEL_PERMISSIONS
 from dfs_core.server.creation.cluster_join import join
 from tests.support.virtual_time import advance_until
 

@@ -13,8 +13,8 @@ from dfs_core.encoding.commands import DropSnapshot, SetMember
 from dfs_core.encoding.peer_messages import AskReceipts, OfferRestorePoint, ReplaceListed, SupersedeRestorePoints
 from dfs_core.errors import Refused, StoreFull
 from dfs_core.limits import SNAPSHOTS_KEPT
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address
-from dfs_core.model.placement import holders
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication import restore_point_offer
 from dfs_core.replication.restore_point_offer import RestorePointOffers

@@ -17,7 +17,7 @@ from dfs_core.client import (
 )
 from dfs_core.encoding.control_messages import StoreFileWith
 from dfs_core.errors import StoreFull
-from dfs_core.model.layout import LEVEL_S3
+from dfs_core.model.copies.layout import LEVEL_S3
 from tests.world import CHUNK
 
 from ..client.conftest import Watcher

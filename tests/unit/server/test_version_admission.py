@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from dfs_core.client import FileVersion, VersionLock
 from dfs_core.encoding.commands import LockVersion
+from dfs_core.model.copies.layout import LEVEL_LOCKED_COMMITS
 from dfs_core.model.default_retention import OBJECT_LOCK
-from dfs_core.model.layout import LEVEL_LOCKED_COMMITS
 from dfs_core.model.object_acl import ACL
 from dfs_core.model.s3_versioning import CREATED, DOCUMENT, STATUS
 

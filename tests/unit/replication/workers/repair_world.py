@@ -12,10 +12,10 @@ from dfs_core.encoding.peer_messages import AskChunks, CheckChunk, ChunksHeld, O
 from dfs_core.encoding.space_messages import AskRelied, ReliedTold
 from dfs_core.errors import DfsError, PeerRefused
 from dfs_core.limits import ASK_CHUNKS_MAX, GIB
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.member import Member
-from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import reread

@@ -19,8 +19,8 @@ from dfs_core.encoding.commands import (
 from dfs_core.errors import NoMajority
 from dfs_core.limits import EXPIRE_VERSIONS_MAX
 from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import FOLDER_PART
-from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.replication.files.writer import BytesSource
 from dfs_core.replication.workers import expiry, expiry_search
 from dfs_core.replication.workers.expiry import ExpiryWorker

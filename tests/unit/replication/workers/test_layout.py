@@ -13,8 +13,8 @@ from dfs_core.encoding.commands import AnyCommand, Outcome, PlaceOnVaults, Raise
 from dfs_core.encoding.peer_messages import NodeReport, Silence
 from dfs_core.errors import NoMajority, Refused
 from dfs_core.limits import GIB
+from dfs_core.model.copies.layout import FEATURE_LEVEL, LEVEL_VAULT_COPIES, Layout
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_VAULT_COPIES, Layout
 from dfs_core.model.members.liveness import HELD_FACTOR
 from dfs_core.model.members.member import Member, State
 from dfs_core.model.settings import SETTINGS

@@ -9,8 +9,8 @@ import pytest
 from dfs_core.encoding.peer_messages import MISSING, ChunkChecked, ChunksConfirmed, ConfirmChunks
 from dfs_core.errors import PeerUnreachable, StoreError
 from dfs_core.limits import RESYNC_BACKOFF_S_MAX, RESYNC_BACKOFF_S_MIN
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address
-from dfs_core.model.placement import holders
 from dfs_core.replication.workers import resync
 from dfs_core.replication.workers.resync import UNRESPONSIVE_S, SurplusCopies
 from dfs_core.server import peer_api

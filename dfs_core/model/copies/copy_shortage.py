@@ -10,10 +10,10 @@ from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from dfs_core.model.capacity import NodeSpace
+from dfs_core.model.copies.capacity import NodeSpace
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import Layout
-from dfs_core.model.placement import holders
 
 Held = Mapping[NodeId, Container[Address]]
 

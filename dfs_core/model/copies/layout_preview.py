@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from dfs_core.errors import InvalidInput
-from dfs_core.model.capacity import NodeSpace, capacities, estimate_capacity
+from dfs_core.model.copies.capacity import NodeSpace, capacities, estimate_capacity
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.member import Member, State
-from dfs_core.model.placement import holders
 
 SAMPLE_CHUNKS = 4096  # gives each node's share with an error of a few percent
 

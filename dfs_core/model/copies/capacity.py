@@ -16,9 +16,9 @@ from functools import lru_cache
 from math import isqrt
 from typing import NamedTuple
 
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import ranked
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import Layout
-from dfs_core.model.placement import ranked
 
 _ORDERS_MAX, _ORDERS_OF_ALL = 2048, 16_384  # sample size per layout; many nodes need fewer samples
 _SIGNIFICANT_BITS = 10  # significant bits of a size, so that small changes in free space still hit the cache

@@ -48,8 +48,8 @@ from functools import cache, lru_cache
 from typing import NamedTuple
 
 from dfs_core.limits import MIB
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import Layout
 from dfs_core.model.members.member import Member
 
 GROUP_BYTES = 2  # the first bytes of an address, which name its placement group
