@@ -17,7 +17,7 @@ from dfs_core.catalog.folder_target_copies import target_copies
 from dfs_core.catalog.schema import ReferenceRow
 from dfs_core.db.connection import SqliteConnection, batched_in_clauses
 from dfs_core.limits import COPIES_DEFAULT
-from dfs_core.model.expected_summary import UNREFERENCED, ReferenceChange
+from dfs_core.model.audit.expected_summary import UNREFERENCED, ReferenceChange
 from dfs_core.model.ids import partition_bounds, partition_of, split_addresses
 
 CHANGES_MAX = 131_072  # about 20 MB

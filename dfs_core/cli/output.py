@@ -9,7 +9,7 @@ import msgspec
 
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client import Client
-from dfs_core.model.health_finding import HealthFinding
+from dfs_core.model.audit.health_finding import HealthFinding
 from dfs_core.problems.dated_text import dated_text
 from dfs_core.problems.problem import SUGGESTION, Problem, condensed
 from dfs_core.util.format import short_id

@@ -1008,7 +1008,7 @@ class AskReceipts(Message, frozen=True, tag="ask_receipts"):
 
 
 class ListSumsTold(Message, frozen=True, tag="list_sums_told"):
-    """The response to AskListSums: sixteen checksums for each prefix, concatenated (`model/address_prefixes.py`)."""
+    """The response to AskListSums: sixteen checksums for each prefix, concatenated (`model/audit/address_prefixes.py`)."""
 
     sums: bytes
     protocol = 14

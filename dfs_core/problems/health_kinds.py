@@ -1,4 +1,4 @@
-"""The kinds of problem that are found while the health of the files is determined (`model/health.py`)."""
+"""The kinds of problem that are found while the health of the files is determined (`model/audit/health.py`)."""
 
 from dfs_core.problems.kind import Delay, Kind
 from dfs_core.problems.problem import ERROR, REMARK, WARNING

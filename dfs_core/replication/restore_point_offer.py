@@ -15,7 +15,7 @@ from blake3 import blake3
 from dfs_core.catalog.query import KeptSnapshot
 from dfs_core.encoding.peer_messages import AskListSums, ListSumsTold, OfferRestorePoint, ReplaceListed
 from dfs_core.limits import LIST_PREFIXES_MAX
-from dfs_core.model.address_prefixes import DIGITS, EMPTY_SUM, SUM_BYTES, bounds, sums_of_children, with_prefix
+from dfs_core.model.audit.address_prefixes import DIGITS, EMPTY_SUM, SUM_BYTES, bounds, sums_of_children, with_prefix
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import NodeId

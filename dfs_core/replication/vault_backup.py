@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
 from dfs_core.catalog.query import KeptSnapshot
-from dfs_core.model.health import LatestSnapshot
+from dfs_core.model.audit.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
 from dfs_core.model.receipt import Receipt, has_partners
 from dfs_core.replication.log.node_context import FullContext

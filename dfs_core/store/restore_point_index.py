@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.db.connection import SqliteConnection, open_readonly, translate_errors
-from dfs_core.model.address_prefixes import bounds, with_prefix
+from dfs_core.model.audit.address_prefixes import bounds, with_prefix
 from dfs_core.model.ids import partition_bounds, runs_of
 from dfs_core.model.receipt import Receipt
 from dfs_core.store.deletion_hold_index import MARKER, NEWEST_COMPLETE, SCHEMA_VERSION, DeletionHoldIndex

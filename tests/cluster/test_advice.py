@@ -39,8 +39,8 @@ from dfs_core.limits import GIB
 from dfs_core.local import disk_checks, process, state
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.machine.rejection_mark import REJOINING_NAME, mark_rejected, why_rejected
-from dfs_core.model import locked_findings
-from dfs_core.model.health import STATES
+from dfs_core.model.audit import locked_findings
+from dfs_core.model.audit.health import STATES
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.paths import record_node
 from dfs_core.problems import advice

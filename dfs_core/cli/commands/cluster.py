@@ -53,8 +53,8 @@ from dfs_core.client.texts.unfinished_move_text import describe_move
 from dfs_core.encoding.space_messages import Room
 from dfs_core.errors import DfsError, InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT
-from dfs_core.model.health_finding import findings_of
-from dfs_core.model.replacement_advice import add_instead_of
+from dfs_core.model.audit.health_finding import findings_of
+from dfs_core.model.audit.replacement_advice import add_instead_of
 from dfs_core.natural_order import natural_key
 from dfs_core.paths import meant_node
 from dfs_core.problems.advice import ADD_OR_FEWER, ADD_OR_FEWER_IN, with_advice, with_labels

@@ -22,7 +22,7 @@ from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.client.texts.change_preview_text import verification_summary
 from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, NotFound, PeerTooOld
 from dfs_core.limits import CHUNKS_LISTED_MAX
-from dfs_core.model.health_finding import findings_of
+from dfs_core.model.audit.health_finding import findings_of
 from dfs_core.model.ids import to_nfc
 from dfs_core.problems.advice import IMPORT_CHUNKS, RESTORE_LOST
 from dfs_core.problems.kinds import kind_of

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from dfs_core.encoding.control_messages import KeyPage, ListKeys
 from dfs_core.errors import DfsError, NoMajority
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S
-from dfs_core.model.health_finding import findings_of
+from dfs_core.model.audit.health_finding import findings_of
 from dfs_core.problems.advice import Explanation, explained, no_majority_summary
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client.texts.practice_cluster import is_practice_cluster, needs_recovery_sheet
-from dfs_core.model.health_finding import as_problem, findings_of
+from dfs_core.model.audit.health_finding import as_problem, findings_of
 from dfs_core.natural_order import sorted_naturally
 from dfs_core.problems import wordings
 from dfs_core.problems.advice import no_majority_summary

@@ -1,4 +1,4 @@
-"""Keep the expected summary of every partition (`model/expected_summary.py`) up to date, and save it.
+"""Keep the expected summary of every partition (`model/audit/expected_summary.py`) up to date, and save it.
 
 Every full node does this, so that a new leader need not read the references. The summaries follow the applier's
 journal. Those that are missing, for example after a layout without placement groups has changed, are built from the
@@ -23,8 +23,8 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.reference_changes import CatalogPosition, ReferenceView
 from dfs_core.clock import Clock
 from dfs_core.errors import StoreError
+from dfs_core.model.audit.expected_summary import ExpectedSummary, ReferenceChange, SummaryCodec, totals_of
 from dfs_core.model.copies.layout import Layout
-from dfs_core.model.expected_summary import ExpectedSummary, ReferenceChange, SummaryCodec, totals_of
 from dfs_core.model.ids import PARTITION_COUNT, partition_of, runs_of
 from dfs_core.replication.chunks.expected_summary_file import SavedSummaries, SummaryFile
 from dfs_core.util.task_record import TaskRecord

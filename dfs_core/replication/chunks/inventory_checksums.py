@@ -13,7 +13,7 @@ harmless, because holders are queried for the chunk itself before anything is de
 
 HEALTHY must not rest on checksums that this node knows to be wrong. `Inventory.losses` therefore rises whenever copies
 may be gone that the node has not deleted, and the inventory reports `recounting` until it knows which ones
-(`model/count_basis.py`). The earlier checksums stay in use for repair, because a slow disk may need an hour for this.
+(`model/audit/count_basis.py`). The earlier checksums stay in use for repair, because a slow disk may need an hour for this.
 
 A chunk that is listed with an impossible size is damaged, for example by a power failure. It is examined immediately,
 because its node would otherwise count as a holder until the next scrub pass.

@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from dfs_core.encoding.peer_messages import SURPLUS
-from dfs_core.model.health import RepairAdvice
+from dfs_core.model.audit.health import RepairAdvice
 from dfs_core.model.ids import NodeId, PartitionSum
 from dfs_core.replication.workers.repair_backlog import RepairBacklog, by_priority
 

@@ -1,8 +1,8 @@
 """The leader's audit (anti-entropy): compare every node's inventory with the catalog, and report missing copies.
 
-For each partition, the expected summary says which checksum each node should have (`model/expected_summary.py`), and
+For each partition, the expected summary says which checksum each node should have (`model/audit/expected_summary.py`), and
 the node's inventory has the actual one. Only if they differ are the references read and the chunk lists compared
-(`model/partition_audit.py`). No list is requested from a node whose checksum still matches an earlier layout. A
+(`model/audit/partition_audit.py`). No list is requested from a node whose checksum still matches an earlier layout. A
 partition is checked when its references, an inventory, the layout or the set of reachable nodes changes, and after a
 leader change. Changes that the audit has advised are checked together (`advised_changes.py`). An idle cluster therefore
 costs one small request per node and second, and an absence or an election costs one pass over the summaries.
@@ -36,10 +36,9 @@ from dfs_core.encoding.admin_messages import SEARCHING
 from dfs_core.encoding.control_messages import Repair
 from dfs_core.encoding.peer_messages import AskRepairs, RepairsListed
 from dfs_core.errors import DfsError, NotLeader, Refused
-from dfs_core.model.copies.layout import Layout
-from dfs_core.model.count_basis import CountBasis
-from dfs_core.model.expected_summary import NOTHING_EXPECTED, ExpectedSummary, audit_summary
-from dfs_core.model.health import (
+from dfs_core.model.audit.count_basis import CountBasis
+from dfs_core.model.audit.expected_summary import NOTHING_EXPECTED, ExpectedSummary, audit_summary
+from dfs_core.model.audit.health import (
     NO_EXPECTED_COPIES,
     ExpectedCopies,
     Finding,
@@ -48,6 +47,9 @@ from dfs_core.model.health import (
     expected_copies,
     not_placed_on,
 )
+from dfs_core.model.audit.partition_audit import audit_partition, keep_surplus
+from dfs_core.model.audit.surplus_copies import GracePeriod, why_surplus_waits
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import (
     PARTITION_COUNT,
     Address,
@@ -58,9 +60,7 @@ from dfs_core.model.ids import (
     runs_of,
     sum_of,
 )
-from dfs_core.model.partition_audit import audit_partition, keep_surplus
 from dfs_core.model.storage_state import Storage
-from dfs_core.model.surplus_copies import GracePeriod, why_surplus_waits
 from dfs_core.problems.advice import RETRY_SOON, explained
 from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports

@@ -35,7 +35,7 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.errors import DfsError
 from dfs_core.limits import COPIES_MAX, OWE_CHUNKS_MAX, REPAIRS_LISTED_MAX, RESYNC_BACKOFF_S_MAX
-from dfs_core.model.health import RepairAdvice
+from dfs_core.model.audit.health import RepairAdvice
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.log.node_context import NodeContext
 

@@ -23,7 +23,7 @@ from dfs_core.encoding.alert_messages import (
 )
 from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.model import alerts as rules
-from dfs_core.model.health import AT_RISK, STATES
+from dfs_core.model.audit.health import AT_RISK, STATES
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incidents import ERROR_LEVEL
 from dfs_core.problems.cluster_kinds import ALERT_UNDELIVERED

@@ -11,9 +11,9 @@ from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FolderCopies, ListCopies
 from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import COPIES_MAX
+from dfs_core.model.audit.health import space_reasons
 from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES, LEVEL_QUORUM_AFTER_PURGE
 from dfs_core.model.folder_move import copies_at
-from dfs_core.model.health import space_reasons
 from dfs_core.model.ids import check_key, known_normal_form
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.log.feature_level import FeatureLevels

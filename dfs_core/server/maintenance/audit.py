@@ -14,9 +14,9 @@ from dfs_core.encoding.control_messages import Drilled
 from dfs_core.encoding.peer_messages import AskRepairs
 from dfs_core.errors import InvalidInput, NotLeader
 from dfs_core.limits import ASK_CHUNKS_MAX, LIST_PAGE_MAX
-from dfs_core.model.health import LatestSnapshot
+from dfs_core.model.audit.health import LatestSnapshot
+from dfs_core.model.audit.surplus_copies import GracePeriod
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.surplus_copies import GracePeriod
 from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.files.under_replicated import under_replicated_versions

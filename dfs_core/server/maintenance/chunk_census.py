@@ -15,13 +15,13 @@ from itertools import groupby
 
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.errors import DfsError
+from dfs_core.model.audit.expected_summary import NOTHING_EXPECTED
+from dfs_core.model.audit.health import NO_EXPECTED_COPIES, ExpectedCopies, expected_copies
+from dfs_core.model.audit.partition_audit import audit_partition
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
-from dfs_core.model.expected_summary import NOTHING_EXPECTED
 from dfs_core.model.folder_history import FolderSums
-from dfs_core.model.health import NO_EXPECTED_COPIES, ExpectedCopies, expected_copies
 from dfs_core.model.ids import PARTITION_COUNT, NodeId, partition_bounds, partition_of, runs_of
-from dfs_core.model.partition_audit import audit_partition
 from dfs_core.model.space_account import IN_CURRENT_FILE, ORPHAN, UNFINISHED, ChunkTally, ChunkUse
 from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports

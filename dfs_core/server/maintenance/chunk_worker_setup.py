@@ -12,8 +12,8 @@ from dataclasses import replace
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
+from dfs_core.model.audit.count_basis import CountBasis
 from dfs_core.model.copies.placement import holders
-from dfs_core.model.count_basis import CountBasis
 from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.fullness import snapshot_room
 from dfs_core.model.ids import Address, NodeId

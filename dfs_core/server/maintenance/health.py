@@ -15,9 +15,8 @@ import msgspec
 from dfs_core.encoding.admin_messages import HealthChanged, HealthFound, HealthReport, ShareHealth
 from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover, VaultFill, VaultReceipt
 from dfs_core.limits import SHARE_PACKET_S
-from dfs_core.model.autolock_report import UnlockRefusal
-from dfs_core.model.count_basis import CountBasis
-from dfs_core.model.health import (
+from dfs_core.model.audit.count_basis import CountBasis
+from dfs_core.model.audit.health import (
     DEGRADED,
     HEALTHY,
     LOST,
@@ -31,12 +30,13 @@ from dfs_core.model.health import (
     restorable,
     with_storage_reasons,
 )
-from dfs_core.model.health_finding import as_finding, as_problem, findings_of
+from dfs_core.model.audit.health_finding import as_finding, as_problem, findings_of
+from dfs_core.model.audit.locked_findings import with_locked_nodes
+from dfs_core.model.audit.surplus_copies import OLDER_LEADER_TEXT
+from dfs_core.model.autolock_report import UnlockRefusal
 from dfs_core.model.ids import NodeId
-from dfs_core.model.locked_findings import with_locked_nodes
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.storage_state import SLOW
-from dfs_core.model.surplus_copies import OLDER_LEADER_TEXT
 from dfs_core.problems.advice import INVITE, RESTORE, START, Explanation, explained, with_advice
 from dfs_core.problems.health_kinds import COUNTING, NO_LEADER, NO_MAJORITY, STORAGE_FAILED
 from dfs_core.problems.kinds import without_names

@@ -25,7 +25,7 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.errors import InvalidInput, Refused, StoreFull
 from dfs_core.limits import KIB, LIST_PREFIXES_MAX
-from dfs_core.model.address_prefixes import sums_of_children
+from dfs_core.model.audit.address_prefixes import sums_of_children
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_of, split_addresses
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication.chunks.local_copies import reread

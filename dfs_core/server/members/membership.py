@@ -11,11 +11,11 @@ from dfs_core.encoding.commands import SetMember
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
 from dfs_core.errors import LOSES_MAJORITY, InvalidInput, NotAllowed, NotLeader, PeerError, Refused
+from dfs_core.model.audit.replacement_advice import add_instead_of
+from dfs_core.model.audit.single_copies import warnings_before_join
 from dfs_core.model.copies.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
-from dfs_core.model.replacement_advice import add_instead_of
-from dfs_core.model.single_copies import warnings_before_join
 from dfs_core.model.unmovable_files import NAMED_MAX, explain_unmovable, name_files
 from dfs_core.problems.advice import DRAIN, FORCE_REMOVE, RETRY_SOON, START, UNDO_DRAIN, Explanation, explained
 from dfs_core.problems.name_lists import some_names

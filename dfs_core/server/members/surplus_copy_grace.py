@@ -18,8 +18,8 @@ import msgspec
 from dfs_core.catalog.apply_context import ApplyResult, CopiesLowered
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
 from dfs_core.errors import DfsError
+from dfs_core.model.audit.surplus_copies import GracePeriod
 from dfs_core.model.ids import NodeId
-from dfs_core.model.surplus_copies import GracePeriod
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.node_state import NodeState
 

@@ -19,7 +19,7 @@ from blake3 import blake3
 from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.limits import DOWN_AFTER_S
-from dfs_core.model.health import STATES
+from dfs_core.model.audit.health import STATES
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incidents import ERROR_LEVEL, WARNING_LEVEL, Condition, Incident, Observation
 from dfs_core.model.settings import SETTINGS

@@ -9,8 +9,8 @@ from collections.abc import Set
 
 from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.limits import COPIES_MAX
+from dfs_core.model.audit.health import DEGRADED, HEALTHY, copies_of
 from dfs_core.model.copies.layout import Layout
-from dfs_core.model.health import DEGRADED, HEALTHY, copies_of
 from dfs_core.model.ids import NodeId
 from dfs_core.problems import health_kinds as kinds
 from dfs_core.problems.kind import Delay

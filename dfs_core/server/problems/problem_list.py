@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.encoding.admin_messages import GetHealth, HealthFound
-from dfs_core.model.health_finding import HealthFinding, as_finding
+from dfs_core.model.audit.health_finding import HealthFinding, as_finding
 from dfs_core.paths import is_practice
 from dfs_core.problems import cluster_kinds, health_kinds, node_kinds
 from dfs_core.problems.kinds import CLUSTER_KINDS, gravest_first, kind_of, without_names

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection
 
 from dfs_core.errors import NotEnoughCopies
-from dfs_core.model.health import vault_of_other_restore
+from dfs_core.model.audit.health import vault_of_other_restore
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.problems.advice import explained

@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NO_ROOM, NotEnoughCopies
+from dfs_core.model.audit.health import space_advice
 from dfs_core.model.copies.copy_shortage import Held, NeededCopies, missing_bytes, required_holders
 from dfs_core.model.copies.layout import Layout
-from dfs_core.model.health import space_advice
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.problems.advice import explained
 from dfs_core.problems.name_lists import some_names

@@ -33,9 +33,9 @@ from dfs_core.errors import (
     StaleLayout,
 )
 from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, REPORT_LAG_S
+from dfs_core.model.audit.health import space_advice
 from dfs_core.model.copies.capacity import CapacityEstimate, NodeSpace, estimate_capacity, storable_bytes
 from dfs_core.model.disk_report import are_all_lost
-from dfs_core.model.health import space_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.problems.advice import FREE_SPACE, START, explained

@@ -18,7 +18,7 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.control_messages import Drilled
 from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.limits import CHUNK_BYTES_DEFAULT
-from dfs_core.model.health import LatestSnapshot
+from dfs_core.model.audit.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
 from dfs_core.model.quotas import Quotas
 from dfs_core.model.settings import SETTINGS

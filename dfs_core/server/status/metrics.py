@@ -19,7 +19,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from dfs_core.encoding.admin_messages import WorkerStatus
 from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import DfsError, StoreError
-from dfs_core.model.health import STATES
+from dfs_core.model.audit.health import STATES
 from dfs_core.model.storage_state import FAILED, FULL, SLOW, WORKING
 from dfs_core.problems.problem import ERROR, SEVERITIES
 

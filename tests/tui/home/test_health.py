@@ -7,9 +7,9 @@ import pytest
 from dfs_core.client import FreeableFound, Load, SpaceAccount
 from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover, VaultFill
 from dfs_core.encoding.space_messages import DataSize, Room
+from dfs_core.model.audit.health import Totals, cluster_health
+from dfs_core.model.audit.health_finding import HealthFinding, as_finding
 from dfs_core.model.copies.layout import Layout
-from dfs_core.model.health import Totals, cluster_health
-from dfs_core.model.health_finding import HealthFinding, as_finding
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.problems import wordings

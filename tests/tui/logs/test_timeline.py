@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.client import Repair
-from dfs_core.model.health import STATES
+from dfs_core.model.audit.health import STATES
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level, ProcessState

@@ -10,14 +10,14 @@ from dfs_core.catalog import reference_changes, schema
 from dfs_core.catalog.reference_changes import ReferenceView
 from dfs_core.encoding.commands import Recount, SetCopies
 from dfs_core.limits import COPIES_MAX, GIB
+from dfs_core.model.audit.expected_summary import NOTHING_EXPECTED, UNREFERENCED, SummaryCodec, audit_summary
+from dfs_core.model.audit.health import expected_copies
+from dfs_core.model.audit.partition_audit import audit_partition
 from dfs_core.model.copies import placement
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
-from dfs_core.model.expected_summary import NOTHING_EXPECTED, UNREFERENCED, SummaryCodec, audit_summary
-from dfs_core.model.health import expected_copies
 from dfs_core.model.ids import PARTITION_COUNT, NodeId, partition_bounds, partition_of, sum_of
 from dfs_core.model.members.member import Member
-from dfs_core.model.partition_audit import audit_partition
 from dfs_core.replication.chunks import expected_summaries, expected_summary_file
 from dfs_core.replication.chunks.expected_summaries import ExpectedSummaries
 from dfs_core.replication.chunks.expected_summary_file import EXPECTED_NAME

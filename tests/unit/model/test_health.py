@@ -6,9 +6,7 @@ from random import Random
 import pytest
 
 from dfs_core.encoding.admin_messages import HealthReport
-from dfs_core.model.copies.layout import Layout
-from dfs_core.model.copies.placement import holders, ranked
-from dfs_core.model.health import (
+from dfs_core.model.audit.health import (
     AT_RISK,
     DEGRADED,
     HEALTHY,
@@ -23,7 +21,10 @@ from dfs_core.model.health import (
     expected_copies,
     restorable,
 )
-from dfs_core.model.health_finding import as_finding, findings_of
+from dfs_core.model.audit.health_finding import as_finding, findings_of
+from dfs_core.model.audit.partition_audit import audit_partition, check_releases
+from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.placement import holders, ranked
 from dfs_core.model.ids import (
     EMPTY_SUM,
     PARTITION_COUNT,
@@ -35,7 +36,6 @@ from dfs_core.model.ids import (
     sum_of,
 )
 from dfs_core.model.members.member import Member
-from dfs_core.model.partition_audit import audit_partition, check_releases
 from dfs_core.model.storage_state import FAILED, Storage
 from dfs_core.problems.health_kinds import DATA_LOST, NO_MAJORITY
 

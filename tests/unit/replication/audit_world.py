@@ -16,12 +16,12 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.errors import PeerUnreachable, StaleLayout
 from dfs_core.limits import GIB
+from dfs_core.model.audit.expected_summary import UNREFERENCED, SummaryCodec
+from dfs_core.model.audit.surplus_copies import GracePeriod
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
-from dfs_core.model.expected_summary import UNREFERENCED, SummaryCodec
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_of, split_addresses
 from dfs_core.model.members.member import Member, State
-from dfs_core.model.surplus_copies import GracePeriod
 from dfs_core.replication.chunks.expected_summaries import SummaryPage
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory, InventoryReports
 from dfs_core.replication.log.member_list import MemberList, known_members

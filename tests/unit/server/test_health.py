@@ -11,8 +11,8 @@ from dfs_core.encoding.admin_messages import HealthChanged, HealthItem, HealthRe
 from dfs_core.encoding.control_messages import EventRecorded
 from dfs_core.errors import InvalidInput, NoMajority
 from dfs_core.limits import LIST_PAGE_MAX
-from dfs_core.model.count_basis import CountBasis
-from dfs_core.model.health import Totals
+from dfs_core.model.audit.count_basis import CountBasis
+from dfs_core.model.audit.health import Totals
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.problems.advice import Explanation

@@ -7,9 +7,9 @@ import pytest
 
 from dfs_core.encoding.peer_messages import SURPLUS, AskInventory, AskRepairs, OweChunks
 from dfs_core.errors import NotLeader, StaleLayout
+from dfs_core.model.audit.surplus_copies import GracePeriod
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address
-from dfs_core.model.surplus_copies import GracePeriod
 from dfs_core.replication.workers import repair_backlog
 from dfs_core.replication.workers.advised_changes import STALLED_S
 from dfs_core.replication.workers.audit import SETTLE_S

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from dfs_core.model.audit.health import ExpectedCopies, Finding, MissingCopies, RepairAdvice
+from dfs_core.model.audit.surplus_copies import GracePeriod
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import ranked
-from dfs_core.model.health import ExpectedCopies, Finding, MissingCopies, RepairAdvice
 from dfs_core.model.ids import NodeId
-from dfs_core.model.surplus_copies import GracePeriod
 
 _Held = Mapping[NodeId, Mapping[bytes, int]]
 

@@ -18,9 +18,9 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from dfs_core.limits import COPIES_MAX
+from dfs_core.model.audit.health import Finding
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import GROUP_BYTES, GROUP_COUNT, holders
-from dfs_core.model.health import Finding
 from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, NodeId, PartitionSum, digest_term
 
 UNREFERENCED = -1  # in place of a chunk's target number of copies

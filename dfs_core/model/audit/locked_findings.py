@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from dfs_core.model.audit.health_finding import as_finding
 from dfs_core.model.autolock_report import UnlockRefusal
-from dfs_core.model.health_finding import as_finding
 from dfs_core.problems.advice import UNLOCK, UNLOCK_EACH
 from dfs_core.problems.health_kinds import LOCKED
 from dfs_core.problems.name_lists import NAMES_MAX, some_names

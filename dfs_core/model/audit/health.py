@@ -29,15 +29,15 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from dfs_core.limits import SNAPSHOTS_KEPT
+from dfs_core.model.audit.health_finding import as_finding
+from dfs_core.model.audit.replacement_advice import add_instead_of, replace_absent
+from dfs_core.model.audit.single_copies import single_copy_suggestions
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.fullness import why_full
-from dfs_core.model.health_finding import as_finding
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
 from dfs_core.model.members.member import Member
 from dfs_core.model.receipt import Receipt
-from dfs_core.model.replacement_advice import add_instead_of, replace_absent
-from dfs_core.model.single_copies import single_copy_suggestions
 from dfs_core.model.storage_state import WHY_SLOW, Storage
 from dfs_core.problems import health_kinds as kinds
 from dfs_core.problems.advice import (
@@ -688,4 +688,4 @@ if not TYPE_CHECKING:  # otherwise type checkers would accept every name
         """Provide `audit_partition`, which was defined here up to 0.12.0. Its module imports this one."""
         if name != "audit_partition":
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return import_module("dfs_core.model.partition_audit").audit_partition
+        return import_module("dfs_core.model.audit.partition_audit").audit_partition
