@@ -52,8 +52,8 @@ from dfs_core.crypto.seal import SEED_BYTES
 from dfs_core.crypto.secrets import FIRST_EPOCH, ClusterSecrets
 from dfs_core.errors import InvalidInput, SealBroken
 from dfs_core.limits import CHUNK_BYTES_MAX, SEAL_OVERHEAD_BYTES
+from dfs_core.model.content.manifest import EPOCH_MAX
 from dfs_core.model.ids import Address, ClusterId, NodeId
-from dfs_core.model.manifest import EPOCH_MAX
 from dfs_core.reader import LIBRARIES, READER_NAME, README_NAME
 
 PREFIX = "dfsr1-"

@@ -36,9 +36,9 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import SealBroken
 from dfs_core.limits import CHUNK_BYTES_MAX, SEAL_OVERHEAD_BYTES
-from dfs_core.model.chunking import padded_size
+from dfs_core.model.content.chunking import padded_size
+from dfs_core.model.content.manifest import FINGERPRINT_BYTES, SECRET_BYTES
 from dfs_core.model.ids import Address, ClusterId, VersionId
-from dfs_core.model.manifest import FINGERPRINT_BYTES, SECRET_BYTES
 from dfs_core.util.buffers import recycled_buffer
 
 CHUNK_MARKER = b"dfsC1"

@@ -27,7 +27,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.errors import InvalidInput, SealBroken
-from dfs_core.model.manifest import EPOCH_MAX, SECRET_BYTES
+from dfs_core.model.content.manifest import EPOCH_MAX, SECRET_BYTES
 
 MARKER = b"dfsK1"
 EPOCHS_MAX = 1024  # one rotation a week for twenty years

@@ -83,7 +83,7 @@ class ManifestPage(msgspec.Struct, frozen=True):
     chunk of the page, which has `tail_bytes`.
 
     From feature level 9 on, both sizes are 0 if the page has compressed chunks. `sealed` then begins with the encrypted
-    size of each address as an unencrypted u32, and the addresses include the bases of deltas (`model/manifest.py`).
+    size of each address as an unencrypted u32, and the addresses include the bases of deltas (`model/content/manifest.py`).
     """
 
     number: int  # from 1

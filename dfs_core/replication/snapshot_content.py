@@ -6,7 +6,7 @@ other chunks with their secrets, and is encrypted with the snapshot secret (`cry
 the recovery sheet are enough to restore the catalog.
 
     root, before sealing    msgpack map: format 1, taken_at, term, size, chunk_bytes, hash (BLAKE3 of the file),
-                            epoch, pages: [addresses, page as in `model.manifest`] each,
+                            epoch, pages: [addresses, page as in `model.content.manifest`] each,
                             spares: [address, secret, length] of each parity chunk, group: chunks per parity chunk,
                             taken_ms: the creation time, by the creating node's clock
 
@@ -43,8 +43,8 @@ from dfs_core.crypto.seal import open_chunk
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.db.portable import portable_path
 from dfs_core.errors import CatalogHalted, DfsError, IntegrityError, InvalidInput
+from dfs_core.model.content.manifest import ChunkRef, Page, decode_page
 from dfs_core.model.ids import Address, ClusterId, split_addresses
-from dfs_core.model.manifest import ChunkRef, Page, decode_page
 from dfs_core.replication.snapshot_delta import decode_delta
 from dfs_core.replication.snapshot_segments import decode_entries
 

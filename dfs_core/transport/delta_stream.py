@@ -20,8 +20,8 @@ from typing import NamedTuple
 
 from dfs_core.errors import DfsError, IntegrityError, InvalidInput
 from dfs_core.limits import KIB, MIB
-from dfs_core.model.block_matching import BlockMatcher, Copy, Piece
-from dfs_core.model.compression import LEVEL, decompress, may_compress
+from dfs_core.model.content.block_matching import BlockMatcher, Copy, Piece
+from dfs_core.model.content.compression import LEVEL, decompress, may_compress
 from dfs_core.util.zstd import zstd
 
 HEADER, COPY = struct.Struct(">III"), struct.Struct(">IQI")

@@ -29,7 +29,7 @@ from dfs_core.disk.direct_io import write_direct
 from dfs_core.encoding.control_messages import StoreFile
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.limits import HELLO_TIMEOUT_S, PASSED_FILES_MAX
-from dfs_core.model.chunking import split_zero_blocks
+from dfs_core.model.content.chunking import split_zero_blocks
 from dfs_core.transport.sockets import readable
 
 if TYPE_CHECKING:

@@ -10,10 +10,10 @@ from dfs_core.catalog.apply_files import check_page
 from dfs_core.encoding.commands import ManifestPage
 from dfs_core.errors import IntegrityError, InvalidInput, Refused
 from dfs_core.limits import CHUNK_BASES_MAX, CHUNK_BYTES_MAX, KIB, MIB, SEALED_BYTES_MAX
-from dfs_core.model.compression import WINDOW_LOG, compress, decompress, make_delta
+from dfs_core.model.content.compression import WINDOW_LOG, compress, decompress, make_delta
+from dfs_core.model.content.manifest import ChunkRef, Page, decode_page, encode_page
 from dfs_core.model.copies.layout import LEVEL_COMPRESSION
 from dfs_core.model.ids import split_addresses
-from dfs_core.model.manifest import ChunkRef, Page, decode_page, encode_page
 from tests.support.contents import inserted, text
 from tests.support.damaged_frames import DAMAGES, damaged_frame, repeated_zeros
 

@@ -9,7 +9,7 @@ import pytest
 
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import GIB, KIB, MIB
-from dfs_core.model.block_matching import BlockLayout, BlockMatcher, sign
+from dfs_core.model.content.block_matching import BlockLayout, BlockMatcher, sign
 from dfs_core.transport.delta_stream import COPY, HEADER, DeltaDecoder, encode_next
 from dfs_core.util.zstd import zstd
 from tests.support.edits import edited, text

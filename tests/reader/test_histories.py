@@ -21,9 +21,9 @@ from dfs_core.encoding.commands import AnyCommand, Expire, decode_batch, decode_
 from dfs_core.encoding.control_messages import FileVersion, SmallFile, VersionLock
 from dfs_core.limits import MIB
 from dfs_core.model.consensus.raft_types import COMMAND
+from dfs_core.model.content.manifest import decode_page
 from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import Address, VersionId, split_addresses
-from dfs_core.model.manifest import decode_page
 from dfs_core.reader import read_dfs
 from dfs_core.replication import snapshot_content
 from dfs_core.replication.workers import snapshot_base

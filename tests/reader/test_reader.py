@@ -28,9 +28,9 @@ from dfs_core.crypto.seal import seal, seal_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.limits import MIB
-from dfs_core.model.chunking import pad
+from dfs_core.model.content.chunking import pad
+from dfs_core.model.content.manifest import ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
-from dfs_core.model.manifest import ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.reader import read_dfs
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.pack_deletions import PackDeletions

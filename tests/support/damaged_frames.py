@@ -1,7 +1,7 @@
 """zstd frames that a reader of chunks must refuse."""
 
 from dfs_core.limits import GIB, KIB
-from dfs_core.model.compression import WINDOW_LOG, make_delta
+from dfs_core.model.content.compression import WINDOW_LOG, make_delta
 from dfs_core.util.zstd import zstd
 
 _BLOCK_BYTES = 128 * KIB

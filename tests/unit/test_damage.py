@@ -13,7 +13,7 @@ from dfs_core.crypto.recovery import SnapshotPointer, open_root, seal_root
 from dfs_core.crypto.seal import open_chunk, open_manifest_part, seal, seal_manifest_part
 from dfs_core.crypto.secrets import MARKER, ClusterSecrets
 from dfs_core.errors import InvalidInput, SealBroken, StoreError
-from dfs_core.model.chunking import pad
+from dfs_core.model.content.chunking import pad
 from dfs_core.model.ids import Address, ClusterId, VersionId
 from dfs_core.store.data_dir import Marker
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.errors import InvalidInput
-from dfs_core.model.chunking import chunk_spans, padded_size
+from dfs_core.model.content.chunking import chunk_spans, padded_size
 
 VECTORS = json.loads(Path(__file__).with_name("chunking.json").read_text())
 

@@ -7,7 +7,7 @@ import pytest
 from blake3 import blake3
 
 from dfs_core.errors import IntegrityError
-from dfs_core.model.compression import decompress
+from dfs_core.model.content.compression import decompress
 
 VECTORS = json.loads(Path(__file__).with_name("compression.json").read_text())
 

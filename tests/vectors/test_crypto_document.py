@@ -5,7 +5,7 @@ from pathlib import Path
 
 from dfs_core.autolock import encrypted_file
 from dfs_core.crypto import identity, invitation, recovery, seal, secrets, signed_node_names
-from dfs_core.model import manifest
+from dfs_core.model.content import manifest
 
 ROOT = Path(__file__).parents[2]
 PAGES = (ROOT / "docs/internals/crypto.md", ROOT / "docs/internals/format.md")

@@ -8,10 +8,10 @@ from dfs_core.catalog.schema import NEWEST_VERSION
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.seal import open_manifest_part, seal
 from dfs_core.encoding.commands import AnyCommand
-from dfs_core.model.chunking import pad
-from dfs_core.model.compression import decompress
+from dfs_core.model.content.chunking import pad
+from dfs_core.model.content.compression import decompress
+from dfs_core.model.content.manifest import ChunkRef, decode_head
 from dfs_core.model.ids import VersionId
-from dfs_core.model.manifest import ChunkRef, decode_head
 from dfs_core.replication.snapshot_content import RootChunk, open_snapshot_root
 
 TEXT = (Path(__file__).parents[2] / "docs/internals/format.md").read_text(encoding="utf-8")

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.errors import InvalidInput
-from dfs_core.model import manifest
+from dfs_core.model.content import manifest
 
 VECTORS = json.loads(Path(__file__).with_name("manifest.json").read_text())
 

@@ -10,7 +10,7 @@ from dfs_core.crypto.access_keys import secret_access_key
 from dfs_core.crypto.seal import content_token, content_tokens, open_chunk, open_manifest_part, seal, seal_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import SealBroken
-from dfs_core.model.chunking import pad
+from dfs_core.model.content.chunking import pad
 from dfs_core.model.ids import Address, ClusterId, VersionId
 
 VECTORS = json.loads(Path(__file__).with_name("seal.json").read_text())

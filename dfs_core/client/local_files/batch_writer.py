@@ -23,7 +23,7 @@ from dfs_core.client.local_files.safe_renames import rename_no_replace
 from dfs_core.client.local_files.sqlite_files import HEADER, live_journals
 from dfs_core.disk.fsync import drop_cached, fsync_files, split_path, start_writeback
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.model.chunking import split_zero_blocks
+from dfs_core.model.content.chunking import split_zero_blocks
 
 
 class DownloadedFile(NamedTuple):

@@ -28,7 +28,7 @@ from dfs_core.disk.direct_io import write_direct
 from dfs_core.disk.fsync import SYNCFS_FILES_MIN, drop_cached, fsync_file, fsync_files, fsync_path, split_path
 from dfs_core.errors import Cancelled, FileUnusable, IntegrityError
 from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB, MIB
-from dfs_core.model.chunking import split_zero_blocks
+from dfs_core.model.content.chunking import split_zero_blocks
 
 if TYPE_CHECKING:
     from _typeshed import StrPath

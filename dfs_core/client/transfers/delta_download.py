@@ -18,7 +18,7 @@ from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.transfers.download_target import resolve_target
 from dfs_core.errors import FileUnusable, RemoteProtocolError
 from dfs_core.limits import CLIENT_BLOCK_BYTES, DELTA_BYTES_MIN
-from dfs_core.model.block_matching import BlockLayout, sign
+from dfs_core.model.content.block_matching import BlockLayout, sign
 from dfs_core.transport.delta_stream import DeltaDecoder
 
 if TYPE_CHECKING:

@@ -53,7 +53,7 @@ from dfs_core.limits import (
     UNRECEIPTED_BYTES_MIN,
     WINDOW_RECENT_S,
 )
-from dfs_core.model.block_matching import BlockLayout, BlockMatcher, Copy, Piece
+from dfs_core.model.content.block_matching import BlockLayout, BlockMatcher, Copy, Piece
 from dfs_core.transport.delta_stream import END, Segment, compress, encode, encode_next, encode_receipt, send_segment
 from dfs_core.transport.window import Window
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from dfs_core.encoding.commands import Commit
 from dfs_core.encoding.control_messages import FileStored
-from dfs_core.model.manifest import encode_page
+from dfs_core.model.content.manifest import encode_page
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.version_operations import with_source
 from dfs_core.replication.files.writer import FileWriter, UploadRequest

@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from dfs_core.encoding.commands import ManifestPage
 from dfs_core.errors import DfsError, IntegrityError
-from dfs_core.model.compression import decompress
+from dfs_core.model.content.compression import decompress
+from dfs_core.model.content.manifest import ChunkRef, Head
 from dfs_core.model.ids import Address
-from dfs_core.model.manifest import ChunkRef, Head
 from dfs_core.replication.files.chunk_encoding import ON_LOOP_BYTES_MAX, sealed_size
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 

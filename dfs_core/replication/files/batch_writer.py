@@ -25,9 +25,9 @@ from dfs_core.encoding.commands import Commit, Outcome
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.errors import DfsError, OutcomeUnknown, QuotaExceeded
 from dfs_core.limits import BATCH_BYTES_MAX, INLINE_BYTES_MAX, MIB, SMALL_FILES_MAX
-from dfs_core.model.chunking import chunk_count, chunk_length
+from dfs_core.model.content.chunking import chunk_count, chunk_length
+from dfs_core.model.content.manifest import ChunkRef, Head
 from dfs_core.model.ids import Address
-from dfs_core.model.manifest import ChunkRef, Head
 from dfs_core.replication.chunks.counted_copies import CountedCopies
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats
 from dfs_core.replication.files.chunk_encoding import ON_LOOP_BYTES_MAX, PLAIN, Encoding, sealed_size

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from dfs_core.errors import DfsError
+from dfs_core.model.content.manifest import ChunkRef
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.manifest import ChunkRef
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.counted_copies import CountedCopies
 from dfs_core.replication.chunks.outgoing_chunks import ChunkPlacement, OutgoingChunk

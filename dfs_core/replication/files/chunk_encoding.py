@@ -8,9 +8,9 @@ from typing import NamedTuple, Protocol
 
 from dfs_core.crypto.seal import SealedChunk
 from dfs_core.limits import KIB, SEAL_OVERHEAD_BYTES
-from dfs_core.model.chunking import padded_size
-from dfs_core.model.compression import compress
-from dfs_core.model.manifest import ChunkRef
+from dfs_core.model.content.chunking import padded_size
+from dfs_core.model.content.compression import compress
+from dfs_core.model.content.manifest import ChunkRef
 from dfs_core.replication.chunks.outgoing_chunks import ChunkPlacement
 
 ON_LOOP_BYTES_MAX = 128 * KIB  # this much is encoded or decoded in the event loop, because a thread would take longer

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from dfs_core.errors import DfsError
-from dfs_core.model.compression import may_compress
+from dfs_core.model.content.compression import may_compress
 from dfs_core.model.copies.layout import LEVEL_COMPRESSION
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.transfer_limits import Budget

@@ -24,10 +24,10 @@ from typing import NamedTuple
 
 from dfs_core.errors import DfsError, IntegrityError
 from dfs_core.limits import CHUNK_BYTES_MAX, KIB, MIB, PAGE_BASES_MAX, PAGE_CHUNKS_MAX
-from dfs_core.model.chunking import padded_size
-from dfs_core.model.compression import choose_bases, compress, decompress, make_delta
+from dfs_core.model.content.chunking import padded_size
+from dfs_core.model.content.compression import choose_bases, compress, decompress, make_delta
+from dfs_core.model.content.manifest import ChunkRef
 from dfs_core.model.ids import Address
-from dfs_core.model.manifest import ChunkRef
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.outgoing_chunks import ChunkPlacement
 from dfs_core.replication.chunks.transfer_limits import Budget

@@ -32,11 +32,11 @@ from dfs_core.errors import (
     VersionNotFound,
 )
 from dfs_core.limits import CHUNK_BASES_MAX, DOWNLOADS_HELD_BYTES, DOWNLOADS_WORKING_BYTES
-from dfs_core.model.chunking import check_range
-from dfs_core.model.compression import decompress
+from dfs_core.model.content.chunking import check_range
+from dfs_core.model.content.compression import decompress
+from dfs_core.model.content.manifest import ChunkRef, Head, Page, check_lengths, decode_head, decode_page
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
-from dfs_core.model.manifest import ChunkRef, Head, Page, check_lengths, decode_head, decode_page
 from dfs_core.problems.advice import Explanation
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.client_memory import ClientMemory, OutgoingContent

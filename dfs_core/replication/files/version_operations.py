@@ -38,10 +38,10 @@ from dfs_core.encoding.commands import (
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.errors import DfsError, NotFound, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX, EXPIRE_VERSIONS_MAX, INLINE_BYTES_MAX, LIST_PAGE_MAX
-from dfs_core.model.compression import make_delta
+from dfs_core.model.content.compression import make_delta
+from dfs_core.model.content.manifest import ChunkRef, Head, Part, check_parts, encode_page
 from dfs_core.model.copies.layout import LEVEL_PLANNED_PURGES
 from dfs_core.model.ids import Address, VersionId, is_hidden
-from dfs_core.model.manifest import ChunkRef, Head, Part, check_parts, encode_page
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.chunk_batch import Progress
 from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, ZstdFrame, encode_chunk

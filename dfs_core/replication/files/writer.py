@@ -67,10 +67,10 @@ from dfs_core.limits import (
     UPLOADS_WINDOW_BYTES,
     UPLOADS_WORKING_BYTES,
 )
-from dfs_core.model.chunking import pad
+from dfs_core.model.content.chunking import pad
+from dfs_core.model.content.manifest import Attributes, ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, VersionId, split_addresses
-from dfs_core.model.manifest import Attributes, ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.counted_copies import CountedCopies
 from dfs_core.replication.chunks.transfer_limits import Budget, BudgetShare, WindowSizes

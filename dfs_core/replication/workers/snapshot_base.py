@@ -25,9 +25,9 @@ from dfs_core.encoding.commands import ManifestPage
 from dfs_core.errors import DfsError
 from dfs_core.limits import KIB, MIB
 from dfs_core.model.consensus.raft_types import LogEntry
+from dfs_core.model.content.manifest import decode_page
 from dfs_core.model.copies.layout import LEVEL_LOG_SEGMENTS
 from dfs_core.model.ids import Address, split_addresses
-from dfs_core.model.manifest import decode_page
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.chunk_encoding import sealed_size

@@ -18,10 +18,10 @@ from dfs_core.encoding.commands import EndVersion, MarkRemoved
 from dfs_core.encoding.control_messages import ComposeFile
 from dfs_core.errors import InvalidInput, Refused, VersionNotFound
 from dfs_core.limits import PARTS_MAX
+from dfs_core.model.content.manifest import attributes_of
 from dfs_core.model.copies.layout import LEVEL_OBJECT_LOCK, LEVEL_S3
 from dfs_core.model.file_version import stored_mode
 from dfs_core.model.ids import VersionId, check_key
-from dfs_core.model.manifest import attributes_of
 from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter, UploadRequest
 from dfs_core.replication.log.feature_level import FeatureLevels

@@ -14,10 +14,10 @@ from stat import S_IFDIR
 from dfs_core.encoding.commands import AnyCommand, EndVersion, MarkRemoved
 from dfs_core.errors import Refused, VersionChanged
 from dfs_core.limits import ENTRY_COMMANDS_MAX
+from dfs_core.model.content.manifest import attributes_of
 from dfs_core.model.copies.layout import LEVEL_OBJECT_LOCK
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, VersionId
-from dfs_core.model.manifest import attributes_of
 from dfs_core.model.s3_versioning import visible
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import KeyHistory, StoredBuckets

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import FILE_BYTES_MAX
-from dfs_core.model.block_matching import BlockLayout, BlockMatcher
+from dfs_core.model.content.block_matching import BlockLayout, BlockMatcher
 from dfs_core.transport.delta_stream import encode_next, send_segment
 from dfs_core.transport.exchange import Exchange
 

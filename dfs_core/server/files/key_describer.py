@@ -19,6 +19,7 @@ from dfs_core.errors import InvalidInput
 from dfs_core.limits import (
     CHUNKS_LISTED_MAX,
 )
+from dfs_core.model.content.manifest import Attributes, Head
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import (
@@ -26,7 +27,6 @@ from dfs_core.model.ids import (
     NodeId,
     split_addresses,
 )
-from dfs_core.model.manifest import Attributes, Head
 from dfs_core.replication.files.reader import OpenVersion
 from dfs_core.replication.log.member_list import MemberList
 

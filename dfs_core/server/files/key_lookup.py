@@ -10,12 +10,12 @@ from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, VersionNotFound
 from dfs_core.limits import (
     METADATA_OPS_IN_FLIGHT,
 )
+from dfs_core.model.content.manifest import Head
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import (
     check_key,
     normal_forms,
 )
-from dfs_core.model.manifest import Head
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.stored_buckets import StoredBuckets
 from dfs_core.server.catching_up import LogProgress, catch_up_or_fail

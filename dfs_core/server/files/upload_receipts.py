@@ -16,8 +16,8 @@ import msgspec
 from dfs_core.encoding.delta_messages import BASE_UNUSABLE, SectionStored
 from dfs_core.errors import DfsError, Refused
 from dfs_core.limits import CHUNK_BYTES_MAX
+from dfs_core.model.content.manifest import Page, decode_page, encode_page
 from dfs_core.model.ids import VersionId, split_addresses
-from dfs_core.model.manifest import Page, decode_page, encode_page
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.writer import FileWriter, SentSection
 from dfs_core.transport.exchange import Exchange

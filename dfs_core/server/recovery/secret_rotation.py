@@ -20,8 +20,8 @@ from dfs_core.encoding.admin_messages import SecretRotated
 from dfs_core.encoding.commands import SecretEpoch
 from dfs_core.encoding.peer_messages import AskSecret, HoldSecret, SecretTold
 from dfs_core.errors import DfsError, NoMajority, Refused
+from dfs_core.model.content.manifest import SECRET_BYTES
 from dfs_core.model.ids import NodeId
-from dfs_core.model.manifest import SECRET_BYTES
 from dfs_core.problems.advice import RESTORE_LOST_SECRET
 from dfs_core.problems.node_kinds import SECRET_MISSING
 from dfs_core.problems.problem import ERROR, WARNING, Problem

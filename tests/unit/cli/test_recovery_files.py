@@ -19,10 +19,10 @@ from dfs_core.crypto.seal import seal, seal_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import Commit, FoundCluster, ManifestPage, Remove, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import MemberRecord
-from dfs_core.model.chunking import padded_size
 from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
+from dfs_core.model.content.chunking import padded_size
+from dfs_core.model.content.manifest import ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.model.ids import Address, ClusterId, VersionId
-from dfs_core.model.manifest import ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.replication.snapshot_content import RootChunk
 from dfs_core.server.recovery import vault_snapshots
 

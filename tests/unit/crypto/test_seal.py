@@ -20,7 +20,7 @@ from dfs_core.crypto.seal import (
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import SealBroken
 from dfs_core.limits import CHUNK_BYTES_MAX, SEAL_OVERHEAD_BYTES, TAIL_BYTES_MIN
-from dfs_core.model.chunking import pad, padded_size
+from dfs_core.model.content.chunking import pad, padded_size
 from dfs_core.model.ids import Address, ClusterId, VersionId
 
 CANARY = b"the canary sings at noon"

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, FILE_BYTES_MAX, KIB, MIB, TAIL_BYTES_MIN
-from dfs_core.model.chunking import (
+from dfs_core.model.content.chunking import (
     HOLE_BYTES,
     ChunkSpan,
     check_chunk_bytes,

@@ -19,7 +19,7 @@ from dfs_core.limits import (
     PAGE_CHUNKS_MAX,
     PARTS_MAX,
 )
-from dfs_core.model.manifest import (
+from dfs_core.model.content.manifest import (
     EPOCH_MAX,
     ChunkRef,
     Head,

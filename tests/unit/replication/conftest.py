@@ -26,8 +26,8 @@ from dfs_core.encoding.peer_messages import (
     TermTold,
 )
 from dfs_core.errors import DfsError, PeerUnreachable
-from dfs_core.model import manifest
 from dfs_core.model.consensus.raft_types import COMMAND, Configuration, HardState, LogEntry, RaftMessage, RaftSettings
+from dfs_core.model.content import manifest
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.files import writer
 from dfs_core.replication.log.consensus import Consensus

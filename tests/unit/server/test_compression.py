@@ -9,7 +9,7 @@ from dfs_core.client import Client, HealthItem
 from dfs_core.crypto import seal
 from dfs_core.errors import ChunkNotFound, IntegrityError, Refused
 from dfs_core.limits import KIB, MIB
-from dfs_core.model import compression
+from dfs_core.model.content import compression
 from dfs_core.model.ids import Address, ClusterId, VersionId
 from dfs_core.replication.files import chunk_encoding, previous_version
 from dfs_core.replication.files.batch_writer import NewFile, write_batch

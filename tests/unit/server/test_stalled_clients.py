@@ -34,7 +34,7 @@ from dfs_core.encoding.delta_messages import StoreDelta, StoreFilesDelta
 from dfs_core.errors import StoreError
 from dfs_core.gateway.s3.server import S3Gateway
 from dfs_core.limits import KIB, MIB, SPOOL_PIECE_BYTES, STALLED_AFTER_S
-from dfs_core.model.block_matching import Copy
+from dfs_core.model.content.block_matching import Copy
 from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files import recent_content, spool
 from dfs_core.server.files import transfer_places

@@ -47,7 +47,7 @@ from dfs_core.limits import (
     PAGE_CHUNKS_MAX,
     PARTS_MAX,
 )
-from dfs_core.model.chunking import check_chunk_bytes, check_range, chunk_count, chunk_length, chunk_spans
+from dfs_core.model.content.chunking import check_chunk_bytes, check_range, chunk_count, chunk_length, chunk_spans
 
 _COUNT = struct.Struct(">H")
 _RUN = struct.Struct(">HQI")

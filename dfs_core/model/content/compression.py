@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 from dfs_core.errors import IntegrityError
 from dfs_core.limits import CHUNK_BASES_MAX, CHUNK_BYTES_MAX, KIB, TAIL_BYTES_MIN
-from dfs_core.model.chunking import padded_size
+from dfs_core.model.content.chunking import padded_size
 from dfs_core.util.zstd import zstd
 
 Bytes = bytes | bytearray | memoryview

@@ -1,0 +1,1 @@
+"""How the content of a file becomes chunks: splitting, compression, deltas, and the manifest that lists them."""
