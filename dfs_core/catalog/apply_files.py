@@ -61,10 +61,10 @@ from dfs_core.model.copies.layout import (
     LEVEL_PLANNED_PURGES,
     LEVEL_S3,
 )
-from dfs_core.model.file_history import FileHistory, Move, changed_text, expired, locked_text
+from dfs_core.model.history.file_history import FileHistory, Move, changed_text, expired, locked_text
+from dfs_core.model.history.version_retention import Policy
 from dfs_core.model.ids import NodeId, VersionId, check_key, is_hidden, split_addresses
 from dfs_core.model.settings import SETTINGS
-from dfs_core.model.version_retention import Policy
 
 ADDRESS_BYTES = 32
 PAGES_MAX = FILE_BYTES_MAX // (CHUNK_BYTES_MIN * PAGE_CHUNKS_MAX)

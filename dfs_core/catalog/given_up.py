@@ -18,7 +18,7 @@ from dfs_core.catalog.untrusted_snapshot import LostKey, lost_keys
 from dfs_core.db.connection import fsync_directory
 from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
-from dfs_core.model.file_version import VersionsLost
+from dfs_core.model.history.file_version import VersionsLost
 from dfs_core.model.ids import NodeId
 
 _log = logging.getLogger(__name__)

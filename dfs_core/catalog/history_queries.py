@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from dfs_core.catalog.moves import AGE_COLUMNS, NEWEST, Moves, version_age
 from dfs_core.db.connection import SqliteConnection
-from dfs_core.model.file_history import FileHistory, Move, Stretch
-from dfs_core.model.version_retention import VersionAge
+from dfs_core.model.history.file_history import FileHistory, Move, Stretch
+from dfs_core.model.history.version_retention import VersionAge
 
 
 class HistoryRow(NamedTuple):

@@ -1,6 +1,6 @@
 """The table `move`, which links the old and the new key of each move, and the queries that follow these links.
 
-`model/file_history.py` explains files and stretches. A link exists exactly as long as the tombstone of its move, and
+`model/history/file_history.py` explains files and stretches. A link exists exactly as long as the tombstone of its move, and
 always leads to a higher version number, so that following links ends. A catalog below LEVEL_MOVES has no such table.
 """
 
@@ -13,8 +13,8 @@ from typing import Any
 from dfs_core.catalog.listing import key_range
 from dfs_core.catalog.schema import MOVE, Rows
 from dfs_core.db.connection import Cursor, SqliteConnection
-from dfs_core.model.file_history import FileHistory, Move, Stretch
-from dfs_core.model.version_retention import VersionAge
+from dfs_core.model.history.file_history import FileHistory, Move, Stretch
+from dfs_core.model.history.version_retention import VersionAge
 
 NEWEST = 2**63 - 1  # above every version number
 

@@ -24,7 +24,7 @@ from dfs_core.db.connection import SqliteConnection, attach, copy_content, trans
 from dfs_core.db.portable import portable_path
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import IntegrityError
-from dfs_core.model.file_version import VersionsLost
+from dfs_core.model.history.file_version import VersionsLost
 from dfs_core.model.ids import UPLOADS
 
 _LEGACY_INDEX = "CREATE INDEX version_by_content ON version (content_token, number) WHERE removed = 0"

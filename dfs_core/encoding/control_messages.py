@@ -17,7 +17,7 @@ from dfs_core.encoding.space_messages import DataSize, HeldHere, Reservation, Ro
 from dfs_core.model.audit.health_finding import HealthFinding
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport
-from dfs_core.model.file_version import VersionsLost
+from dfs_core.model.history.file_version import VersionsLost
 from dfs_core.model.shared_address import SharedAddress
 from dfs_core.problems.problem import Problem
 from dfs_core.util.traffic_meter import ClientTraffic

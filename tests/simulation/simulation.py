@@ -31,7 +31,7 @@ from dfs_core.limits import (
 )
 from dfs_core.model.copies.layout import LEVEL_COMPRESSION
 from dfs_core.model.copies.placement import holders
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.reader import FileReader, OpenVersion

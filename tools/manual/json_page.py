@@ -68,7 +68,7 @@ from dfs_core.local.queued_jobs import Job
 from dfs_core.model.autolock_assessment import Exposure, PowerCut
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport
-from dfs_core.model.file_version import VersionsLost
+from dfs_core.model.history.file_version import VersionsLost
 from dfs_core.model.shared_address import SharedAddress, SharedAuthority
 from dfs_core.model.space_account import SpaceAccount
 from dfs_core.problems.problem import Problem, Remedy

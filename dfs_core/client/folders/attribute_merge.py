@@ -17,7 +17,7 @@ from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files.found_files import Found, PackedStat, has_mtime, mtime_of
 from dfs_core.client.tree import FOLDER_MODE
-from dfs_core.model.file_version import stored_mode
+from dfs_core.model.history.file_version import stored_mode
 
 _FILE_MODE = 0o644
 

@@ -21,7 +21,7 @@ from dfs_core.errors import (
     FileUnusable,
 )
 from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB
-from dfs_core.model.file_version import stored_mode
+from dfs_core.model.history.file_version import stored_mode
 
 _UNSIZED_READS_MAX = 10_000
 _HASH_SECTION_BYTES = 16 * CLIENT_BLOCK_BYTES  # hashed in one call of a thread, which cannot be cancelled

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 
 from dfs_core.errors import ChunksCondemned, NotEnoughCopies
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import Address, is_hidden, split_addresses
 from dfs_core.problems.advice import FOLLOW_HEALTH, explained
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies

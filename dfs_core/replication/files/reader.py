@@ -35,7 +35,7 @@ from dfs_core.limits import CHUNK_BASES_MAX, DOWNLOADS_HELD_BYTES, DOWNLOADS_WOR
 from dfs_core.model.content.chunking import check_range
 from dfs_core.model.content.compression import decompress
 from dfs_core.model.content.manifest import ChunkRef, Head, Page, check_lengths, decode_head, decode_page
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
 from dfs_core.problems.advice import Explanation
 from dfs_core.replication.chunks.transfer_limits import WindowSizes

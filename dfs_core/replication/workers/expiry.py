@@ -18,7 +18,7 @@ from dfs_core.catalog.query import ClusterInfo
 from dfs_core.encoding.commands import AnyCommand, Expire, Outcome, Remove, RevokeAccess
 from dfs_core.errors import StoreFull
 from dfs_core.limits import PARTS_KEPT_MS
-from dfs_core.model.version_retention import Policy
+from dfs_core.model.history.version_retention import Policy
 from dfs_core.replication.files.link_reader import LinkReader
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext

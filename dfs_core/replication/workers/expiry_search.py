@@ -21,8 +21,8 @@ import msgspec
 
 from dfs_core.catalog.history_queries import RowPosition
 from dfs_core.limits import EXPIRE_VERSIONS_MAX
-from dfs_core.model.file_history import FileHistory, deletable, names_kept_after
-from dfs_core.model.version_retention import Policy
+from dfs_core.model.history.file_history import FileHistory, deletable, names_kept_after
+from dfs_core.model.history.version_retention import Policy
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import cached_property
 
-from dfs_core.model.file_history import FileHistory
+from dfs_core.model.history.file_history import FileHistory
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.model.s3_versioning import visible
 from dfs_core.replication.files.reader import FileReader

@@ -34,7 +34,7 @@ from dfs_core.encoding.message_base import Done
 from dfs_core.errors import DfsError, FileChanged, InvalidInput, Refused
 from dfs_core.limits import BATCH_BYTES_MAX, CLIENT_BLOCK_BYTES, KIB, MIB, SMALL_FILES_MAX
 from dfs_core.model.content.block_matching import BlockLayout, sign
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files.batch_reader import read_opened_batch
 from dfs_core.replication.files.batch_writer import BATCHED_FILE_BYTES_MAX

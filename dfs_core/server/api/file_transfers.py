@@ -64,7 +64,7 @@ from dfs_core.limits import (
 from dfs_core.model.content.chunking import check_range
 from dfs_core.model.content.manifest import Attributes, attributes_of
 from dfs_core.model.copies.layout import LEVEL_S3
-from dfs_core.model.file_version import stored_mode
+from dfs_core.model.history.file_version import stored_mode
 from dfs_core.model.ids import FOLDER_PART, UPLOADS, NodeId, VersionId, check_key, is_hidden
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.batch_reader import WholeFile, read_batch, read_opened_batch

@@ -44,7 +44,7 @@ from dfs_core.limits import (
     LIST_PAGE_MAX,
     MESSAGE_BYTES_MAX,
 )
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import (
     FOLDER_PART,
     UPLOADS,

@@ -20,7 +20,7 @@ from dfs_core.errors import InvalidInput, Refused, VersionNotFound
 from dfs_core.limits import PARTS_MAX
 from dfs_core.model.content.manifest import attributes_of
 from dfs_core.model.copies.layout import LEVEL_OBJECT_LOCK, LEVEL_S3
-from dfs_core.model.file_version import stored_mode
+from dfs_core.model.history.file_version import stored_mode
 from dfs_core.model.ids import VersionId, check_key
 from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter, UploadRequest

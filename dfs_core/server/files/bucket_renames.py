@@ -16,7 +16,7 @@ from dfs_core.errors import Refused, VersionChanged
 from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.content.manifest import attributes_of
 from dfs_core.model.copies.layout import LEVEL_OBJECT_LOCK
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, VersionId
 from dfs_core.model.s3_versioning import visible
 from dfs_core.replication.files.reader import FileReader

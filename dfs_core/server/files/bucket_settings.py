@@ -39,7 +39,7 @@ from dfs_core.model.bucket_settings import (
     is_setting,
     settings_in,
 )
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, is_hidden
 from dfs_core.model.locked_version import LockedVersion
 from dfs_core.model.s3_versioning import CREATED, DOCUMENT

@@ -21,7 +21,7 @@ from dfs_core.limits import (
 )
 from dfs_core.model.content.manifest import Attributes, Head
 from dfs_core.model.copies.placement import holders
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import (
     Address,
     NodeId,

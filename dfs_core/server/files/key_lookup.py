@@ -11,7 +11,7 @@ from dfs_core.limits import (
     METADATA_OPS_IN_FLIGHT,
 )
 from dfs_core.model.content.manifest import Head
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import (
     check_key,
     normal_forms,

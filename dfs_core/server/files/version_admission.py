@@ -27,7 +27,7 @@ from dfs_core.model.conflict_mark import original_name
 from dfs_core.model.content.manifest import attributes_of
 from dfs_core.model.copies.layout import LEVEL_LOCKED_COMMITS
 from dfs_core.model.default_retention import NO_RETENTION, default_lock
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, is_hidden
 from dfs_core.model.object_acl import attributes_of_copy, attributes_of_upload
 from dfs_core.model.s3_versioning import CREATED, STANDS_FOR

@@ -14,7 +14,7 @@ from dfs_core.catalog.apply_context import ApplyResult, KeyChanged, MembersChang
 from dfs_core.encoding.control_messages import EventsDropped, KeyEntry
 from dfs_core.encoding.control_messages import KeyChanged as KeyChangedEvent
 from dfs_core.limits import EVENTS_PENDING_MAX
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import is_hidden
 from dfs_core.replication.log.member_list import members_in
 from dfs_core.replication.log.node_context import FullContext

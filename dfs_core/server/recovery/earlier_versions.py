@@ -24,7 +24,7 @@ from dfs_core.crypto.seal import open_manifest_part, seal_manifest_part
 from dfs_core.encoding.commands import Commit
 from dfs_core.errors import DfsError
 from dfs_core.limits import ASK_CHUNKS_MAX
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import VersionId
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshot, VaultSnapshots
 

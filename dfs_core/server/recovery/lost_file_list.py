@@ -19,7 +19,7 @@ from dfs_core.catalog.apply_rollback import VERSIONS_SKIPPED_MIN
 from dfs_core.catalog.given_up import files_only_in, vault_of, versions_only_in
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.errors import DfsError, StoreError
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.server.databases.db_repair import CATALOG_NAME
 

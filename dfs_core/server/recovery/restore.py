@@ -78,7 +78,7 @@ from dfs_core.limits import ASK_CHUNKS_MAX, FILE_BYTES_MAX, SNAPSHOTS_KEPT
 from dfs_core.model.consensus.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
 from dfs_core.model.content.manifest import SECRET_BYTES
 from dfs_core.model.copies.layout import FEATURE_LEVEL, Layout
-from dfs_core.model.file_version import Version
+from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import Address, NodeId, is_hidden
 from dfs_core.model.members.member import check_listen, check_zone
 from dfs_core.replication.files.reader import ChunkSource, FileReader

@@ -3,9 +3,9 @@
 import pytest
 
 from dfs_core.encoding.commands import EndVersion, Expire, LockVersion, Recount, SecretEpoch, SetCopies, SetSetting
-from dfs_core.model.file_history import deletable, names_kept_after
+from dfs_core.model.history.file_history import deletable, names_kept_after
+from dfs_core.model.history.version_retention import RECENT_VERSIONS_MAX, Policy
 from dfs_core.model.ids import FOLDER_PART, UPLOADS
-from dfs_core.model.version_retention import RECENT_VERSIONS_MAX, Policy
 
 MINUTE = 60_000
 

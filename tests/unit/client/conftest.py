@@ -15,7 +15,7 @@ from dfs_core.client.folders.plan import ignore_file_saves
 from dfs_core.client.folders.store import leaving_base
 from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR, Walked, needs_entry, walk
 from dfs_core.encoding.control_messages import FileFollows, SmallFile
-from dfs_core.model.file_version import stored_mode
+from dfs_core.model.history.file_version import stored_mode
 from dfs_core.transport.fd_passing import PassedFiles
 from tests.world import own_world, world, world_of_file
 

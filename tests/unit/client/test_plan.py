@@ -12,7 +12,7 @@ from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import SyncAction, decide
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files.found_files import Found
-from dfs_core.model.file_version import VersionsLost
+from dfs_core.model.history.file_version import VersionsLost
 
 LOST, GIVEN_UP = VersionsLost(6, 8, 5), VersionsLost(6, 8, 0)  # by a restored cluster, and by its owner's choice
 UP, DOWN, BOTH = Direction.UP, Direction.DOWN, Direction.BOTH

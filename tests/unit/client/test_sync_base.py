@@ -10,7 +10,7 @@ import pytest
 
 from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
-from dfs_core.model.file_version import VersionsLost
+from dfs_core.model.history.file_version import VersionsLost
 
 ROW = SyncBaseEntry(7, 5, 1, 2, 0o100644, shared=True, inode=9)
 

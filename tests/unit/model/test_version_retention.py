@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dfs_core.model import file_history
+from dfs_core.model.history import file_history
+from dfs_core.model.history.version_retention import THINNED_ABOVE, Policy, VersionAge, deletable, expired
 from dfs_core.model.settings import SETTINGS
-from dfs_core.model.version_retention import THINNED_ABOVE, Policy, VersionAge, deletable, expired
 
 DAY = 86_400_000
 POLICY = Policy(versions=10, age_ms=30 * DAY, removed_ms=30 * DAY)

@@ -13,9 +13,9 @@ from dfs_core.catalog.schema import open_catalog
 from dfs_core.encoding.commands import LiftHold, Remove
 from dfs_core.encoding.space_messages import ErasePurged
 from dfs_core.limits import KIB
+from dfs_core.model.history.version_retention import Policy
 from dfs_core.model.ids import UPLOADS, Address, split_addresses
 from dfs_core.model.settings import SETTINGS
-from dfs_core.model.version_retention import Policy
 from dfs_core.replication.workers import expiry, snapshot_base
 from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker
 from dfs_core.replication.workers.expiry_search import SearchState

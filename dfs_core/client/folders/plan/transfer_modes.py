@@ -7,7 +7,7 @@ import stat
 from dfs_core.client.folders.attribute_merge import merge_modes, mode_to_record, with_usual_mode
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Step, StepModes
-from dfs_core.model.file_version import stored_mode
+from dfs_core.model.history.file_version import stored_mode
 
 
 def with_upload_mode(seen: Observation, step: Step) -> Step:

@@ -14,7 +14,7 @@ from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found, has_mtime, mtime_of
 from dfs_core.client.local_files.symlink_following import stat_followed
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
-from dfs_core.model.file_version import stored_mode
+from dfs_core.model.history.file_version import stored_mode
 
 _TICK_S = 2  # the coarsest resolution of file times
 

@@ -34,7 +34,7 @@ from dfs_core.disk import presence
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.encoding.sync_checkpoint_messages import BASE_ID_BYTES
 from dfs_core.errors import FileUnusable
-from dfs_core.model.file_version import VersionsLost
+from dfs_core.model.history.file_version import VersionsLost
 from dfs_core.problems.advice import WRITABLE, explained, with_advice
 
 _FOLDER = "sync"

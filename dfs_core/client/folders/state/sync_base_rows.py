@@ -8,7 +8,7 @@ from typing import NamedTuple
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, KnownFile
 from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.model.file_version import VersionsLost, stored_mode
+from dfs_core.model.history.file_version import VersionsLost, stored_mode
 
 # Markers that are stored in place of a ctime:
 EXCLUDED_NS = -2  # like UNKNOWN_NS, because the file was excluded at the last run

@@ -39,7 +39,7 @@ from dfs_core.client.tree import STATE_DIR
 from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileChanged, FileUnusable
 from dfs_core.limits import CLIENT_BLOCK_BYTES
-from dfs_core.model.file_version import stored_mode
+from dfs_core.model.history.file_version import stored_mode
 from dfs_core.paths import home
 
 _RETRY_S = (0.0, 0.01, 0.05, 0.1, 0.3)

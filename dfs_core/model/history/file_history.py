@@ -16,8 +16,8 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import dropwhile
 from typing import NamedTuple
 
-from dfs_core.model import version_retention
-from dfs_core.model.version_retention import THINNED_ABOVE, Policy, Restore, VersionAge
+from dfs_core.model.history import version_retention
+from dfs_core.model.history.version_retention import THINNED_ABOVE, Policy, Restore, VersionAge
 
 
 class Move(NamedTuple):
