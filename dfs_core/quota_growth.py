@@ -19,8 +19,8 @@ from collections.abc import Callable, Iterator, Mapping
 
 from dfs_core.errors import QuotaExceeded
 from dfs_core.limits import KIB, MIB
-from dfs_core.model.quotas import Quota, Quotas, RecentSizes, enclosing, is_same_folder
-from dfs_core.model.working_files import is_editors_file, is_restic_index, is_restic_lock
+from dfs_core.model.space.quotas import Quota, Quotas, RecentSizes, enclosing, is_same_folder
+from dfs_core.model.space.working_files import is_editors_file, is_restic_index, is_restic_lock
 from dfs_core.problems.advice import explained
 from dfs_core.util.format import command_line, format_size, suggest
 

@@ -123,7 +123,7 @@ from dfs_core.limits import MIB
 from dfs_core.model.consensus.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry, SnapshotPlace
 from dfs_core.model.copies.layout import LEVEL_HEAD_ROWID, LEVEL_INDEXES
 from dfs_core.model.ids import PARTITION_COUNT, is_hidden
-from dfs_core.model.quotas import Quotas
+from dfs_core.model.space.quotas import Quotas
 
 __all__ = ["Applier", "ApplyResult", "LogMoment"]
 

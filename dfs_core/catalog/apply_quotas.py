@@ -11,7 +11,7 @@ from dfs_core.catalog.schema import Rows
 from dfs_core.encoding.commands import Outcome, SetQuota
 from dfs_core.model.copies.layout import LEVEL_QUOTAS
 from dfs_core.model.ids import check_key, is_hidden
-from dfs_core.model.quotas import QUOTA_BYTES_MAX, Quota, enclosing
+from dfs_core.model.space.quotas import QUOTA_BYTES_MAX, Quota, enclosing
 
 
 def set_quota(context: ApplyContext, command: SetQuota) -> Outcome:

@@ -6,7 +6,7 @@ from contextlib import closing
 
 from dfs_core.catalog.moves import NEWEST, Moves
 from dfs_core.db.connection import SqliteConnection
-from dfs_core.model.quotas import RecentSizes
+from dfs_core.model.space.quotas import RecentSizes
 
 _NAMES_MAX = 16  # earlier names of one file
 

@@ -35,7 +35,7 @@ from dfs_core.model.copies.layout import (
     LEVEL_SHARED_ADDRESS,
 )
 from dfs_core.model.ids import FOLDER_PART, partition_of
-from dfs_core.model.quotas import Quota
+from dfs_core.model.space.quotas import Quota
 
 MARKER = int.from_bytes(b"dfsC", "big")
 

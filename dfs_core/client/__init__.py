@@ -145,7 +145,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     )
     from dfs_core.client.texts.problem_list import problems_of as problems_of
     from dfs_core.model.audit.health_finding import HealthFinding as HealthFinding, findings_of as findings_of
-    from dfs_core.model.space_account import SpaceAccount as SpaceAccount
+    from dfs_core.model.space.space_account import SpaceAccount as SpaceAccount
     from dfs_core.encoding.trash_messages import (
         DeletedEntry as DeletedEntry,
         DeletedPage as DeletedPage,
@@ -235,7 +235,7 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFolder FreeableFound",
     "dfs_core.model.audit.health_finding": "HealthFinding findings_of",
     "dfs_core.client.texts.problem_list": "problems_of",
-    "dfs_core.model.space_account": "SpaceAccount",
+    "dfs_core.model.space.space_account": "SpaceAccount",
     "dfs_core.encoding.trash_messages": "DeletedEntry DeletedPage PlannedRemoval RemovalPage",
     "dfs_core.errors": (
         "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere FileUnusable "

@@ -18,7 +18,7 @@ from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.machine.node_record import DEFAULT_SERVICE
 from dfs_core.machine.rejection_mark import why_rejected
 from dfs_core.machine.system_node import system_node_in
-from dfs_core.model.fullness import is_full
+from dfs_core.model.space.fullness import is_full
 from dfs_core.paths import local_cluster_of
 from dfs_core.problems import machine_kinds as kinds
 from dfs_core.problems import suggestion_kinds

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from dfs_core.encoding.message_base import CLIENTS, FULL, NODES, ClientRequest, Done, Message
-from dfs_core.model.space_account import SpaceAccount
+from dfs_core.model.space.space_account import SpaceAccount
 
 
 class HeldHere(msgspec.Struct, frozen=True):

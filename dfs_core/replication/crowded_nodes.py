@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.limits import RESERVE_FILE_BYTES
-from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import NodeId
+from dfs_core.model.space.fullness import is_full
 
 _DISPLACED_PART = 10  # other data is named as the cause if it takes more than a tenth of a full node's capacity
 

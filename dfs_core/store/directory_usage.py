@@ -1,4 +1,4 @@
-"""Measure the disk space that the files of a data directory use, for the space account (`model/space_account.py`).
+"""Measure the disk space that the files of a data directory use, for the space account (`model/space/space_account.py`).
 
 The chunk store counts the directories of chunk files, and the content of packs. This module measures everything else.
 """
@@ -12,7 +12,7 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
-from dfs_core.model.space_account import METADATA, OTHER, RESERVE_FILE
+from dfs_core.model.space.space_account import METADATA, OTHER, RESERVE_FILE
 from dfs_core.store.data_dir import PACKS_NAME
 from dfs_core.store.durable_io import RESERVE_NAME
 from dfs_core.store.pack_format import ID_BYTES

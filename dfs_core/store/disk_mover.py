@@ -14,8 +14,8 @@ from itertools import islice, takewhile
 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import MIB
-from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import PARTITION_COUNT, Address
+from dfs_core.model.space.fullness import is_full
 from dfs_core.store.base import intact
 from dfs_core.store.multi_disk_store import MultiDiskStore
 from dfs_core.store.node_disk import DiskStore, NodeDisk

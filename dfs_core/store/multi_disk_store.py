@@ -23,8 +23,8 @@ from blake3 import blake3
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import PACKED_BYTES_MAX
 from dfs_core.model.copies.disk_placement import disk_rank
-from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import PARTITION_COUNT, Address
+from dfs_core.model.space.fullness import is_full
 from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage, size_of
 from dfs_core.store.node_disk import DiskLost, NodeDisk
 

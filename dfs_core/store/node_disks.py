@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import InvalidInput, NotFound, Refused, StoreError
 from dfs_core.model.disk_report import DISKS_MAX, DiskReport
-from dfs_core.model.fullness import is_full
+from dfs_core.model.space.fullness import is_full
 from dfs_core.model.storage_state import FULL, HUNG_S, TICK_S, WORKING
 from dfs_core.problems.advice import ADD_DISK, with_advice
 from dfs_core.store import disk_list

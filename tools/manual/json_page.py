@@ -70,7 +70,7 @@ from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.history.file_version import VersionsLost
 from dfs_core.model.shared_address import SharedAddress, SharedAuthority
-from dfs_core.model.space_account import SpaceAccount
+from dfs_core.model.space.space_account import SpaceAccount
 from dfs_core.problems.problem import Problem, Remedy
 from dfs_core.s3_import.minio_users import AccountOutcome
 from tools.manual.json_fields import COMMON, MEANINGS_OF_FIELDS

@@ -30,7 +30,7 @@ from dfs_core.client.texts.space_text import (
 )
 from dfs_core.errors import Refused
 from dfs_core.model.members.member import require_permission
-from dfs_core.model.space_account import HISTORY_KINDS, check_kinds_of_folder
+from dfs_core.model.space.space_account import HISTORY_KINDS, check_kinds_of_folder
 from dfs_core.util.format import escaped, format_size
 from dfs_core.util.sudo import with_sudo
 

@@ -62,8 +62,8 @@ from dfs_core.model.access_key_names import key_to_revoke
 from dfs_core.model.access_rules import BucketScope, KeyPolicy, KeyStatement, parse_bucket
 from dfs_core.model.expected_backups import check_expectation
 from dfs_core.model.ids import as_list, check_key
-from dfs_core.model.quotas import QUOTA_BYTES_MAX
 from dfs_core.model.shared_address import SharedAddress, checked_address
+from dfs_core.model.space.quotas import QUOTA_BYTES_MAX
 
 if TYPE_CHECKING:
     from datetime import datetime

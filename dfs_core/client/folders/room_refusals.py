@@ -10,7 +10,7 @@ from __future__ import annotations
 import bisect
 
 from dfs_core.errors import NotEnoughCopies, QuotaExceeded
-from dfs_core.model.quotas import Quota, enclosing
+from dfs_core.model.space.quotas import Quota, enclosing
 from dfs_core.problems.advice import FOLLOW_HEALTH, explained
 from dfs_core.util.format import format_size
 

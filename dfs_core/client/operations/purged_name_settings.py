@@ -19,7 +19,7 @@ from dfs_core.errors import DfsError, KeyNotFound
 from dfs_core.model.access_rules import POLICY, BucketScope
 from dfs_core.model.ids import to_nfc
 from dfs_core.model.s3_versioning import DOCUMENT
-from dfs_core.model.space_account import HISTORY_KINDS
+from dfs_core.model.space.space_account import HISTORY_KINDS
 from dfs_core.model.stored_policy import POLICY_RULES, SIMPLE_POLICY, policy_of, resources_of
 from dfs_core.util.format import command_line, counted, suggest
 

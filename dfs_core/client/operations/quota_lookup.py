@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dfs_core.errors import NotFound
-from dfs_core.model.quotas import Quota, Quotas
+from dfs_core.model.space.quotas import Quota, Quotas
 from dfs_core.quota_growth import RECENT_S
 
 if TYPE_CHECKING:

@@ -6,8 +6,8 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.client.texts.change_preview_text import FREEABLE, HARMLESS
-from dfs_core.model.folder_history import is_inside
-from dfs_core.model.space_account import (
+from dfs_core.model.space.folder_history import is_inside
+from dfs_core.model.space.space_account import (
     CATEGORIES,
     CURRENT,
     DEAD,

@@ -22,7 +22,7 @@ from dfs_core.gateway.drive.files import Files, Item
 from dfs_core.gateway.drive.paths import parent_of
 from dfs_core.gateway.s3.errors import FULL_HEADER, S3Error
 from dfs_core.gateway.s3.request import page_of
-from dfs_core.model.quotas import RecentSizes, at_or_below, enclosing
+from dfs_core.model.space.quotas import RecentSizes, at_or_below, enclosing
 from dfs_core.quota_growth import Growth
 
 _FOLDER_MODE = 0o755

@@ -6,7 +6,7 @@ import time
 
 from dfs_core.client.operations.quota_lookup import quotas_by_folder
 from dfs_core.gateway.drive.files import Files
-from dfs_core.model.quotas import Quotas, enclosing
+from dfs_core.model.space.quotas import Quotas, enclosing
 
 SPACE_TTL_S = 30.0
 

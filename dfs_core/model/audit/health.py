@@ -34,10 +34,10 @@ from dfs_core.model.audit.replacement_advice import add_instead_of, replace_abse
 from dfs_core.model.audit.single_copies import single_copy_suggestions
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
-from dfs_core.model.fullness import why_full
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
 from dfs_core.model.members.member import Member
 from dfs_core.model.receipt import Receipt
+from dfs_core.model.space.fullness import why_full
 from dfs_core.model.storage_state import WHY_SLOW, Storage
 from dfs_core.problems import health_kinds as kinds
 from dfs_core.problems.advice import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from dfs_core.encoding.peer_messages import NodeReport
-from dfs_core.model.fullness import has_room, is_full
 from dfs_core.model.ids import NodeId
+from dfs_core.model.space.fullness import has_room, is_full
 from dfs_core.replication.crowded_nodes import crowded_nodes
 
 

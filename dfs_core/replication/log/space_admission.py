@@ -22,8 +22,8 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NO_ROOM, NotEnoughCopies
 from dfs_core.limits import REPORT_LAG_S
 from dfs_core.model.audit.health import space_advice
-from dfs_core.model.fullness import has_room
 from dfs_core.model.ids import Address, NodeId, is_hidden
+from dfs_core.model.space.fullness import has_room
 from dfs_core.problems.advice import FREE_DISK, USE_ANOTHER_NODE, explained
 from dfs_core.problems.cluster_kinds import LOG_FULL
 from dfs_core.problems.name_lists import some_names

@@ -35,9 +35,9 @@ from dfs_core.limits import (
     SNAPSHOTS_KEPT,
 )
 from dfs_core.model.copies.layout import LEVEL_LOG_SEGMENTS
-from dfs_core.model.fullness import has_room, log_room
 from dfs_core.model.ids import Address, NodeId, VersionId
 from dfs_core.model.snapshot_note import SnapshotNote
+from dfs_core.model.space.fullness import has_room, log_room
 from dfs_core.problems.advice import MAKE_SPACE, explained
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest

@@ -20,9 +20,9 @@ from dfs_core.model.audit.health import NO_EXPECTED_COPIES, ExpectedCopies, expe
 from dfs_core.model.audit.partition_audit import audit_partition
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
-from dfs_core.model.folder_history import FolderSums
 from dfs_core.model.ids import PARTITION_COUNT, NodeId, partition_bounds, partition_of, runs_of
-from dfs_core.model.space_account import IN_CURRENT_FILE, ORPHAN, UNFINISHED, ChunkTally, ChunkUse
+from dfs_core.model.space.folder_history import FolderSums
+from dfs_core.model.space.space_account import IN_CURRENT_FILE, ORPHAN, UNFINISHED, ChunkTally, ChunkUse
 from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.server.maintenance.reclaimable import NoncurrentChunks, Reclaimable

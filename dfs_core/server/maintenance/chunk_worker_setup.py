@@ -15,8 +15,8 @@ from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
 from dfs_core.model.audit.count_basis import CountBasis
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.disk_report import are_all_lost
-from dfs_core.model.fullness import snapshot_room
 from dfs_core.model.ids import Address, NodeId
+from dfs_core.model.space.fullness import snapshot_room
 from dfs_core.model.storage_state import FAILED
 from dfs_core.problems.advice import Explanation
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from dfs_core.errors import StoreError
 from dfs_core.model.disk_report import are_all_lost
-from dfs_core.model.fullness import is_full
+from dfs_core.model.space.fullness import is_full
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.node_info import NodeInfo
@@ -23,7 +23,7 @@ class DiskSpaceMonitor:
     """Monitor the free space for chunks, and report when the disk fills up or has space again.
 
     A full disk does not stop the node: new chunks go to other nodes, and the log uses the reserve
-    (`model/fullness.py`). When space returns, missing copies are fetched without waiting for their backoff.
+    (`model/space/fullness.py`). When space returns, missing copies are fetched without waiting for their backoff.
     """
 
     def __init__(

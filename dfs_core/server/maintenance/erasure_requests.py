@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from dfs_core.encoding.space_messages import ErasePurged, ErasureKnown, FreeableFound
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
-from dfs_core.model.space_account import DELETED
+from dfs_core.model.space.space_account import DELETED
 from dfs_core.problems.advice import UPGRADE, it, with_advice
 from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext

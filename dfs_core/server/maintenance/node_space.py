@@ -1,4 +1,4 @@
-"""Measure the part of the space account (`model/space_account.py`) that a node knows without a catalog."""
+"""Measure the part of the space account (`model/space/space_account.py`) that a node knows without a catalog."""
 
 from __future__ import annotations
 
@@ -10,7 +10,16 @@ from dfs_core.db.unused_space import UnusedBytes
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import AskNodeSpace, NodeSpaceKnown
 from dfs_core.errors import StoreError
-from dfs_core.model.space_account import DEAD, HELD, METADATA, OTHER, UNLISTED, UNUSED_PAGES, SpaceAccount, in_order
+from dfs_core.model.space.space_account import (
+    DEAD,
+    HELD,
+    METADATA,
+    OTHER,
+    UNLISTED,
+    UNUSED_PAGES,
+    SpaceAccount,
+    in_order,
+)
 from dfs_core.server.dispatch import answers
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.node_info import NodeInfo

@@ -16,7 +16,7 @@ from dfs_core.encoding.space_messages import CompactPacks, ErasePurged, Freeable
 from dfs_core.errors import InvalidInput, PeerTooOld, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.copies.layout import LEVEL_S3
-from dfs_core.model.space_account import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS, check_kinds_of_folder
+from dfs_core.model.space.space_account import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS, check_kinds_of_folder
 from dfs_core.replication.chunks.condemnation import ID_BYTES
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.feature_level import FeatureLevels

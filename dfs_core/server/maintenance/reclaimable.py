@@ -8,10 +8,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from dfs_core.model.folder_history import FolderSums, common_folder, is_inside, listed_folder
 from dfs_core.model.history.file_history import FileHistory, moved_copies
 from dfs_core.model.ids import PARTITION_COUNT, is_hidden, partition_of, split_addresses, to_nfc
-from dfs_core.model.space_account import ORPHAN, REMOVED, SNAPSHOTS, UNFINISHED, VERSIONS, ChunkUse
+from dfs_core.model.space.folder_history import FolderSums, common_folder, is_inside, listed_folder
+from dfs_core.model.space.space_account import ORPHAN, REMOVED, SNAPSHOTS, UNFINISHED, VERSIONS, ChunkUse
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 

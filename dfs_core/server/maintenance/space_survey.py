@@ -1,4 +1,4 @@
-"""Measure the space account of every node (`model/space_account.py`), and what `dfs-core free` can reclaim.
+"""Measure the space account of every node (`model/space/space_account.py`), and what `dfs-core free` can reclaim.
 
 The survey reads all old versions, and lists the partitions that differ, so it runs only on request. It needs no
 majority.
@@ -32,7 +32,7 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import MIB, PARTS_KEPT_MS
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.members.member import Member
-from dfs_core.model.space_account import (
+from dfs_core.model.space.space_account import (
     COPIES,
     DEAD,
     DELETED,

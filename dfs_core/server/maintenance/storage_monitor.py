@@ -13,7 +13,7 @@ from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import KIB
-from dfs_core.model.fullness import is_full, why_full
+from dfs_core.model.space.fullness import is_full, why_full
 from dfs_core.model.storage_state import FAILED, FAILED_CHUNKS, SLOW, TICK_S
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.node_info import NodeInfo

@@ -16,8 +16,8 @@ from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
 from dfs_core.encoding.peer_messages import Arrival, ArrivalsTold, AskArrivals
 from dfs_core.errors import ConfigError, NotAllowed, StoreError
 from dfs_core.limits import ARRIVALS_MAX
-from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import Address
+from dfs_core.model.space.fullness import is_full
 from dfs_core.problems import node_kinds
 from dfs_core.problems.advice import ADD_VAULT, CHECK_DELETION, FIT_CAPACITY, HOLD, SEE_HELD, explained
 from dfs_core.problems.problem import Problem

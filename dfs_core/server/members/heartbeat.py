@@ -27,8 +27,8 @@ from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport
 from dfs_core.errors import DfsError
 from dfs_core.limits import COPIES_DEFAULT, MIB, PING_INTERVAL_S, RESERVE_BYTES_MIN, SHARE_PACKET_S
 from dfs_core.model.disk_report import DiskReport
-from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import NodeId
+from dfs_core.model.space.fullness import is_full
 from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.config import MEMBERS_NAME

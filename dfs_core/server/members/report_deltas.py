@@ -17,7 +17,7 @@ import msgspec
 from dfs_core.encoding.control_messages import Load
 from dfs_core.encoding.peer_messages import NodeReport, ReportDelta, ReportNode, ResendReport, Silence
 from dfs_core.limits import DOWN_AFTER_S, MIB, RESERVE_BYTES_MIN, SHARE_PACKET_S
-from dfs_core.model.fullness import is_full
+from dfs_core.model.space.fullness import is_full
 from dfs_core.transport.link import Link
 
 REPORT_BYTES_MAX = MIB  # after decompression

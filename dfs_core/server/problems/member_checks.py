@@ -9,9 +9,9 @@ from dfs_core.limits import DIAL_BACKOFF_S_MAX, DOWN_AFTER_S, REPORT_LAG_S
 from dfs_core.model.audit.health import rejected_node, space_reasons, vault_of_other_restore
 from dfs_core.model.audit.replacement_advice import replace_absent
 from dfs_core.model.disk_report import are_all_lost
-from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
+from dfs_core.model.space.fullness import is_full
 from dfs_core.problems.advice import FREE_SPACE, START
 from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, LINK_BROKEN, NEARLY_FULL, UNREACHABLE
 from dfs_core.problems.problem import Problem

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dfs_core.model.quotas import Quotas
+from dfs_core.model.space.quotas import Quotas
 from dfs_core.problems.cluster_kinds import QUOTA_NEARLY_FULL
 from dfs_core.problems.problem import Problem
 from dfs_core.quota_growth import DELETE_IN_FOLDER, raising_step

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dfs_core import errors
 from dfs_core.encoding.peer_messages import NodeReport
-from dfs_core.model.fullness import is_full
+from dfs_core.model.space.fullness import is_full
 from dfs_core.model.storage_state import FAILED, MISSING, SLOW
 from dfs_core.problems.node_kinds import TASK_FAILING, TASK_OVERDUE, WORKER_PAUSED
 from dfs_core.problems.problem import ERROR, WARNING, Problem

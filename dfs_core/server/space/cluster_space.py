@@ -14,9 +14,9 @@ from dfs_core.limits import MIB
 from dfs_core.model.copies.capacity import NodeSpace, as_if_empty, estimate_capacity, offered_bytes, storable_bytes
 from dfs_core.model.copies.copy_shortage import shortages
 from dfs_core.model.copies.layout import Layout
-from dfs_core.model.fullness import full_below, largest_chunk_bytes
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
+from dfs_core.model.space.fullness import full_below, largest_chunk_bytes
 
 Reports = Mapping[NodeId, NodeReport]
 

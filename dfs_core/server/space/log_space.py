@@ -26,7 +26,7 @@ from dfs_core.db.unused_space import UnusedBytes
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreError
 from dfs_core.limits import KIB, MIB
-from dfs_core.model.fullness import log_room
+from dfs_core.model.space.fullness import log_room
 from dfs_core.replication.log.compaction import KEPT_BYTES_MIN, LogCompactor
 from dfs_core.store.base import reserve_bytes
 from dfs_core.util.task_record import TaskRecord

@@ -15,7 +15,7 @@ from blake3 import blake3
 from msgspec.structs import replace
 
 from dfs_core.catalog.apply_context import ApplyResult
-from dfs_core.model.quotas import Quota, Quotas
+from dfs_core.model.space.quotas import Quota, Quotas
 from dfs_core.quota_growth import RECENT_S, ceiling_bytes
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState

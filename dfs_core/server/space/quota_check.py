@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from dfs_core.model.quotas import Quotas, RecentSizes, enclosing
+from dfs_core.model.space.quotas import Quotas, RecentSizes, enclosing
 from dfs_core.quota_growth import RECENT_S, Ceiling, Growth
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.log.node_context import FullContext

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from dfs_core.catalog.history_size import exclusive_bytes
 from dfs_core.errors import QuotaExceeded, StoreError
 from dfs_core.limits import MIB
-from dfs_core.model.quotas import Quotas, enclosing
+from dfs_core.model.space.quotas import Quotas, enclosing
 from dfs_core.problems.advice import explained
 from dfs_core.problems.cluster_kinds import QUOTA_HISTORY_LARGE
 from dfs_core.problems.problem import Problem

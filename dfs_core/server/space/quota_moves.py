@@ -13,7 +13,7 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.commands import SetQuota
 from dfs_core.errors import NotAllowed
 from dfs_core.model.ids import check_key
-from dfs_core.model.quotas import Quotas, at_or_below, enclosing, is_same_folder
+from dfs_core.model.space.quotas import Quotas, at_or_below, enclosing, is_same_folder
 from dfs_core.problems.advice import explained
 from dfs_core.server.space.quota_check import Arrival, QuotaCheck
 

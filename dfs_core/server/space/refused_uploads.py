@@ -16,7 +16,7 @@ import msgspec
 
 from dfs_core.errors import NotEnoughCopies, QuotaExceeded, StoreError
 from dfs_core.model.ids import FOLDER_PART, is_hidden
-from dfs_core.model.quotas import Quotas
+from dfs_core.model.space.quotas import Quotas
 from dfs_core.problems.advice import FREE_SPACE
 from dfs_core.problems.cluster_kinds import UPLOADS_REFUSED
 from dfs_core.problems.problem import Problem

@@ -20,8 +20,8 @@ from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from dfs_core.model.audit.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
-from dfs_core.model.quotas import Quotas
 from dfs_core.model.settings import SETTINGS
+from dfs_core.model.space.quotas import Quotas
 from dfs_core.paths import local_add_command
 from dfs_core.problems.advice import INVITE
 from dfs_core.problems.problem import Problem

@@ -22,11 +22,11 @@ from dfs_core.encoding.space_messages import HeldHere
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.disk_report import DISKS_MAX, are_all_lost
-from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.liveness import BrokenLink
 from dfs_core.model.members.machine_zones import ZoneChange
 from dfs_core.model.members.member import Member
+from dfs_core.model.space.fullness import is_full
 from dfs_core.model.storage_state import FAILED, Storage
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import NodeContext

@@ -9,7 +9,7 @@ from pathlib import Path
 from dfs_core.client import Client
 from dfs_core.encoding.space_messages import FreeableFound
 from dfs_core.limits import KIB
-from dfs_core.model.space_account import CURRENT, DEAD, DELETED, HELD, ORPHANS, SURPLUS, UNLISTED, SpaceAccount
+from dfs_core.model.space.space_account import CURRENT, DEAD, DELETED, HELD, ORPHANS, SURPLUS, UNLISTED, SpaceAccount
 from tests.process.helpers import addresses_of, keys_of
 from tests.process.space.small_cluster import SmallCluster, SmallNode
 from tests.support.chunks_on_disk import chunks_on_disk

@@ -23,7 +23,7 @@ from dfs_core.encoding.space_messages import FreeableFound
 from dfs_core.gateway.run import serve
 from dfs_core.gateway.s3.multipart import PART_BYTES_MIN
 from dfs_core.limits import INLINE_BYTES_MAX, KIB, MIB
-from dfs_core.model.space_account import COPIES, DELETED, KINDS, REMOVED, UNFINISHED, VERSIONS
+from dfs_core.model.space.space_account import COPIES, DELETED, KINDS, REMOVED, UNFINISHED, VERSIONS
 from tests.process.gateways.conftest import Endpoint
 from tests.process.helpers import keys_of
 from tests.process.space.checks import ChunkAddresses, check_files, matching_accounts, not_freed

@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.limits import GIB, MIB
-from dfs_core.model.fullness import log_room
+from dfs_core.model.space.fullness import log_room
 from dfs_core.store.base import reserve_bytes
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.encoding.space_messages import FreeSpace
 from dfs_core.errors import InvalidInput, Refused
-from dfs_core.model import folder_history
+from dfs_core.model.space import folder_history
 from dfs_core.server.log_replica import LogReplica
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK

@@ -10,9 +10,9 @@ from dfs_core.client import MemberChange
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import InvalidInput, Refused, StaleLayout
 from dfs_core.limits import GIB, SEAL_OVERHEAD_BYTES
-from dfs_core.model.fullness import snapshot_room
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.settings import SETTINGS
+from dfs_core.model.space.fullness import snapshot_room
 from dfs_core.server.api.settings import SharedSettings
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World, recorded

@@ -23,7 +23,7 @@ from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.operations.quota_lookup import quotas_by_folder
 from dfs_core.client.tree import Problem
 from dfs_core.errors import QuotaExceeded
-from dfs_core.model.quotas import Quotas
+from dfs_core.model.space.quotas import Quotas
 from dfs_core.problems.advice import explained
 from dfs_core.quota_growth import Growth
 from dfs_core.util.format import counted, format_size, shell_line

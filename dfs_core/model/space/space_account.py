@@ -14,8 +14,8 @@ from typing import NamedTuple
 import msgspec
 
 from dfs_core.errors import InvalidInput
-from dfs_core.model.folder_history import FolderSums, common_folder
 from dfs_core.model.ids import NodeId
+from dfs_core.model.space.folder_history import FolderSums, common_folder
 
 CURRENT, VERSIONS, REMOVED, UNFINISHED, SNAPSHOTS = "current", "versions", "removed", "unfinished", "snapshots"
 SURPLUS, ORPHANS, UNLISTED, HELD, DEAD = "surplus", "orphans", "unlisted", "held", "dead"
