@@ -85,7 +85,6 @@ from dfs_core.limits import (
     SNAPSHOTS_KEPT,
     ZONE_BYTES_MAX,
 )
-from dfs_core.model.access_rules import RULES, RULES_BYTES_MAX
 from dfs_core.model.copies.layout import (
     FEATURE_LEVEL,
     LEVEL_ACCESS_RULES,
@@ -101,6 +100,7 @@ from dfs_core.model.copies.layout import (
 )
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.members.member import PERMISSIONS, ROLES, STATES, check_addresses
+from dfs_core.model.s3.access_rules import RULES, RULES_BYTES_MAX
 from dfs_core.model.settings import refusal
 from dfs_core.model.shared_links import LINK, PER_ISSUER_MAX, is_link_id
 

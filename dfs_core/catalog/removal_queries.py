@@ -9,7 +9,7 @@ from dfs_core.db.connection import SqliteConnection
 from dfs_core.encoding.trash_messages import PlannedRemoval
 from dfs_core.errors import Refused, VersionChanged
 from dfs_core.model.history.file_history import changed_text, locked_text
-from dfs_core.model.locked_version import LockedVersion
+from dfs_core.model.s3.locked_version import LockedVersion
 
 VERSIONS_LISTED_MAX = 100_000  # of one file, so that it fits in a message
 

@@ -46,7 +46,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     )
     from dfs_core.client.transfers.upload import Progress as Progress
     from dfs_core.client.local_files.upload_sources import Source as Source, hash_file as hash_file
-    from dfs_core.model.access_rules import (
+    from dfs_core.model.s3.access_rules import (
         BucketScope as BucketScope,
         KeyPolicy as KeyPolicy,
         KeyStatement as KeyStatement,
@@ -208,7 +208,7 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.client.transfers.upload": "Progress",
     "dfs_core.client.local_files.found_files": "Found",
     "dfs_core.client.local_files.upload_sources": "Source hash_file",
-    "dfs_core.model.access_rules": "BucketScope KeyPolicy KeyStatement",
+    "dfs_core.model.s3.access_rules": "BucketScope KeyPolicy KeyStatement",
     "dfs_core.model.shared_address": "SharedAddress SharedAuthority",
     "dfs_core.model.disk_report": "DiskReport",
     "dfs_core.encoding.disk_messages": "DiskChanged",

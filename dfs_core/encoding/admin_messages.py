@@ -11,9 +11,9 @@ from dfs_core.encoding.control_messages import Drilled, KeyEntry, Repair, Runnin
 from dfs_core.encoding.message_base import CLIENTS, FULL, LOCAL, ClientRequest, Done, Message
 from dfs_core.encoding.space_messages import Room
 from dfs_core.limits import BAN_S_DEFAULT
-from dfs_core.model.access_rules import BucketScope, KeyPolicy
 from dfs_core.model.audit.count_basis import CountBasis
 from dfs_core.model.audit.health_finding import HealthFinding
+from dfs_core.model.s3.access_rules import BucketScope, KeyPolicy
 from dfs_core.problems.problem import Problem
 
 # -- folders

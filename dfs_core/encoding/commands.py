@@ -338,7 +338,7 @@ class GrantAccess(Command, frozen=True, tag="grant_access"):
     key that may not delete anything, `prefix` restricts it to objects with that prefix, and `made_by` is the operator
     who created it. From feature level 7 on, `sealed` is an encrypted secret imported from another service, which
     replaces the derived secret. From feature level 9 on, `can` may be "rules"; `prefix` then holds all permissions
-    (`model/access_rules.py`). From feature level 12 on, `can` may be "link"; the command then creates a link of the
+    (`model/s3/access_rules.py`). From feature level 12 on, `can` may be "link"; the command then creates a link of the
     drive instead (`model/shared_links.py`).
     """
 

@@ -15,7 +15,7 @@ from dfs_core.client import Client, DfsError
 from dfs_core.gateway.s3.acls import PUBLIC_READ
 from dfs_core.gateway.s3.errors import S3Error
 from dfs_core.gateway.s3.key_mapping import dfs_key
-from dfs_core.model.s3_versioning import ENABLED
+from dfs_core.model.s3.s3_versioning import ENABLED
 from dfs_core.s3_import.description import Author, LocalHistory, SourceVersion
 from dfs_core.s3_import.key_diff import KeyDiff, Rules, diff_key
 from dfs_core.s3_import.key_reach import KeyReach, key_reach

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from dfs_core.client import AccessEntry, Client, NotAllowed
-from dfs_core.model.access_rules import BucketScope
-from dfs_core.model.imported_keys import ALL_KEYS, ImportedKeys
+from dfs_core.model.s3.access_rules import BucketScope
+from dfs_core.model.s3.imported_keys import ALL_KEYS, ImportedKeys
 from dfs_core.s3_import.local_bucket import LocalSettings
 from dfs_core.s3_import.own_folders import allow_command, reaches
 from dfs_core.s3_import.settings_diff import Question

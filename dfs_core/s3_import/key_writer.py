@@ -14,8 +14,8 @@ from dfs_core.gateway.s3.buckets import NULL
 from dfs_core.gateway.s3.metadata import imported_attributes, mtime_of
 from dfs_core.gateway.s3.null_markers import NullMarkers
 from dfs_core.gateway.s3.tags import TAGGING, written_tags
-from dfs_core.model.default_retention import NO_RETENTION
-from dfs_core.model.object_acl import ACL, ACL_PERMISSION
+from dfs_core.model.s3.default_retention import NO_RETENTION
+from dfs_core.model.s3.object_acl import ACL, ACL_PERMISSION
 from dfs_core.s3_import.description import CONTENT_ATTRIBUTES, PRIVATE, LocalVersion, Lock, SourceVersion
 from dfs_core.s3_import.key_diff import Append, KeyDiff, LockChange, Rules
 from dfs_core.s3_import.ledger import Ledger, fingerprint

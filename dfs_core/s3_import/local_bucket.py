@@ -29,9 +29,9 @@ from dfs_core.gateway.s3.operation_table import BUCKET
 from dfs_core.gateway.s3.public_access import PublicAccess
 from dfs_core.gateway.s3.request import GrantedAccess, S3Request, S3Response
 from dfs_core.gateway.s3.s3_xml import to_xml
-from dfs_core.model.imported_keys import NO_KEYS, ImportedKeys
-from dfs_core.model.object_acl import ACL_PERMISSION
-from dfs_core.model.s3_versioning import CREATED, ENABLED, Spans
+from dfs_core.model.s3.imported_keys import NO_KEYS, ImportedKeys
+from dfs_core.model.s3.object_acl import ACL_PERMISSION
+from dfs_core.model.s3.s3_versioning import CREATED, ENABLED, Spans
 from dfs_core.s3_import.source_settings import ACL, BLOCK, LABELS, LIFECYCLE, POLICY, SUSPENDED, VERSIONING
 
 _RECORD = "imported"  # a bucket document: for each setting, the hashes of its source value and its local value

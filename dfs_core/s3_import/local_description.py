@@ -12,8 +12,8 @@ from dfs_core.gateway.s3.key_mapping import FOLDER_PART, IMPORTED, SOURCE_VERSIO
 from dfs_core.gateway.s3.metadata import MODIFIED
 from dfs_core.gateway.s3.null_markers import NullMarkers
 from dfs_core.gateway.s3.tags import TAGGING, tags_of
-from dfs_core.model.object_acl import ACL, has_public_acl
-from dfs_core.model.s3_versioning import has_id, visible
+from dfs_core.model.s3.object_acl import ACL, has_public_acl
+from dfs_core.model.s3.s3_versioning import has_id, visible
 from dfs_core.s3_import.description import (
     COMPLIANCE,
     CONTENT_ATTRIBUTES,

@@ -11,7 +11,7 @@ import msgspec
 
 from dfs_core.client import AccessEntry, Client, InvalidInput, KeyPolicy, KeyStatement, NotAllowed, confirmed_reads
 from dfs_core.crypto.access_keys import check_imported
-from dfs_core.model.access_rules import POLICY, AccessRules, expiry
+from dfs_core.model.s3.access_rules import POLICY, AccessRules, expiry
 from dfs_core.s3_import.minio_export import Export, PolicyNames, ServiceAccount
 from dfs_core.s3_import.minio_policies import translate
 from dfs_core.s3_import.own_folders import admit, allow_command, reached_folders

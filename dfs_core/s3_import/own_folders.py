@@ -1,7 +1,7 @@
 """Keep the users of MinIO out of the files that MinIO never had.
 
 A policy such as MinIO's `readwrite` covers all buckets, and so would also cover every folder that the cluster had
-before. A new access key is admitted to such a folder only with a confirmation (`model/imported_keys.py`). Files that
+before. A new access key is admitted to such a folder only with a confirmation (`model/s3/imported_keys.py`). Files that
 were imported under another name count as the cluster's own, because the policies were written for their old names.
 """
 
@@ -19,8 +19,8 @@ from dfs_core.gateway.s3.key_mapping import object_key
 from dfs_core.gateway.s3.key_policy import KNOWN_ACTIONS, LIST_BUCKETS
 from dfs_core.gateway.s3.policy import wildcard_match
 from dfs_core.gateway.s3.request import page_of
-from dfs_core.model.imported_keys import ImportedKeys
-from dfs_core.model.s3_versioning import visible
+from dfs_core.model.s3.imported_keys import ImportedKeys
+from dfs_core.model.s3.s3_versioning import visible
 from dfs_core.s3_import.local_bucket import settle
 from dfs_core.s3_import.local_description import read_history
 from dfs_core.s3_import.provenance import NOT_MINIO, has_source_name

@@ -14,7 +14,7 @@ from dfs_core.gateway.s3.acls import PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.s3.lifecycle_config import read_lifecycle
 from dfs_core.gateway.s3.object_lock import LOCK_ENABLED
 from dfs_core.gateway.s3.s3_xml import read
-from dfs_core.model.s3_versioning import ENABLED
+from dfs_core.model.s3.s3_versioning import ENABLED
 from dfs_core.s3_import import policies
 from dfs_core.s3_import.local_bucket import LocalSettings, digest
 from dfs_core.s3_import.policies import allows, beyond, denies, in_words, policy_of

@@ -23,9 +23,9 @@ from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.client.texts.link_preview import resume_preview
 from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound, Refused
-from dfs_core.model.access_key_names import key_to_revoke
-from dfs_core.model.access_rules import BucketScope, parse_bucket
-from dfs_core.model.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys
+from dfs_core.model.s3.access_key_names import key_to_revoke
+from dfs_core.model.s3.access_rules import BucketScope, parse_bucket
+from dfs_core.model.s3.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys
 from dfs_core.model.shared_links import is_link_id
 from dfs_core.util.format import format_wall, shell_word
 from dfs_core.util.sudo import with_sudo

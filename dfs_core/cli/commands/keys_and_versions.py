@@ -20,7 +20,7 @@ from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.texts.rename_text import rename_note
 from dfs_core.errors import DfsError, KeyNotFound
 from dfs_core.model.ids import check_key, known_normal_form
-from dfs_core.model.object_acl import has_public_acl
+from dfs_core.model.s3.object_acl import has_public_acl
 from dfs_core.util.format import format_size, format_wall, short_id
 
 if TYPE_CHECKING:

@@ -58,10 +58,10 @@ from dfs_core.encoding.space_messages import (
 )
 from dfs_core.errors import InvalidInput, KeyNotFound, PeerTooOld, Refused
 from dfs_core.limits import BAN_S_DEFAULT, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
-from dfs_core.model.access_key_names import key_to_revoke
-from dfs_core.model.access_rules import BucketScope, KeyPolicy, KeyStatement, parse_bucket
 from dfs_core.model.expected_backups import check_expectation
 from dfs_core.model.ids import as_list, check_key
+from dfs_core.model.s3.access_key_names import key_to_revoke
+from dfs_core.model.s3.access_rules import BucketScope, KeyPolicy, KeyStatement, parse_bucket
 from dfs_core.model.shared_address import SharedAddress, checked_address
 from dfs_core.model.space.quotas import QUOTA_BYTES_MAX
 

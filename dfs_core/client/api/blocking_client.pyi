@@ -76,8 +76,8 @@ from dfs_core.encoding.synced_folder_messages import RememberedFolder
 from dfs_core.encoding.trash_messages import DeletedPage, RemovalPage
 from dfs_core.errors import DfsError
 from dfs_core.limits import BAN_S_DEFAULT, INVITATION_EXPIRES_S_DEFAULT, LIST_PAGE_MAX
-from dfs_core.model.access_rules import KeyPolicy
 from dfs_core.model.disk_report import DiskReport
+from dfs_core.model.s3.access_rules import KeyPolicy
 from dfs_core.model.shared_address import SharedAddress
 
 Result = TypeVar("Result")

@@ -27,8 +27,8 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.trash_messages import PlanRemoval, RemovalPage
 from dfs_core.errors import InvalidInput, NotFound, VersionChanged
-from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import as_list, check_key, normal_forms
+from dfs_core.model.s3.bucket_settings import bucket_of_entry
 from dfs_core.problems.advice import Explanation
 
 if TYPE_CHECKING:

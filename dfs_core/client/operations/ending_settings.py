@@ -8,12 +8,18 @@ from typing import TYPE_CHECKING
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.warning_types import DenialLeft, SettingsEnd
 from dfs_core.errors import KeyNotFound
-from dfs_core.model.bucket_settings import PUBLIC_MARKER, former_names, settings_in
-from dfs_core.model.default_retention import OBJECT_LOCK
 from dfs_core.model.ids import FOLDER_PART
-from dfs_core.model.imported_keys import admitted_keys
-from dfs_core.model.s3_versioning import CREATED, DOCUMENT, STATUS
-from dfs_core.model.stored_policy import POLICY_RULES, allows_access_keys, denied_resources, policy_of, wildcard_match
+from dfs_core.model.s3.bucket_settings import PUBLIC_MARKER, former_names, settings_in
+from dfs_core.model.s3.default_retention import OBJECT_LOCK
+from dfs_core.model.s3.imported_keys import admitted_keys
+from dfs_core.model.s3.s3_versioning import CREATED, DOCUMENT, STATUS
+from dfs_core.model.s3.stored_policy import (
+    POLICY_RULES,
+    allows_access_keys,
+    denied_resources,
+    policy_of,
+    wildcard_match,
+)
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client

@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client.operations.ending_settings import settings_of_bucket
 from dfs_core.client.operations.execution import gather_each
 from dfs_core.errors import DfsError, KeyNotFound
-from dfs_core.model.access_rules import POLICY, BucketScope
 from dfs_core.model.ids import to_nfc
-from dfs_core.model.s3_versioning import DOCUMENT
+from dfs_core.model.s3.access_rules import POLICY, BucketScope
+from dfs_core.model.s3.s3_versioning import DOCUMENT
+from dfs_core.model.s3.stored_policy import POLICY_RULES, SIMPLE_POLICY, policy_of, resources_of
 from dfs_core.model.space.space_account import HISTORY_KINDS
-from dfs_core.model.stored_policy import POLICY_RULES, SIMPLE_POLICY, policy_of, resources_of
 from dfs_core.util.format import command_line, counted, suggest
 
 if TYPE_CHECKING:

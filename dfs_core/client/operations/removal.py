@@ -26,8 +26,8 @@ from dfs_core.encoding.control_messages import KeyEntry, KeysRemoved
 from dfs_core.encoding.trash_messages import PlannedRemoval, RemovalPage
 from dfs_core.errors import DfsError, KeyNotFound, PeerError, Refused, VersionChanged
 from dfs_core.limits import PURGE_NAMES_MAX
-from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import check_key
+from dfs_core.model.s3.bucket_settings import bucket_of_entry
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client

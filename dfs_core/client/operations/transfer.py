@@ -25,8 +25,8 @@ from dfs_core.client.operations.folder_transfer import (
 )
 from dfs_core.client.operations.warning_types import OperationWarning, Overwrite, SettingsEnd, of_type
 from dfs_core.errors import DfsError, InvalidInput, PeerTooOld, Refused, VersionChanged
-from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import check_key
+from dfs_core.model.s3.bucket_settings import bucket_of_entry
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
-from dfs_core.model.access_rules import ADD, OBJECTS, POLICY, WRITE_ONLY, BucketScope, KeyPolicy, has_expired
+from dfs_core.model.s3.access_rules import ADD, OBJECTS, POLICY, WRITE_ONLY, BucketScope, KeyPolicy, has_expired
 from dfs_core.problems.advice import FREE_SPACE, explained, with_advice
 from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import counted, escaped, format_size, short_id

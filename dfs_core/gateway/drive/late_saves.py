@@ -35,7 +35,7 @@ from dfs_core.gateway.s3.errors import S3Error
 from dfs_core.gateway.s3.metadata import etag_of, opaque_etag
 from dfs_core.gateway.s3.spool import Spool
 from dfs_core.gateway.s3.tags import TAGGING
-from dfs_core.model.object_acl import ACL, inherited_acl
+from dfs_core.model.s3.object_acl import ACL, inherited_acl
 
 RECORDED_BYTES_MAX = 64 * 1024 * 1024
 _COMPARABLE_ETAG = re.compile(r"[0-9a-f]{32}(-1)?")  # that of several parts depends on where they were cut

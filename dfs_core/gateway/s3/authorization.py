@@ -2,7 +2,7 @@
 
 A request is allowed if the permissions of its access key, the bucket policy or the bucket's public access allow it. An
 explicit Deny in the bucket policy overrides all three. An access key with policies of its own (`key_policy.py`) never
-gets more than these allow, and only in the buckets that admit it (`model/imported_keys.py`).
+gets more than these allow, and only in the buckets that admit it (`model/s3/imported_keys.py`).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """S3 buckets, which are the top-level folders of the cluster, with their versioning state and configuration.
 
-dfs keeps versions of every key, but S3 exposes them only once versioning is enabled (`model/s3_versioning.py`). The
+dfs keeps versions of every key, but S3 exposes them only once versioning is enabled (`model/s3/s3_versioning.py`). The
 versioning state and the configuration documents are attributes of the bucket's folder entry, the hidden key that
 represents the folder itself.
 """
@@ -26,10 +26,10 @@ from dfs_core.gateway.s3.request import S3Request, S3Response, page_of
 from dfs_core.gateway.s3.request_object_scope import without_taken_away
 from dfs_core.gateway.s3.s3_xml import Element, Value, element_to_xml, read, to_xml
 from dfs_core.gateway.s3.tags import read_tags
-from dfs_core.model.bucket_settings import FORMER_NAMES
-from dfs_core.model.default_retention import OBJECT_LOCK
-from dfs_core.model.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys, admitted_keys
-from dfs_core.model.s3_versioning import (
+from dfs_core.model.s3.bucket_settings import FORMER_NAMES
+from dfs_core.model.s3.default_retention import OBJECT_LOCK
+from dfs_core.model.s3.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys, admitted_keys
+from dfs_core.model.s3.s3_versioning import (
     CREATED,
     DOCUMENT,
     SPANS,

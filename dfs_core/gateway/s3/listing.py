@@ -23,7 +23,7 @@ from dfs_core.gateway.s3.metadata import etag_of, listed_class, modified_ms
 from dfs_core.gateway.s3.request import S3Request, S3Response, page_of
 from dfs_core.gateway.s3.request_object_scope import without_taken_away
 from dfs_core.gateway.s3.s3_xml import RawXml, Value, text
-from dfs_core.model.s3_versioning import visible
+from dfs_core.model.s3.s3_versioning import visible
 
 _ITEMS_MAX = 1000
 _HISTORY_CONCURRENCY = 16

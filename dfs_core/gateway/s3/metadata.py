@@ -24,7 +24,7 @@ from dfs_core.gateway.s3.body import Body
 from dfs_core.gateway.s3.checksums import HEADERS, SIZES, encoded
 from dfs_core.gateway.s3.errors import S3Error, not_implemented
 from dfs_core.gateway.s3.tags import TAGGING, tagging_of
-from dfs_core.model.object_acl import ACL, ACL_PERMISSION, has_public_acl
+from dfs_core.model.s3.object_acl import ACL, ACL_PERMISSION, has_public_acl
 
 META = "x-amz-meta-"
 MD5_BYTES_MAX = 8 * 1024 * 1024  # a larger PutObject gets an MD5 ETag only if the client sends the MD5

@@ -37,7 +37,7 @@ from dfs_core.gateway.s3.request import S3Request, S3Response, page_of
 from dfs_core.gateway.s3.s3_xml import Element, Value
 from dfs_core.gateway.s3.tags import TAGGING
 from dfs_core.model.ids import UPLOAD_BUCKET, UPLOAD_KEY
-from dfs_core.model.object_acl import inherited_acl
+from dfs_core.model.s3.object_acl import inherited_acl
 
 PARTS_MAX = 10_000
 PART_BYTES_MIN = 5 * 1024 * 1024

@@ -31,7 +31,7 @@ from dfs_core.gateway.s3.key_mapping import IMPORTED, UPLOADS, object_key
 from dfs_core.gateway.s3.metadata import COPIED, UPLOAD, etag_of
 from dfs_core.gateway.s3.policy import ARN, wildcard_match
 from dfs_core.gateway.s3.tags import TAGGING
-from dfs_core.model.object_acl import ACL, ACL_PERMISSION
+from dfs_core.model.s3.object_acl import ACL, ACL_PERMISSION
 from dfs_core.problems.advice import explained
 
 _TIMEOUT_S = 15.0

@@ -6,7 +6,7 @@ An imported version has its old id in an attribute. A delete marker has no attri
 from __future__ import annotations
 
 from dfs_core.client import Client, KeyNotFound
-from dfs_core.model.s3_versioning import null_marker_key
+from dfs_core.model.s3.s3_versioning import null_marker_key
 
 _NUMBER = "dfs-null-marker"
 

@@ -17,9 +17,9 @@ from dfs_core.gateway.s3.errors import S3Error
 from dfs_core.gateway.s3.request import S3Request, S3Response, access_denied
 from dfs_core.gateway.s3.s3_xml import Element, Value, read, to_xml
 from dfs_core.gateway.s3.signing import SKEW_MAX_S
-from dfs_core.model.access_rules import OBJECTS
-from dfs_core.model.default_retention import NO_RETENTION, OBJECT_LOCK, default_lock
-from dfs_core.model.s3_versioning import DOCUMENT
+from dfs_core.model.s3.access_rules import OBJECTS
+from dfs_core.model.s3.default_retention import NO_RETENTION, OBJECT_LOCK, default_lock
+from dfs_core.model.s3.s3_versioning import DOCUMENT
 
 _MODE, _UNTIL = "x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date"
 _HOLD = "x-amz-object-lock-legal-hold"

@@ -39,8 +39,8 @@ from dfs_core.gateway.s3.request_object_scope import extend_scope, without_taken
 from dfs_core.gateway.s3.s3_xml import Value
 from dfs_core.gateway.s3.tags import TAGGING, read_tags, tag_set, written_tags
 from dfs_core.gateway.s3.upload_retry_buffer import ReplayBuffer
-from dfs_core.model.object_acl import ACL, ACL_PERMISSION, inherited_acl
-from dfs_core.model.s3_versioning import original_number
+from dfs_core.model.s3.object_acl import ACL, ACL_PERMISSION, inherited_acl
+from dfs_core.model.s3.s3_versioning import original_number
 
 _DELETES_MAX = 1000
 _FOLDER_MODE = 0o755

@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.s3.errors import S3Error, not_implemented
-from dfs_core.model.stored_policy import ARN as ARN
-from dfs_core.model.stored_policy import as_list as as_list
-from dfs_core.model.stored_policy import wildcard_match as wildcard_match
+from dfs_core.model.s3.stored_policy import ARN as ARN
+from dfs_core.model.s3.stored_policy import as_list as as_list
+from dfs_core.model.s3.stored_policy import wildcard_match as wildcard_match
 
 _USER = re.compile(r"arn:aws:iam::\d*:user/(.+)")
 _LISTS = frozenset(("listbucket", "listbucketversions"))

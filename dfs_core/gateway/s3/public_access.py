@@ -50,9 +50,9 @@ from dfs_core.gateway.s3.request import (
     subresources,
 )
 from dfs_core.gateway.s3.s3_xml import Element
-from dfs_core.model.bucket_settings import PUBLIC_MARKER
-from dfs_core.model.object_acl import ACL, ACL_PERMISSION, has_public_acl
-from dfs_core.model.stored_policy import POLICY_RULES, SIMPLE_POLICY, policy_of, stored_policy, without_public_grants
+from dfs_core.model.s3.bucket_settings import PUBLIC_MARKER
+from dfs_core.model.s3.object_acl import ACL, ACL_PERMISSION, has_public_acl
+from dfs_core.model.s3.stored_policy import POLICY_RULES, SIMPLE_POLICY, policy_of, stored_policy, without_public_grants
 
 _ID = re.compile(r"PUBLIC-([A-Z]+)-.*")
 CACHE_TTL_S = 0.5

@@ -33,7 +33,7 @@ from dfs_core.gateway.s3.body import Body
 from dfs_core.gateway.s3.errors import FULL_HEADER, S3Error, slow_down
 from dfs_core.gateway.s3.key_mapping import CopySource, copy_source, has_prefix
 from dfs_core.gateway.s3.s3_xml import BYTES_MAX, Element, Value, read, to_xml
-from dfs_core.model.access_rules import ADD, OBJECTS
+from dfs_core.model.s3.access_rules import ADD, OBJECTS
 from dfs_core.model.space.working_files import is_restic_lock
 
 _MAKE_ROOM = "Ask for a larger quota, or delete files (a backup only with its own program)."

@@ -14,9 +14,9 @@ from dfs_core.gateway.s3.lifecycle_config import Rule, read_lifecycle
 from dfs_core.gateway.s3.policy import Statement, action_name
 from dfs_core.gateway.s3.public_access import PublicAccess, bucket_policy
 from dfs_core.gateway.s3.s3_xml import read
-from dfs_core.model.default_retention import OBJECT_LOCK, default_lock
-from dfs_core.model.s3_versioning import DOCUMENT
-from dfs_core.model.stored_policy import SIMPLE_POLICY
+from dfs_core.model.s3.default_retention import OBJECT_LOCK, default_lock
+from dfs_core.model.s3.s3_versioning import DOCUMENT
+from dfs_core.model.s3.stored_policy import SIMPLE_POLICY
 from dfs_core.util.format import counted, format_size, format_wall
 
 

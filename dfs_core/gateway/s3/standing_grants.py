@@ -16,7 +16,7 @@ from dfs_core.gateway.s3.errors import S3Error
 from dfs_core.gateway.s3.policy import Statement, action_name, wildcard_match
 from dfs_core.gateway.s3.public_access import PublicAccess, bucket_policy
 from dfs_core.gateway.s3.request import page_of
-from dfs_core.model.access_rules import POLICY
+from dfs_core.model.s3.access_rules import POLICY
 from dfs_core.util.format import shell_word
 
 _BUCKETS_AT_ONCE = 64

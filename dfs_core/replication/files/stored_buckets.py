@@ -14,10 +14,10 @@ from typing import NamedTuple
 
 from dfs_core.errors import IntegrityError
 from dfs_core.limits import LIST_PAGE_MAX
-from dfs_core.model.bucket_settings import FormerName, former_names, settings_in
 from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, normal_forms
-from dfs_core.model.s3_versioning import CREATED, STANDS_FOR, Spans, spans_of
+from dfs_core.model.s3.bucket_settings import FormerName, former_names, settings_in
+from dfs_core.model.s3.s3_versioning import CREATED, STANDS_FOR, Spans, spans_of
 from dfs_core.replication.files.reader import FileReader
 
 _HISTORY_PAGE = 16

@@ -10,7 +10,7 @@ from functools import cached_property
 
 from dfs_core.model.history.file_history import FileHistory
 from dfs_core.model.ids import FOLDER_PART
-from dfs_core.model.s3_versioning import visible
+from dfs_core.model.s3.s3_versioning import visible
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import StoredBuckets
 

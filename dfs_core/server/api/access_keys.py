@@ -28,8 +28,14 @@ from dfs_core.encoding.admin_messages import (
 )
 from dfs_core.encoding.commands import GrantAccess, RevokeAccess
 from dfs_core.errors import InvalidInput, KeyNotFound, NotAllowed
-from dfs_core.model.access_key_names import ADVICE, key_to_revoke
-from dfs_core.model.access_rules import (
+from dfs_core.model.copies.layout import (
+    LEVEL_ACCESS_RULES,
+    LEVEL_IMPORTED_SECRETS,
+    LEVEL_PERMISSIONS,
+    LEVEL_S3,
+)
+from dfs_core.model.s3.access_key_names import ADVICE, key_to_revoke
+from dfs_core.model.s3.access_rules import (
     ADD,
     ALL_RULES_BYTES_MAX,
     OBJECTS,
@@ -39,12 +45,6 @@ from dfs_core.model.access_rules import (
     AccessRules,
     BucketScope,
     stored_rules,
-)
-from dfs_core.model.copies.layout import (
-    LEVEL_ACCESS_RULES,
-    LEVEL_IMPORTED_SECRETS,
-    LEVEL_PERMISSIONS,
-    LEVEL_S3,
 )
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels

@@ -11,9 +11,9 @@ from contextlib import suppress
 from dfs_core.encoding.control_messages import CopyKey, FileStored
 from dfs_core.encoding.folder_move_messages import COPIES_PER_REQUEST_MAX, CopyKeys, KeysCopied
 from dfs_core.errors import IntegrityError, InvalidInput, NotEnoughCopies, Refused
-from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.copies.layout import LEVEL_MOVES
 from dfs_core.model.ids import VersionId, check_key, is_hidden
+from dfs_core.model.s3.bucket_settings import bucket_of_entry
 from dfs_core.replication.files.batch_copier import BatchCopier, Copy
 from dfs_core.replication.files.reader import OpenVersion
 from dfs_core.replication.files.version_operations import copy_request

@@ -21,7 +21,6 @@ from dfs_core.limits import (
     LIST_PAGE_MAX,
     PURGE_NAMES_MAX,
 )
-from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.copies.layout import LEVEL_MOVES
 from dfs_core.model.ids import (
     VersionId,
@@ -30,7 +29,8 @@ from dfs_core.model.ids import (
     known_normal_form,
     normal_forms,
 )
-from dfs_core.model.object_acl import has_public_acl
+from dfs_core.model.s3.bucket_settings import bucket_of_entry
+from dfs_core.model.s3.object_acl import has_public_acl
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext

@@ -18,7 +18,7 @@ from dfs_core.model.content.manifest import attributes_of
 from dfs_core.model.copies.layout import LEVEL_OBJECT_LOCK
 from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, VersionId
-from dfs_core.model.s3_versioning import visible
+from dfs_core.model.s3.s3_versioning import visible
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import KeyHistory, StoredBuckets
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover

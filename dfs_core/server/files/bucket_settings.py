@@ -1,4 +1,4 @@
-"""The owner of the settings of S3 buckets on a node (`model/bucket_settings.py`).
+"""The owner of the settings of S3 buckets on a node (`model/s3/bucket_settings.py`).
 
 Settings change in only four ways, and each needs the right `manage`, because a gateway carries them out with full
 permissions:
@@ -30,7 +30,9 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.folder_move_messages import EndFolderMove, PrepareFolderCopy
 from dfs_core.errors import Refused
 from dfs_core.limits import LIST_PAGE_MAX
-from dfs_core.model.bucket_settings import (
+from dfs_core.model.history.file_version import Version
+from dfs_core.model.ids import FOLDER_PART, is_hidden
+from dfs_core.model.s3.bucket_settings import (
     PUBLIC_MARKER,
     FormerName,
     bucket_of_entry,
@@ -39,10 +41,8 @@ from dfs_core.model.bucket_settings import (
     is_setting,
     settings_in,
 )
-from dfs_core.model.history.file_version import Version
-from dfs_core.model.ids import FOLDER_PART, is_hidden
-from dfs_core.model.locked_version import LockedVersion
-from dfs_core.model.s3_versioning import CREATED, DOCUMENT
+from dfs_core.model.s3.locked_version import LockedVersion
+from dfs_core.model.s3.s3_versioning import CREATED, DOCUMENT
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import StoredBuckets, StoredSettings
 from dfs_core.server.catching_up import LogProgress, catch_up_or_fail

@@ -22,15 +22,15 @@ from dfs_core.encoding.admin_messages import LockKeyVersion
 from dfs_core.encoding.control_messages import NODE_LOCKS_PROTOCOL, VersionLock
 from dfs_core.errors import IntegrityError
 from dfs_core.limits import INLINE_BYTES_MAX
-from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.conflict_mark import original_name
 from dfs_core.model.content.manifest import attributes_of
 from dfs_core.model.copies.layout import LEVEL_LOCKED_COMMITS
-from dfs_core.model.default_retention import NO_RETENTION, default_lock
 from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, is_hidden
-from dfs_core.model.object_acl import attributes_of_copy, attributes_of_upload
-from dfs_core.model.s3_versioning import CREATED, STANDS_FOR
+from dfs_core.model.s3.bucket_settings import bucket_of_entry
+from dfs_core.model.s3.default_retention import NO_RETENTION, default_lock
+from dfs_core.model.s3.object_acl import attributes_of_copy, attributes_of_upload
+from dfs_core.model.s3.s3_versioning import CREATED, STANDS_FOR
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import StoredBuckets

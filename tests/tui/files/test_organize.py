@@ -8,7 +8,7 @@ import pytest
 from rich.cells import cell_len
 
 from dfs_core.client.filename_key_mapping import FOLDER_PART, folder_key
-from dfs_core.model.s3_versioning import CREATED, ENABLED, STATUS
+from dfs_core.model.s3.s3_versioning import CREATED, ENABLED, STATUS
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import connect
 from dfs_tui.cluster.events import KeyRemoved, KeysListed, KeysRestarted, KeyStored

@@ -13,7 +13,7 @@ from dfs_core.gateway.s3.key_mapping import IMPORTED
 from dfs_core.gateway.s3.key_policy import allows, shows_bucket
 from dfs_core.gateway.s3.request import GrantedAccess, S3Request
 from dfs_core.model.ids import FOLDER_PART
-from dfs_core.model.imported_keys import ALL_KEYS
+from dfs_core.model.s3.imported_keys import ALL_KEYS
 from dfs_core.s3_import import local_bucket
 from dfs_core.s3_import.minio_export import read_export
 from dfs_core.s3_import.minio_users import accounts_of

@@ -7,7 +7,7 @@ import pytest
 
 from dfs_core.client import Refused
 from dfs_core.model.ids import FOLDER_PART
-from dfs_core.model.s3_versioning import CREATED, ENABLED, STATUS
+from dfs_core.model.s3.s3_versioning import CREATED, ENABLED, STATUS
 
 
 async def test_a_bucket_with_locked_versions_is_neither_removed_nor_renamed(own_at, own_world):

@@ -28,7 +28,7 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
 from dfs_core.errors import OutcomeUnknown, Unconfirmed
 from dfs_core.limits import CLIENT_BLOCK_BYTES
-from dfs_core.model.object_acl import ACL
+from dfs_core.model.s3.object_acl import ACL
 from dfs_core.replication.log.number_skip import NumberSkip
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance_until

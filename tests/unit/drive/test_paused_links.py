@@ -15,7 +15,7 @@ from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.plan import replaced_paths
 from dfs_core.gateway.drive.link_visits import ENDED
 from dfs_core.model.copies.layout import LEVEL_LINK_STATES
-from dfs_core.model.s3_versioning import CREATED, STATUS
+from dfs_core.model.s3.s3_versioning import CREATED, STATUS
 from dfs_core.replication.log.feature_level import FeatureLevels
 from tests.support.drive import Visitor, new_link, opened
 from tests.support.virtual_time import advance, advance_until

@@ -11,7 +11,7 @@ from dfs_core.client import InvalidInput, KeyStatement
 from dfs_core.gateway.s3 import buckets
 from dfs_core.gateway.s3.operation_table import ACTIONS, BUCKET, OBJECT
 from dfs_core.model.ids import FOLDER_PART
-from dfs_core.model.imported_keys import ALL_KEYS
+from dfs_core.model.s3.imported_keys import ALL_KEYS
 from dfs_core.s3_import.local_bucket import LocalBucket
 from tests.unit.gateway.conftest import policy
 from tests.unit.server.test_version_admission import RULE

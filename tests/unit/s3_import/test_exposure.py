@@ -10,7 +10,7 @@ from botocore.exceptions import ClientError
 
 from dfs_core.client import DfsError, KeyStatement
 from dfs_core.gateway.s3.buckets import Buckets
-from dfs_core.model.imported_keys import NO_KEYS
+from dfs_core.model.s3.imported_keys import NO_KEYS
 from dfs_core.s3_import import policies
 from dfs_core.s3_import.source import Response, SourceBucket
 

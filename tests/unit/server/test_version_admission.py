@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from dfs_core.client import FileVersion, VersionLock
 from dfs_core.encoding.commands import LockVersion
 from dfs_core.model.copies.layout import LEVEL_LOCKED_COMMITS
-from dfs_core.model.default_retention import OBJECT_LOCK
-from dfs_core.model.object_acl import ACL
-from dfs_core.model.s3_versioning import CREATED, DOCUMENT, STATUS
+from dfs_core.model.s3.default_retention import OBJECT_LOCK
+from dfs_core.model.s3.object_acl import ACL
+from dfs_core.model.s3.s3_versioning import CREATED, DOCUMENT, STATUS
 
 RULE = (
     '<s:ObjectLockConfiguration xmlns:s="http://s3.amazonaws.com/doc/2006-03-01/"><s:ObjectLockEnabled>Enabled'

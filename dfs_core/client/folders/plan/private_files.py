@@ -13,7 +13,7 @@ from dfs_core.client.folders.batch_listing_and_hashing import local_hash
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.errors import FileUnusable
-from dfs_core.model.object_acl import inherited_acl
+from dfs_core.model.s3.object_acl import inherited_acl
 
 
 async def with_inherited_acls(seen: Observation, steps: list[Step]) -> list[Step]:

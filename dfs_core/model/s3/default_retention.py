@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 from xml.parsers import expat
 
-from dfs_core.model.s3_versioning import DOCUMENT
+from dfs_core.model.s3.s3_versioning import DOCUMENT
 
 OBJECT_LOCK = "object-lock"  # name of the bucket's object lock configuration document
 NO_RETENTION = "-"  # as the mode of the lock for a new version: not even the default retention

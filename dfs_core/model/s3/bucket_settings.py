@@ -13,9 +13,9 @@ from typing import NamedTuple
 import msgspec
 
 from dfs_core.model.ids import FOLDER_PART, is_hidden
-from dfs_core.model.imported_keys import IMPORTED_KEYS
-from dfs_core.model.s3_versioning import CREATED, DOCUMENT, SPANS, STATUS, format_spans, spans_of
-from dfs_core.model.stored_policy import POLICY_RULES, SIMPLE_POLICY, policy_of, stored_policy, without_public_grants
+from dfs_core.model.s3.imported_keys import IMPORTED_KEYS
+from dfs_core.model.s3.s3_versioning import CREATED, DOCUMENT, SPANS, STATUS, format_spans, spans_of
+from dfs_core.model.s3.stored_policy import POLICY_RULES, SIMPLE_POLICY, policy_of, stored_policy, without_public_grants
 
 PUBLIC_MARKER = "public"  # a document: the bucket's public permissions are valid while it holds the bucket's name
 FORMER_NAMES = "former-names"  # a document: a JSON list of `FormerName`, oldest first
