@@ -22,7 +22,7 @@ from pathlib import Path
 from dfs_core.limits import KIB, MIB
 from dfs_core.model.ids import Address
 from dfs_core.store.base import ChunkStore
-from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.local.local_backend import FileChunkStore
 
 SIZES = (4 * KIB, 10_000, 32 * KIB, 100_000, 256 * KIB, 512 * KIB, MIB, 2 * MIB, 4 * MIB)
 SIZE_BYTES, SIZE_CHUNKS = 48 * MIB, 1000  # the most bytes and chunks written for each size

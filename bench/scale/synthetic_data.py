@@ -24,7 +24,7 @@ from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.packs import Packs
+from dfs_core.store.local.packs import Packs
 
 CHUNK_BYTES = 64
 FILES_IN_ENTRY, ENTRIES_IN_TRANSACTION = 200, 100

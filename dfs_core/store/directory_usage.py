@@ -15,8 +15,8 @@ from pathlib import Path
 from dfs_core.model.space.space_account import METADATA, OTHER, RESERVE_FILE
 from dfs_core.store.data_dir import PACKS_NAME
 from dfs_core.store.durable_io import RESERVE_NAME
-from dfs_core.store.pack_format import ID_BYTES
-from dfs_core.store.partition_summaries import STAT_BLOCK_BYTES
+from dfs_core.store.local.pack_format import ID_BYTES
+from dfs_core.store.local.partition_summaries import STAT_BLOCK_BYTES
 
 _METADATA = tuple(f"{name}.sqlite{suffix}" for name in ("log", "catalog", "witness") for suffix in ("", "-wal", "-shm"))
 _CATEGORIES = dict.fromkeys(_METADATA, METADATA) | {RESERVE_NAME: RESERVE_FILE}

@@ -17,7 +17,7 @@ from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.base import check_content
 from dfs_core.store.deletion_hold_index import SnapshotRoot
-from dfs_core.store.packs import open_packs_read_only
+from dfs_core.store.local.packs import open_packs_read_only
 
 SNAPSHOT_COPY_NAME = "snapshot-copy"  # see `snapshot_copies.py`
 _READ_ATTEMPTS = 3

@@ -11,7 +11,7 @@ from dfs_core.model.ids import Address
 from dfs_core.store.data_dir import DataDir, mark_unpacked
 from dfs_core.store.disk_list import added_disks
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.local_backend import BlockingChunkStore
+from dfs_core.store.local.local_backend import BlockingChunkStore
 
 
 def refuse_autolock(path: Path) -> None:

@@ -21,9 +21,9 @@ from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.data_dir import PACKS_NAME
 from dfs_core.store.disk_list import store_directories
+from dfs_core.store.local.pack_format import ENTRY, ID_BYTES, decode_index, read_readable, read_records
+from dfs_core.store.local.packs import PACK_BYTES
 from dfs_core.store.object_url import ObjectUrl
-from dfs_core.store.pack_format import ENTRY, ID_BYTES, decode_index, read_readable, read_records
-from dfs_core.store.packs import PACK_BYTES
 
 CHUNK_DIRECTORIES = ("chunks", PACKS_NAME, "quarantine")
 _CHUNK_FILE = re.compile(r"([0-9a-f]{64})(\.\w+)?")  # a quarantined file may have a suffix

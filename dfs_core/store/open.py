@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.errors import ConfigError, DfsError
 from dfs_core.store.base import ChunkStore, Durability
-from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.local.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.object_url import ObjectUrl
 

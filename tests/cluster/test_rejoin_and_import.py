@@ -23,7 +23,7 @@ from dfs_core.server import Node, init
 from dfs_core.server.recovery.abandoned_files import DOCUMENT
 from dfs_core.server.recovery.rejoin import rejoin
 from dfs_core.store.data_dir import DataDir, marker_of
-from dfs_core.store.pack_format import ID_BYTES, RECORD_BYTES
+from dfs_core.store.local.pack_format import ID_BYTES, RECORD_BYTES
 from tests.support.autolock import also_with_encrypted_nodes
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World, back_up_running

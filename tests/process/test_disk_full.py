@@ -16,7 +16,7 @@ from dfs_core.limits import GIB, KIB, MIB
 from dfs_core.model.ids import Address
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.creation.cluster_join import join
-from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.local.local_backend import FileChunkStore
 from tests.support.autolock import also_with_encrypted_nodes
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.raw_search import files_with

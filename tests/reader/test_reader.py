@@ -33,7 +33,7 @@ from dfs_core.model.content.manifest import ChunkRef, Head, Page, encode_head, e
 from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
 from dfs_core.reader import read_dfs
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.pack_deletions import PackDeletions
+from dfs_core.store.local.pack_deletions import PackDeletions
 from dfs_core.util.zstd import zstd
 from tests.reader.stored_cluster import FILES, FIRST, MTIME_NS, StoredCluster, files_in, stored_cluster, take_snapshot
 from tests.support.chunks_on_disk import chunks_on_disk

@@ -7,7 +7,7 @@ from pathlib import Path
 from dfs_core.limits import KIB
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.packs import Packs
+from dfs_core.store.local.packs import Packs
 
 PACK_BYTES = 512 * KIB  # eight chunks, so that packs are compacted frequently
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dfs_core.store.disk_list import store_directories
-from dfs_core.store.packs import open_packs_read_only
+from dfs_core.store.local.packs import open_packs_read_only
 
 
 @dataclass(frozen=True)

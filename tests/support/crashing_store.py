@@ -7,7 +7,7 @@ from pathlib import Path
 
 from dfs_core.errors import ChunkNotFound
 from dfs_core.model.ids import Address
-from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.local.local_backend import FileChunkStore
 from tests.support.crash_disk import RecordingDisk, make_tree, read_tree, states_after
 
 CHUNKS = {Address.of(chunk): chunk for chunk in (b"tea" * 40, b"milk" * 30, b"honey" * 24)}

@@ -242,7 +242,7 @@ def virtual_time() -> Iterator[None]:
         patch.object(asyncio.events, "new_event_loop", VirtualTimeLoop),
         patch.object(uvloop, "new_event_loop", VirtualTimeLoop),
         patch("dfs_core.transport.data_lanes.LanePool._may_dial", lambda *_: False),
-        patch("dfs_core.store.local_backend.own_threads", lambda _: None),
+        patch("dfs_core.store.local.local_backend.own_threads", lambda _: None),
     ):
         yield
 

@@ -4,7 +4,7 @@ catalog.
 A partition is the set of chunks that share the first 12 bits of their address; messages and the `ChunkStore` interface
 call it a "bucket". `Inventory` holds this node's checksums, and `InventoriedStore` wraps the chunk store to report each
 change to it. At startup, the checksums come from `ChunkStore.summarize` while the chunk store is in use; on a local
-disk, most are saved (`store/partition_summaries.py`). `InventoryReports` collects those of all nodes on the leader.
+disk, most are saved (`store/local/partition_summaries.py`). `InventoryReports` collects those of all nodes on the leader.
 
 A checksum can be wrong if the effect of a change is unknown: a call was cancelled or failed, two changes to a chunk
 overlapped, or another program deleted files. A suspect partition is recounted soon. So is one for which a listing by

@@ -16,7 +16,7 @@ from dfs_core.replication.chunks.gc_fence import FENCE_NAME, CatalogRecordSource
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.local.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.mesh import Mesh
 from tests.ablations import with_and_without_rule

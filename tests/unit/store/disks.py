@@ -7,9 +7,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from unittest.mock import patch
 
-from dfs_core.store import local_backend
 from dfs_core.store.blocking_io import finish_in
 from dfs_core.store.durable_io import Disk
+from dfs_core.store.local import local_backend
 from dfs_core.util.shield import finish_future
 
 

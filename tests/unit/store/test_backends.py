@@ -11,7 +11,7 @@ from dfs_core.errors import ConfigError, StoreError
 from dfs_core.limits import GIB, MIB
 from dfs_core.model.ids import Address
 from dfs_core.store.base import reserve_bytes
-from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.local.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
 

@@ -16,11 +16,11 @@ import pytest
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
-from dfs_core.store import chunk_files as files_module
 from dfs_core.store.blocking_io import finish_in_thread
-from dfs_core.store.chunk_files import ChunkFiles, Count
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.local import chunk_files as files_module
+from dfs_core.store.local.chunk_files import ChunkFiles, Count
+from dfs_core.store.local.local_backend import FileChunkStore
 from tests.support.crash_disk import RecordingDisk
 from tests.support.odd_files import KINDS, make_odd
 

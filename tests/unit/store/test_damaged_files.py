@@ -15,7 +15,7 @@ from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.downgrade import downgrade
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.local.local_backend import FileChunkStore
 from dfs_core.store.vault_reader import open_vault_reader
 from tests.support.clock import ManualClock
 from tests.support.damaged_files import UNREADABLE, away, damage, failing_reads

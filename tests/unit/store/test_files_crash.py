@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.local.local_backend import FileChunkStore
 from tests.support.crash_disk import RecordingDisk, Step, Tree, states_after
 from tests.support.crashing_store import CHUNKS, HONEY, MILK, TEA, Story, Witness, breaches
 

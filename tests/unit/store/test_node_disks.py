@@ -17,10 +17,11 @@ from dfs_core.errors import ChunkNotFound, InvalidInput, Refused, StoreError
 from dfs_core.limits import GIB, KIB, MIB
 from dfs_core.model.ids import PARTITION_COUNT, Address, ClusterId, NodeId, sum_of
 from dfs_core.model.storage_state import HUNG_S
-from dfs_core.store import disk_mover, local_backend, packs
+from dfs_core.store import disk_mover
 from dfs_core.store.data_dir import DataDir, Marker, marker_of
 from dfs_core.store.disk_list import DiskOwner, create_disk_directory
-from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.local import local_backend, packs
+from dfs_core.store.local.local_backend import FileChunkStore
 from dfs_core.store.multi_disk_store import MultiDiskStore
 from dfs_core.store.node_disks import NodeDisks
 from dfs_core.store.offline_chunk_scan import chunks_in_directory
@@ -428,7 +429,7 @@ async def test_chunks_and_packs_may_be_linked_to_another_disk(tmp_path):
     for name in ("chunks", "packs"):
         (tmp_path / "disk" / name).mkdir(parents=True)
         (tmp_path / "node" / name).symlink_to(tmp_path / "disk" / name)
-    mount_of = patch("dfs_core.store.linked_directories.mount_of", lambda path: "disk" in path.resolve().parts)
+    mount_of = patch("dfs_core.store.local.linked_directories.mount_of", lambda path: "disk" in path.resolve().parts)
     with mount_of, patch.object(os, "rename", rename):
         async with machine.running() as store:
             await store.put(damaged := Address.of(b"tea"), bytes(200), verify=False)

@@ -13,12 +13,13 @@ import pytest
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import Address, ClusterId, NodeId
-from dfs_core.store import directory_usage, pack_deletions, pack_index_cache, packs
+from dfs_core.store import directory_usage
 from dfs_core.store.data_dir import FORMAT_PACKED, FORMAT_PLAIN, DataDir, Marker
 from dfs_core.store.downgrade import downgrade
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.local_backend import FileChunkStore
-from dfs_core.store.pack_format import RECORD_BYTES
+from dfs_core.store.local import pack_deletions, pack_index_cache, packs
+from dfs_core.store.local.local_backend import FileChunkStore
+from dfs_core.store.local.pack_format import RECORD_BYTES
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.crash_disk import RecordingDisk
 from tests.support.damaged_files import damage

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from dfs_core.limits import PACKED_BYTES_MAX
-from dfs_core.store import pack_deletions, packs
-from dfs_core.store.local_backend import FileChunkStore
-from dfs_core.store.pack_format import RECORD_BYTES
-from dfs_core.store.pack_index import PackIndex
+from dfs_core.store.local import pack_deletions, packs
+from dfs_core.store.local.local_backend import FileChunkStore
+from dfs_core.store.local.pack_format import RECORD_BYTES
+from dfs_core.store.local.pack_index import PackIndex
 from tests.support.crash_disk import RecordingDisk, states_after
 from tests.support.crashing_store import CHUNKS, HONEY, MILK, TEA, Story, Witness, breaches
 

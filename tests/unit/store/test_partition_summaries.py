@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from dfs_core.model.ids import PARTITION_COUNT, Address, sum_of
-from dfs_core.store import partition_summaries
-from dfs_core.store.chunk_files import ChunkFiles
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.partition_summaries import SUMS_NAME, DirectoryState
+from dfs_core.store.local import partition_summaries
+from dfs_core.store.local.chunk_files import ChunkFiles
+from dfs_core.store.local.partition_summaries import SUMS_NAME, DirectoryState
 from tests.support.crash_disk import RecordingDisk, make_tree, read_tree, states_after
 
 # Two chunks in each of the first three partitions.

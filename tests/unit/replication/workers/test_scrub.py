@@ -293,7 +293,7 @@ async def test_a_scrub_counts_the_chunks_that_it_has_missed_unless_they_are_new(
 async def test_packed_chunks_of_all_disks_are_read_in_batches_and_none_escapes_by_moving(
     bench, tmp_path, monkeypatch, moves
 ):
-    monkeypatch.setattr("dfs_core.store.packs.PACK_BYTES", 1000)
+    monkeypatch.setattr("dfs_core.store.local.packs.PACK_BYTES", 1000)
     machine = Machine(tmp_path)
     async with machine.running(works=False) as store:
         await machine.add("a")

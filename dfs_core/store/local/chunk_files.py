@@ -61,8 +61,8 @@ from dfs_core.store.base import (
 )
 from dfs_core.store.blocking_io import AddressLocks
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.linked_directories import beside
-from dfs_core.store.partition_summaries import STAT_BLOCK_BYTES, FileSize, PartitionSummaries
+from dfs_core.store.local.linked_directories import beside
+from dfs_core.store.local.partition_summaries import STAT_BLOCK_BYTES, FileSize, PartitionSummaries
 from dfs_core.util.buffers import recycled_buffer
 
 _PARTITION = re.compile(r"[0-9a-f]{3}")

@@ -27,10 +27,10 @@ from dfs_core.limits import MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address, before_partition
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Summaries, Usage, check_content, size_of
 from dfs_core.store.blocking_io import AddressLocks, finish_in
-from dfs_core.store.chunk_files import ChunkFiles
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.pack_format import RECORD_BYTES
-from dfs_core.store.packs import Packs
+from dfs_core.store.local.chunk_files import ChunkFiles
+from dfs_core.store.local.pack_format import RECORD_BYTES
+from dfs_core.store.local.packs import Packs
 from dfs_core.store.read_retries import ReadRetries
 from dfs_core.util.shield import finish_future
 from dfs_core.util.task_record import TaskRecord

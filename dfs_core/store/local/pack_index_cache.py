@@ -13,7 +13,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from dfs_core.disk.damage_tolerant_open import open_file
-from dfs_core.store.pack_format import ID_BYTES
+from dfs_core.store.local.pack_format import ID_BYTES
 
 PACKS_MIN = 64  # fewer index files are read in a second
 _HEADER = struct.Struct(f">{ID_BYTES}sI")

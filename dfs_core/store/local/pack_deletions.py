@@ -21,7 +21,7 @@ from dfs_core.disk.io_error_classification import NO_ROOM, skip_damaged_file
 from dfs_core.limits import CONDEMN_CHUNKS_MAX
 from dfs_core.store.data_dir import DELETIONS_NAME
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.pack_format import read_readable
+from dfs_core.store.local.pack_format import read_readable
 
 PackOffset = tuple[bytes, int]  # a pack's id, and the offset of the chunk
 

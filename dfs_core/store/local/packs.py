@@ -43,9 +43,9 @@ from dfs_core.model.ids import PARTITION_COUNT, Address, PartitionSum
 from dfs_core.store.base import Buffer, Count, Summaries
 from dfs_core.store.data_dir import FORMAT_PACKED, PACKS_NAME, raise_format
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.linked_directories import beside
-from dfs_core.store.pack_deletions import PackDeletions
-from dfs_core.store.pack_format import (
+from dfs_core.store.local.linked_directories import beside
+from dfs_core.store.local.pack_deletions import PackDeletions
+from dfs_core.store.local.pack_format import (
     BLOCK_BYTES,
     ENTRY,
     ID_BYTES,
@@ -58,8 +58,8 @@ from dfs_core.store.pack_format import (
     read_readable,
     read_records,
 )
-from dfs_core.store.pack_index import ChunkLocation, PackIndex
-from dfs_core.store.pack_index_cache import PackIndexCache
+from dfs_core.store.local.pack_index import ChunkLocation, PackIndex
+from dfs_core.store.local.pack_index_cache import PackIndexCache
 
 PACK_BYTES = 64 * MIB  # a new pack begins at this size
 MOVED_BYTES = 2 * MIB  # per compaction step
