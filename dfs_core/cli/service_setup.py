@@ -207,7 +207,7 @@ def with_directories(plan: ServicePlan, chunks: str | None = None) -> ServicePla
     """Add the directories of the node's chunks and the mount points to `plan`. `chunks` is the option of a new node."""
     from dfs_core.server.config import NodeConfig
     from dfs_core.store.disk_list import added_disks
-    from dfs_core.store.object_url import ObjectUrl
+    from dfs_core.store.objects.object_url import ObjectUrl
 
     chunks = NodeConfig.load(plan.data_dir, {"chunks": chunks}).chunks
     chunk_dir = ObjectUrl.parse(chunks).directory if chunks else None

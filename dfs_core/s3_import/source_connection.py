@@ -29,7 +29,7 @@ from dfs_core.errors import ConfigError, DfsError
 from dfs_core.gateway.s3.signing import SignedRequest, canonical_query, signed_headers
 from dfs_core.paths import expand_path
 from dfs_core.s3_import.source_responses import BucketGone, Response, SourceUnusable
-from dfs_core.store.object_url import profile_setting
+from dfs_core.store.objects.object_url import profile_setting
 
 AMAZON = "https://s3.{region}.amazonaws.com"
 RETRY_DELAYS_S = (0.1, 0.3, 1.0, 2.0, 4.0, 8.0, 15.0, 15.0)  # before each retry of a request, without jitter

@@ -26,7 +26,7 @@ from dfs_core.model.quantities import parse_duration, parse_size
 from dfs_core.model.shared_links import check_drive_url
 from dfs_core.paths import expand_path
 from dfs_core.problems.macos_privacy import file_error_text
-from dfs_core.store.object_url import ObjectUrl
+from dfs_core.store.objects.object_url import ObjectUrl
 from dfs_core.util.host_names import certified_host, plain_http_host
 from dfs_core.util.typed_text import TypingMistake, decode, encoding_of
 from dfs_core.util.typed_toml import line_numbers, parse_toml

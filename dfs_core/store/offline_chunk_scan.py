@@ -23,7 +23,7 @@ from dfs_core.store.data_dir import PACKS_NAME
 from dfs_core.store.disk_list import store_directories
 from dfs_core.store.local.pack_format import ENTRY, ID_BYTES, decode_index, read_readable, read_records
 from dfs_core.store.local.packs import PACK_BYTES
-from dfs_core.store.object_url import ObjectUrl
+from dfs_core.store.objects.object_url import ObjectUrl
 
 CHUNK_DIRECTORIES = ("chunks", PACKS_NAME, "quarantine")
 _CHUNK_FILE = re.compile(r"([0-9a-f]{64})(\.\w+)?")  # a quarantined file may have a suffix
@@ -64,7 +64,7 @@ def chunks_in_directory(data_dir: Path, unreadable: Callable[[Path, OSError], No
 def chunks_in_object_storage(url: ObjectUrl) -> Iterator[FoundChunk]:
     """Yield the chunks at `url`, whichever node owns them. Raises StoreError if the service is unreachable."""
     url.check_library()
-    from dfs_core.store.object_backend import open_client  # needs a library that few nodes have
+    from dfs_core.store.objects.object_backend import open_client  # needs a library that few nodes have
 
     objects = open_client(url)
     for prefix in ("chunks", "quarantine"):

@@ -11,10 +11,10 @@ from dfs_core.errors import ConfigError, DfsError
 from dfs_core.store.base import ChunkStore, Durability
 from dfs_core.store.local.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
-from dfs_core.store.object_url import ObjectUrl
+from dfs_core.store.objects.object_url import ObjectUrl
 
 if TYPE_CHECKING:
-    from dfs_core.store.object_backend import ObjectClient
+    from dfs_core.store.objects.object_backend import ObjectClient
 
 
 async def open_store(
@@ -49,7 +49,7 @@ async def open_objects(
     """
     url = ObjectUrl.parse(address)
     url.check_library()
-    from dfs_core.store.object_backend import ObjectChunkStore  # needs a library that few nodes have
+    from dfs_core.store.objects.object_backend import ObjectChunkStore  # needs a library that few nodes have
 
     return await ObjectChunkStore.open(
         url, index=index, node=node, capacity_bytes=capacity_bytes, durability=durability, cluster=cluster
@@ -68,7 +68,7 @@ def claimed_objects(address: str, node: str) -> Iterator[None]:
         return
     url = ObjectUrl.parse(address)
     url.check_library()
-    from dfs_core.store.object_backend import claim, release_claim
+    from dfs_core.store.objects.object_backend import claim, release_claim
 
     created = claim(url, node)
     try:
@@ -84,7 +84,7 @@ def owned_objects(address: str, node: str) -> ObjectClient:
     """Return a client of the object storage at URL `address`. Raises StoreError unless that belongs to `node`."""
     url = ObjectUrl.parse(address)
     url.check_library()
-    from dfs_core.store.object_backend import check_owner, open_client
+    from dfs_core.store.objects.object_backend import check_owner, open_client
 
     objects = open_client(url)
     check_owner(objects, url, node)
@@ -93,7 +93,7 @@ def owned_objects(address: str, node: str) -> ObjectClient:
 
 def take_over_objects(address: str, node: str, cluster: str) -> None:
     """Give the object storage at URL `address`, with its chunks, to `node`. Raises StoreError if it is unreachable."""
-    from dfs_core.store.object_backend import Owner, replace_owner
+    from dfs_core.store.objects.object_backend import Owner, replace_owner
 
     replace_owner(ObjectUrl.parse(address), Owner(node, cluster))
 

@@ -34,7 +34,7 @@ from dfs_core.store.base import check_content
 from dfs_core.store.deletion_hold_index import HELD_NAME, SnapshotRoot, read_roots
 from dfs_core.store.disk_list import store_directories
 from dfs_core.store.disk_reader import DiskReader, read_snapshot_copy
-from dfs_core.store.object_url import ObjectUrl
+from dfs_core.store.objects.object_url import ObjectUrl
 from dfs_core.store.restore_point_index import read_receipts
 from dfs_core.store.snapshot_arrival_times import ArrivalFiles, ages_of
 
@@ -190,7 +190,7 @@ class BucketVaultReader:
     def __init__(self, url: ObjectUrl) -> None:
         """Connect to the bucket. Raises StoreError if it is unreachable or no node has claimed the location."""
         url.check_library()
-        from dfs_core.store.object_backend import open_client, owner_of
+        from dfs_core.store.objects.object_backend import open_client, owner_of
 
         self._text, self._objects = url.text, open_client(url)
         owner = owner_of(self._objects)
@@ -199,7 +199,7 @@ class BucketVaultReader:
         self.node, self.cluster = owner.node, owner.cluster  # the cluster is empty if it is unknown
 
     def get(self, address: Address) -> bytes:
-        from dfs_core.store.object_backend import chunk_name
+        from dfs_core.store.objects.object_backend import chunk_name
 
         try:
             data = self._objects.get(chunk_name(address), SEALED_BYTES_MAX)
@@ -211,7 +211,7 @@ class BucketVaultReader:
         return data
 
     def which(self, addresses: Sequence[Address]) -> list[bool]:
-        from dfs_core.store.object_backend import chunk_name
+        from dfs_core.store.objects.object_backend import chunk_name
 
         with ThreadPoolExecutor(_CONCURRENT_REQUESTS) as threads:
             return [
@@ -231,7 +231,7 @@ class BucketVaultReader:
 
     def scan_for_roots(self) -> Iterator[SnapshotRoot | None]:
         """Yield the snapshot roots recorded under snapshots/. If there are none, scan all chunks for roots."""
-        from dfs_core.store.object_backend import address_in, chunk_name, recorded_roots
+        from dfs_core.store.objects.object_backend import address_in, chunk_name, recorded_roots
 
         now, length, some = SystemClock().wall(), len(ROOT_MARKER), False
         for address, stored_s in recorded_roots(self._objects).items():
@@ -260,6 +260,6 @@ class BucketVaultReader:
 
 def publish_receipts(location: str, receipts: Sequence[Receipt]) -> None:
     """Write a vault's receipts into its bucket, for `BucketVaultReader`. Raises StoreError if it is unreachable."""
-    from dfs_core.store.object_backend import open_client
+    from dfs_core.store.objects.object_backend import open_client
 
     open_client(ObjectUrl.parse(location)).put(_RECEIPTS_NAME, msgspec.msgpack.encode(receipts))

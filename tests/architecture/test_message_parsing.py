@@ -16,7 +16,7 @@ EXCEPTIONS = {
     "dfs_core/local/systemd.py": 2,
     "dfs_core/s3_import/source_description.py": 1,
     "dfs_core/s3_import/source_responses.py": 1,
-    "dfs_core/store/object_storage_client.py": 6,
+    "dfs_core/store/objects/object_storage_client.py": 6,
     "dfs_core/transport/sockets.py": 4,
     "dfs_core/util/typed_toml.py": 4,
     # names and ids

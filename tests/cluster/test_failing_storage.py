@@ -23,10 +23,10 @@ from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address
 from dfs_core.model.storage_state import HUNG_S
 from dfs_core.server import Node
-from dfs_core.store import object_backend, object_directory_client
 from dfs_core.store.blocking_io import finish_in
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local import local_backend
+from dfs_core.store.objects import object_backend, object_directory_client
 from dfs_core.util.shield import finish_future
 from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK, World

@@ -1,8 +1,8 @@
 """Open a chunk store in object storage for a fictitious node."""
 
 from dfs_core.limits import GIB
-from dfs_core.store.object_backend import ObjectChunkStore, claim
-from dfs_core.store.object_url import ObjectUrl
+from dfs_core.store.objects.object_backend import ObjectChunkStore, claim
+from dfs_core.store.objects.object_url import ObjectUrl
 
 NODE = "ab" * 32
 

@@ -72,7 +72,7 @@ def import_command(
     """
     from dfs_core.gateway.s3.own_cluster import cluster_mark
     from dfs_core.s3_import.source import Credentials, SourceBucket, open_source
-    from dfs_core.store.object_url import ObjectUrl, service_options
+    from dfs_core.store.objects.object_url import ObjectUrl, service_options
 
     if not source.startswith("s3://") or "?" in source:
         raise InvalidInput(

@@ -23,7 +23,7 @@ from dfs_core.model.consensus.raft_types import NOOP, HardState, LogEntry
 from dfs_core.model.ids import Address
 from dfs_core.store import node_state
 from dfs_core.store.node_state import NodeState
-from dfs_core.store.object_index import Entry, ObjectIndex
+from dfs_core.store.objects.object_index import Entry, ObjectIndex
 from tests.support.autolock import also_with_encrypted_databases
 
 SECTOR = 4096

@@ -7,7 +7,7 @@ from aiohttp.test_utils import RawTestServer
 
 from dfs_core.gateway.s3.server import S3Gateway
 from dfs_core.s3_import import source_connection
-from dfs_core.store import object_url
+from dfs_core.store.objects import object_url
 from tests.support.object_service import serving
 
 

@@ -17,7 +17,7 @@ from dfs_core.server.config import OBJECTS_NAME
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.maintenance.restore_points import RestorePoints
 from dfs_core.server.node_dependencies import Environment
-from dfs_core.store.object_backend import OWNER_NAME
+from dfs_core.store.objects.object_backend import OWNER_NAME
 from dfs_core.transport.exchange import Handler
 from tests.vectors.make_messages import PLACE as MESSAGES
 

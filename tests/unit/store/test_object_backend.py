@@ -13,9 +13,9 @@ import pytest
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, ConfigError, StoreError, StoreFull
 from dfs_core.limits import GIB, RESERVE_BYTES_MIN, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
-from dfs_core.store.object_backend import OWNER_NAME, ObjectChunkStore, claim, release_claim
-from dfs_core.store.object_directory_client import DirectoryClient
-from dfs_core.store.object_url import CONCURRENCY, ObjectUrl
+from dfs_core.store.objects.object_backend import OWNER_NAME, ObjectChunkStore, claim, release_claim
+from dfs_core.store.objects.object_directory_client import DirectoryClient
+from dfs_core.store.objects.object_url import CONCURRENCY, ObjectUrl
 from dfs_core.store.open import claimed_objects, open_objects
 from tests.support.crash_disk import RecordingDisk, make_tree, read_tree, states_after
 from tests.support.damaged_files import away, damage, unreadable
@@ -126,7 +126,7 @@ async def test_chunks_on_an_unmounted_disk_are_an_error_and_not_missing(store, m
 async def test_a_node_starts_without_the_service_and_knows_its_chunks_later(left, tmp_path, monkeypatch):
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
-    monkeypatch.setattr("dfs_core.store.object_url.RETRIES", 0)
+    monkeypatch.setattr("dfs_core.store.objects.object_url.RETRIES", 0)
     with socket.socket() as closed:  # bound and not listening: connections are refused
         closed.bind(("127.0.0.1", 0))
         address = f"s3://bucket/vault?endpoint=http://127.0.0.1:{closed.getsockname()[1]}"
@@ -146,8 +146,8 @@ async def test_a_node_starts_without_the_service_and_knows_its_chunks_later(left
 
 @pytest.mark.real_time  # requests block threads
 async def test_the_start_and_a_request_give_up_on_a_hanging_service(left, tmp_path, monkeypatch):
-    monkeypatch.setattr("dfs_core.store.object_url.RETRIES", 0)
-    monkeypatch.setattr("dfs_core.store.object_storage_client.REQUEST_S", 0.1)
+    monkeypatch.setattr("dfs_core.store.objects.object_url.RETRIES", 0)
+    monkeypatch.setattr("dfs_core.store.objects.object_storage_client.REQUEST_S", 0.1)
     monkeypatch.setattr(ObjectUrl, "location", f"file://{left}")  # the index is that of the service
     with socket.create_server(("127.0.0.1", 0)) as silent:  # accepts connections and says nothing
         address = f"s3://bucket/a?credentials=none&endpoint=http://127.0.0.1:{silent.getsockname()[1]}"
@@ -159,7 +159,7 @@ async def test_the_start_and_a_request_give_up_on_a_hanging_service(left, tmp_pa
 
 @pytest.mark.real_time  # requests block threads
 async def test_a_hanging_service_delays_only_its_own_requests(left, tmp_path, monkeypatch):
-    monkeypatch.setattr("dfs_core.store.object_url.RETRIES", 0)
+    monkeypatch.setattr("dfs_core.store.objects.object_url.RETRIES", 0)
     monkeypatch.setattr(ObjectUrl, "location", f"file://{left}")  # the index is that of the service
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))  # it refuses connections, so that the start does not wait

@@ -11,11 +11,11 @@ import pytest
 
 from dfs_core.errors import ConfigError, StoreError
 from dfs_core.model.ids import Address
-from dfs_core.store import object_backend as objects
-from dfs_core.store import object_storage_client, object_url
-from dfs_core.store.object_backend import OWNER_NAME, claim
-from dfs_core.store.object_storage_client import ServiceClient
-from dfs_core.store.object_url import CONCURRENCY, ObjectUrl
+from dfs_core.store.objects import object_backend as objects
+from dfs_core.store.objects import object_storage_client, object_url
+from dfs_core.store.objects.object_backend import OWNER_NAME, claim
+from dfs_core.store.objects.object_storage_client import ServiceClient
+from dfs_core.store.objects.object_url import CONCURRENCY, ObjectUrl
 from tests.support.object_service import serving
 from tests.support.objects import NODE, opened
 from tests.support.virtual_time import advance_until

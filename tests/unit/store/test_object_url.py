@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.errors import ConfigError, InvalidInput
-from dfs_core.store.object_url import ObjectUrl, service_options
+from dfs_core.store.objects.object_url import ObjectUrl, service_options
 
 SECRET = "hunter2"
 ENDPOINT = "http://127.0.0.1:8333"

@@ -38,9 +38,9 @@ from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage, check_content, free_above_reserve, size_of
 from dfs_core.store.blocking_io import AddressLocks, finish_in, finish_in_thread
-from dfs_core.store.object_directory_client import DirectoryClient
-from dfs_core.store.object_index import Entry, ObjectIndex
-from dfs_core.store.object_url import CONCURRENCY, SLOW_S, ListedObject, ObjectUrl
+from dfs_core.store.objects.object_directory_client import DirectoryClient
+from dfs_core.store.objects.object_index import Entry, ObjectIndex
+from dfs_core.store.objects.object_url import CONCURRENCY, SLOW_S, ListedObject, ObjectUrl
 from dfs_core.store.read_retries import ReadRetries
 
 P = ParamSpec("P")
@@ -106,7 +106,7 @@ def open_client(url: ObjectUrl, *, synced: bool = True) -> ObjectClient:
     Raises ConfigError if credentials are missing, or if a file:// directory does not exist.
     """
     if url.directory is None:
-        from dfs_core.store.object_storage_client import ServiceClient  # needs a library that few nodes have
+        from dfs_core.store.objects.object_storage_client import ServiceClient  # needs a library that few nodes have
 
         return ServiceClient(url)
     if not presence.is_dir(url.directory):

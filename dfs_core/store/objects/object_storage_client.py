@@ -12,7 +12,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedEr
 
 from dfs_core.errors import StoreError
 from dfs_core.store.base import Buffer
-from dfs_core.store.object_url import HINTS, REQUEST_S, UPLOAD_S, ListedObject, ObjectUrl
+from dfs_core.store.objects.object_url import HINTS, REQUEST_S, UPLOAD_S, ListedObject, ObjectUrl
 
 P = ParamSpec("P")
 T = TypeVar("T")

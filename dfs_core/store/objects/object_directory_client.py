@@ -23,7 +23,7 @@ from dfs_core.disk.io_error_classification import is_damage, skip_damaged_file, 
 from dfs_core.errors import StoreError
 from dfs_core.store.base import Buffer
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.object_url import ListedObject
+from dfs_core.store.objects.object_url import ListedObject
 
 # Errors that network shares return for the fsync of a directory.
 _FSYNC_UNSUPPORTED = {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EACCES}
