@@ -16,7 +16,7 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.base import check_content
-from dfs_core.store.deletion_hold_index import SnapshotRoot
+from dfs_core.store.hold.deletion_hold_index import SnapshotRoot
 from dfs_core.store.local.packs import open_packs_read_only
 
 SNAPSHOT_COPY_NAME = "snapshot-copy"  # see `snapshot_copies.py`

@@ -56,7 +56,7 @@ from dfs_core.server.startup import open_data_dir
 from dfs_core.server.status import status_source
 from dfs_core.store.base import Usage
 from dfs_core.store.data_dir import DataDir
-from dfs_core.store.deletion_hold import DeletionHoldStore
+from dfs_core.store.hold.deletion_hold import DeletionHoldStore
 from dfs_tui.cluster import events
 from dfs_tui.cluster.empty_view_placeholders import lost
 from dfs_tui.widgets.cells import text_of

@@ -17,7 +17,7 @@ from dfs_core.encoding.peer_messages import AskChunks
 from dfs_core.errors import PeerUnreachable
 from dfs_core.model.ids import Address
 from dfs_core.server.recovery import missing_files_api
-from dfs_core.store.deletion_hold_index import DeletionHoldIndex
+from dfs_core.store.hold.deletion_hold_index import DeletionHoldIndex
 from dfs_core.transport.mesh import Mesh
 from tests.cluster.problems.cluster_setup import (
     back_up,

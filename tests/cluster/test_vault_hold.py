@@ -10,8 +10,8 @@ from dfs_core.encoding.control_messages import ChangeSetting, CollectNow, Confir
 from dfs_core.errors import NotEnoughCopies, NotFound
 from dfs_core.limits import MIB
 from dfs_core.model.ids import Address
-from dfs_core.store import deletion_hold_index
-from dfs_core.store.deletion_hold_index import DeletionHoldIndex
+from dfs_core.store.hold import deletion_hold_index
+from dfs_core.store.hold.deletion_hold_index import DeletionHoldIndex
 from tests.ablations import with_and_without_rule
 from tests.simulation.attacker import INT64_MAX, compromise_node
 from tests.simulation.attacks import FILES, TAKE_EFFECT_S, Baseline, attack, run_attack, stolen_laptop

@@ -10,8 +10,8 @@ from dfs_core.clock import SystemClock
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer, ChunkStore, Durability
-from dfs_core.store.deletion_hold import DeletionHoldStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
+from dfs_core.store.hold.deletion_hold import DeletionHoldStore
+from dfs_core.store.hold.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
 from dfs_core.testing.store_contract import ChunkStoreContract, numbered

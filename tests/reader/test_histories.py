@@ -52,7 +52,7 @@ OTHER_COMMANDS = """found admit set_member set_setting abandon condemn forget se
     skip_numbers revise_members begin_move end_move settle tick"""
 # The modules whose markers are on no way from the sheet to a file.
 UNREAD_MODULES = """autolock/encrypted_file.py autolock/slots.py catalog/log.py crypto/identity.py client/tree.py
-    crypto/signed_node_names.py encoding/operator_file_format.py store/deletion_hold_index.py store/node_state.py
+    crypto/signed_node_names.py encoding/operator_file_format.py store/hold/deletion_hold_index.py store/node_state.py
     store/objects/object_index.py"""
 # Markers that the reader passes over, and those that only serve as associated data or that SQLite has.
 UNCHECKED_MARKERS = {"dfsP1", "dfsS1", "dfsC", "dfsF"}

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from random import Random
 
-from dfs_core.store.deletion_hold_index import HELD_NAME, read_roots
+from dfs_core.store.hold.deletion_hold_index import HELD_NAME, read_roots
 from tests.simulation.attacker import Attacker, RandomRequests, chunks_by_node, compromise_node, send_many
 from tests.simulation.cluster import SimCluster
 from tests.simulation.scenarios import run_scenario

@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.errors import NotFound
 from dfs_core.server.maintenance.restore_points import RestorePoints
-from dfs_core.store import deletion_hold_index, restore_point_index
+from dfs_core.store.hold import deletion_hold_index, restore_point_index
 from tests.simulation.vault_copies import simulate_vaults
 
 pytestmark = pytest.mark.model

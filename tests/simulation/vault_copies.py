@@ -29,9 +29,9 @@ from dfs_core.model.receipt import Receipt, has_partners
 from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.recovery.surviving_nodes import Survivors
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
-from dfs_core.store.deletion_hold import CHECK_INTERVAL_S
-from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
-from dfs_core.store.restore_point_index import read_receipts
+from dfs_core.store.hold.deletion_hold import CHECK_INTERVAL_S
+from dfs_core.store.hold.deletion_hold_index import HELD_NAME, DeletionHoldIndex
+from dfs_core.store.hold.restore_point_index import read_receipts
 from tests.simulation.cluster import CAPACITY_BYTES, SimClock, SimNode, address_of, has_groups, run_seed
 from tests.simulation.contents import edited, new_content
 from tests.simulation.fires import Fires

@@ -17,7 +17,7 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory
 from dfs_core.store.base import ChunkStore
-from dfs_core.store.deletion_hold import DeletionHoldStore
+from dfs_core.store.hold.deletion_hold import DeletionHoldStore
 
 _log = logging.getLogger(__name__)
 

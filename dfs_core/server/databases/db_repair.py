@@ -52,7 +52,7 @@ from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.snapshots import INCOMING_NAME, SnapshotTransfer, finish_incoming, install_incoming
 from dfs_core.server.config import OBJECTS_NAME
 from dfs_core.server.node_facts import LogFacts
-from dfs_core.store.deletion_hold_index import HELD_NAME
+from dfs_core.store.hold.deletion_hold_index import HELD_NAME
 
 _log = logging.getLogger(__name__)
 

@@ -1,7 +1,7 @@
 """A vault's side of restore points: accept offers, complete them, and issue receipts.
 
 A restore point is complete only when this vault has looked for each of its chunks and found it. The deletion hold then
-keeps these chunks (`store/deletion_hold_index.py`). No request can end that for the newest restore point, and none can
+keeps these chunks (`store/hold/deletion_hold_index.py`). No request can end that for the newest restore point, and none can
 shorten the hold of an earlier one. docs/internals/restore-points.md describes the design.
 """
 
@@ -32,8 +32,8 @@ from dfs_core.replication.chunks.local_copies import reread
 from dfs_core.server.dispatch import answers
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.base import ChunkStore
-from dfs_core.store.deletion_hold import DeletionHoldStore
-from dfs_core.store.restore_point_index import PENDING_MAX, RestorePointIndex
+from dfs_core.store.hold.deletion_hold import DeletionHoldStore
+from dfs_core.store.hold.restore_point_index import PENDING_MAX, RestorePointIndex
 from dfs_core.store.vault_reader import publish_receipts
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.task_record import TaskRecord

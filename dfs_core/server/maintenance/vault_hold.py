@@ -32,9 +32,15 @@ from dfs_core.server.node_facts import HoldFacts
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import DataDir
-from dfs_core.store.deletion_hold import DeletionHoldStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex, SnapshotRoot, open_hold_index, read_roots
-from dfs_core.store.snapshot_arrival_times import RootArrival
+from dfs_core.store.hold.deletion_hold import DeletionHoldStore
+from dfs_core.store.hold.deletion_hold_index import (
+    HELD_NAME,
+    DeletionHoldIndex,
+    SnapshotRoot,
+    open_hold_index,
+    read_roots,
+)
+from dfs_core.store.hold.snapshot_arrival_times import RootArrival
 from dfs_core.store.vault_reader import open_vault_reader
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.task_record import TaskRecord

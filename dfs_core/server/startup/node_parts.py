@@ -64,7 +64,7 @@ from dfs_core.server.startup.open_data_dir import LocalState
 from dfs_core.server.status.full_node_facts import FullNodeFacts
 from dfs_core.server.status.status_source import StatusSource
 from dfs_core.server.witness_role import WitnessRole
-from dfs_core.store.deletion_hold import DeletionHoldStore
+from dfs_core.store.hold.deletion_hold import DeletionHoldStore
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.listener import TlsNetwork
 from dfs_core.transport.mesh import Mesh

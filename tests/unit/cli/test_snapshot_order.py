@@ -10,7 +10,7 @@ import pytest
 
 from dfs_core.crypto.recovery import ROOT_MARKER
 from dfs_core.model.ids import Address
-from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
+from dfs_core.store.hold.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 
 from ..client.conftest import on_disk
 from .test_recovery_files import Vault, states

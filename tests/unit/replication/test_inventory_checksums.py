@@ -14,8 +14,8 @@ from dfs_core.replication.chunks import inventory_checksums
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory, InventoryReport
 from dfs_core.replication.chunks.missing_copies import ReportingStore
 from dfs_core.store import base
-from dfs_core.store.deletion_hold import DeletionHoldStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
+from dfs_core.store.hold.deletion_hold import DeletionHoldStore
+from dfs_core.store.hold.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
 from dfs_core.testing.store_contract import ChunkStoreContract

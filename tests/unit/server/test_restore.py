@@ -547,7 +547,7 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
     assert not await worker.step(), "the next one is due in a week"
     await advance_until(lambda: cluster.vault.health.report.vaults.drilled == worker.last)
     assert "could restore all 1 files" in cluster.vault.health.report.vaults.text
-    monkeypatch.setattr("dfs_core.store.deletion_hold_index.DeletionHoldIndex.oldest_root", lambda index: 86_400.0)
+    monkeypatch.setattr("dfs_core.store.hold.deletion_hold_index.DeletionHoldIndex.oldest_root", lambda index: 86_400.0)
     await cluster.vault.hold.find_problems()
     await advance_until(lambda: "older snapshots back to" in cluster.vault.health.report.vaults.text)
     monkeypatch.setattr(restore_drill, "PERIOD_S", 0.0)

@@ -21,9 +21,9 @@ from dfs_core.replication.restore_point_offer import RestorePointOffers
 from dfs_core.server.maintenance import restore_points
 from dfs_core.server.recovery.restore import drill
 from dfs_core.server.status import status_source
-from dfs_core.store.deletion_hold import CHECK_INTERVAL_S
-from dfs_core.store.deletion_hold_index import HELD_NAME
-from dfs_core.store.restore_point_index import read_receipts
+from dfs_core.store.hold.deletion_hold import CHECK_INTERVAL_S
+from dfs_core.store.hold.deletion_hold_index import HELD_NAME
+from dfs_core.store.hold.restore_point_index import read_receipts
 from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance, advance_until
 from tests.world import World

@@ -16,8 +16,8 @@ from dfs_core.server.config import NodeConfig
 from dfs_core.server.maintenance.vault_hold import DAY_S, HOLD_S_DEFAULT, SNAPSHOTS_BYTES, VaultHold, with_hold
 from dfs_core.store import data_dir as folders
 from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, FORMAT_PLAIN, DataDir, Marker
-from dfs_core.store.deletion_hold import DeletionHoldStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, read_roots
+from dfs_core.store.hold.deletion_hold import DeletionHoldStore
+from dfs_core.store.hold.deletion_hold_index import HELD_NAME, read_roots
 from dfs_core.store.local.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from tests.support.clock import ManualClock

@@ -11,10 +11,10 @@ import pytest
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.store.data_dir import DataDir, Marker
-from dfs_core.store.deletion_hold import DeletionHoldStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.downgrade import downgrade
 from dfs_core.store.durable_io import Disk
+from dfs_core.store.hold.deletion_hold import DeletionHoldStore
+from dfs_core.store.hold.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.local.local_backend import FileChunkStore
 from dfs_core.store.vault_reader import open_vault_reader
 from tests.support.clock import ManualClock

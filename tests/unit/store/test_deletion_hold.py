@@ -11,8 +11,8 @@ import pytest
 from dfs_core.crypto.recovery import ROOT_MARKER
 from dfs_core.errors import ChunkNotFound, StoreFull
 from dfs_core.model.ids import Address
-from dfs_core.store.deletion_hold import DeletionHoldStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex, read_roots
+from dfs_core.store.hold.deletion_hold import DeletionHoldStore
+from dfs_core.store.hold.deletion_hold_index import HELD_NAME, DeletionHoldIndex, read_roots
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
 from dfs_core.store.vault_reader import open_vault_reader

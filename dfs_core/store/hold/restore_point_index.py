@@ -20,7 +20,7 @@ from dfs_core.db.connection import SqliteConnection, open_readonly, translate_er
 from dfs_core.model.audit.address_prefixes import bounds, with_prefix
 from dfs_core.model.ids import partition_bounds, runs_of
 from dfs_core.model.receipt import Receipt
-from dfs_core.store.deletion_hold_index import MARKER, NEWEST_COMPLETE, SCHEMA_VERSION, DeletionHoldIndex
+from dfs_core.store.hold.deletion_hold_index import MARKER, NEWEST_COMPLETE, SCHEMA_VERSION, DeletionHoldIndex
 
 RECEIPTS_MAX = 256  # in one listing; there are more only while a partner vault is far behind
 PENDING_MAX = 4096  # a full vault completes nothing, so its offers are discarded when there are this many

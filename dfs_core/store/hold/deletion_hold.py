@@ -31,9 +31,9 @@ from dfs_core.errors import ChunkNotFound, DfsError, StoreError
 from dfs_core.limits import UPTIME_LOST_PART
 from dfs_core.model.ids import EMPTY_SUM, Address, before_partition
 from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage
-from dfs_core.store.deletion_hold_index import JUMP_S, DeletionHoldIndex
 from dfs_core.store.durable_io import using_reserve
-from dfs_core.store.snapshot_arrival_times import RootArrival, ages_of
+from dfs_core.store.hold.deletion_hold_index import JUMP_S, DeletionHoldIndex
+from dfs_core.store.hold.snapshot_arrival_times import RootArrival, ages_of
 from dfs_core.util.task_record import TaskRecord
 
 HELD_PAGE = 4096

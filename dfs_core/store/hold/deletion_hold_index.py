@@ -27,7 +27,7 @@ from dfs_core.db.connection import damaged_files, open_readonly, translate_error
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import FileDamaged
 from dfs_core.model.ids import Address, partition_of
-from dfs_core.store.snapshot_arrival_times import TICK_S, ArrivalFiles, RootArrival
+from dfs_core.store.hold.snapshot_arrival_times import TICK_S, ArrivalFiles, RootArrival
 from dfs_core.store.thread_safe_db import SharedDatabase
 
 HELD_NAME = "held.sqlite"
