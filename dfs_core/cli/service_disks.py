@@ -17,7 +17,13 @@ from dfs_core.local.data_disk import check_may_create, check_mounted
 from dfs_core.local.service import Service, SystemdUnit, installed_services
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.store.data_dir import marker_of
-from dfs_core.store.disk_list import DiskOwner, added_disks, check_not_nested, disk_directories_in, find_usable_disk
+from dfs_core.store.disks.disk_list import (
+    DiskOwner,
+    added_disks,
+    check_not_nested,
+    disk_directories_in,
+    find_usable_disk,
+)
 
 
 @contextmanager

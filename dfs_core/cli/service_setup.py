@@ -206,7 +206,7 @@ def _default_user(managed: Service, data_dir: Path, kept: str) -> str:
 def with_directories(plan: ServicePlan, chunks: str | None = None) -> ServicePlan:
     """Add the directories of the node's chunks and the mount points to `plan`. `chunks` is the option of a new node."""
     from dfs_core.server.config import NodeConfig
-    from dfs_core.store.disk_list import added_disks
+    from dfs_core.store.disks.disk_list import added_disks
     from dfs_core.store.objects.object_url import ObjectUrl
 
     chunks = NodeConfig.load(plan.data_dir, {"chunks": chunks}).chunks

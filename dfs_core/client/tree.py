@@ -58,7 +58,7 @@ _STATE_DATABASES = {
 }
 
 _NEW_DATA_DIR_FILES = {"node.lock", "identity", "secrets"}  # a node's data directory that is still being created
-_DISK_DIRECTORY = re.compile(r"dfs-[0-9a-f]{12}")  # the chunk store on a disk of a node (`store.disk_list`)
+_DISK_DIRECTORY = re.compile(r"dfs-[0-9a-f]{12}")  # the chunk store on a disk of a node (`store.disks.disk_list`)
 
 
 def belongs_to_dfs(folder: str, names: Collection[str]) -> bool:

@@ -94,7 +94,7 @@ def check_stopped_node(data_dir: Path) -> list[Result]:
     from dfs_core.server.config import NodeConfig
     from dfs_core.server.members.addresses import check_listening
     from dfs_core.store.data_dir import MARKER_NAME
-    from dfs_core.store.disk_list import added_disks
+    from dfs_core.store.disks.disk_list import added_disks
 
     if not os.path.lexists(data_dir / MARKER_NAME):  # the disk is missing, or this user cannot look into it
         return list(_check_services(data_dir)) if system_node_in(data_dir) else []

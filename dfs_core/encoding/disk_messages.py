@@ -1,4 +1,4 @@
-"""Requests that list, add and remove the disks of a node (`store/node_disks.py`)."""
+"""Requests that list, add and remove the disks of a node (`store/disks/node_disks.py`)."""
 
 from __future__ import annotations
 

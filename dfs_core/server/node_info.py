@@ -9,7 +9,7 @@ from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.node_names import NameRegistry
-from dfs_core.store.node_disks import NodeDisks
+from dfs_core.store.disks.node_disks import NodeDisks
 
 
 @dataclass(slots=True)

@@ -69,7 +69,7 @@ from dfs_core.replication.workers.repair_requests import RepairRequests, check_r
 from dfs_core.server.dispatch import answers
 from dfs_core.server.node_names import NameRegistry
 from dfs_core.store.base import Buffer, ChunkStore
-from dfs_core.store.snapshot_copies import SnapshotCopies
+from dfs_core.store.disks.snapshot_copies import SnapshotCopies
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.sender_authorization import RECOVERY
 from dfs_core.util.buffers import recycled_buffer

@@ -9,7 +9,7 @@ from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import ChunkCorrupt, InvalidInput, StoreError
 from dfs_core.model.ids import Address
 from dfs_core.store.data_dir import DataDir, mark_unpacked
-from dfs_core.store.disk_list import added_disks
+from dfs_core.store.disks.disk_list import added_disks
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local.local_backend import BlockingChunkStore
 

@@ -20,7 +20,7 @@ from dfs_core.disk import presence
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.data_dir import PACKS_NAME
-from dfs_core.store.disk_list import store_directories
+from dfs_core.store.disks.disk_list import store_directories
 from dfs_core.store.local.pack_format import ENTRY, ID_BYTES, decode_index, read_readable, read_records
 from dfs_core.store.local.packs import PACK_BYTES
 from dfs_core.store.objects.object_url import ObjectUrl

@@ -31,8 +31,8 @@ from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
 from dfs_core.store.base import check_content
-from dfs_core.store.disk_list import store_directories
-from dfs_core.store.disk_reader import DiskReader, read_snapshot_copy
+from dfs_core.store.disks.disk_list import store_directories
+from dfs_core.store.disks.disk_reader import DiskReader, read_snapshot_copy
 from dfs_core.store.hold.deletion_hold_index import HELD_NAME, SnapshotRoot, read_roots
 from dfs_core.store.hold.restore_point_index import read_receipts
 from dfs_core.store.hold.snapshot_arrival_times import ArrivalFiles, ages_of

@@ -1106,7 +1106,7 @@ async def test_a_node_that_starts_with_its_only_disk_read_only_serves_and_saves_
     for command in ("settings copies 1", f"disk add {disk} --capacity 50M", f"disk remove {world.node.data_dir}"):
         await run_command(world, f"dfs-core {command}")
     await world.node.store("file", data)
-    with patch("dfs_core.store.node_disk.lock_disk_directory", read_only):
+    with patch("dfs_core.store.disks.node_disk.lock_disk_directory", read_only):
         async with world.stopped():
             pass
         await until_advice(world, advice.SAVE_CHUNKS)

@@ -15,7 +15,7 @@ from dfs_core.limits import MIB
 from dfs_core.model.ids import Address
 from dfs_core.server import Node
 from dfs_core.server.recovery.restore import SnapshotSummary, restore
-from dfs_core.store.disk_reader import SNAPSHOT_COPY_NAME
+from dfs_core.store.disks.disk_reader import SNAPSHOT_COPY_NAME
 from dfs_core.store.vault_reader import open_vault_reader
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World

@@ -15,7 +15,7 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster
 from dfs_core.model.ids import Address
-from dfs_core.store.disk_list import store_directories
+from dfs_core.store.disks.disk_list import store_directories
 from tests.support.autolock import also_with_autolock
 from tests.support.waiting import eventually
 

@@ -24,8 +24,8 @@ from dfs_core.server.alerts import outbox, service
 from dfs_core.server.members import heartbeat
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.s3_process import TITLES
-from dfs_core.store import node_disk
-from dfs_core.store.disk_list import lock_disk_directory
+from dfs_core.store.disks import node_disk
+from dfs_core.store.disks.disk_list import lock_disk_directory
 from dfs_core.util.changes import Changes, Watch
 from tests.simulation.alert_oracle import DELAY_S, HEARTBEAT_S, RESOLVE_S, RETRY_S
 from tests.simulation.cluster import SimClock, SimCluster, SimNode, address_of

@@ -10,7 +10,7 @@ from random import Random
 from dfs_core.errors import DfsError
 from dfs_core.limits import KIB, MIB
 from dfs_core.model.ids import Address
-from dfs_core.store.disk_list import store_directories
+from dfs_core.store.disks.disk_list import store_directories
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.support.damaged_files import failing_reads
 

@@ -4,7 +4,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from dfs_core.store.disk_list import store_directories
+from dfs_core.store.disks.disk_list import store_directories
 from dfs_core.store.local.packs import open_packs_read_only
 
 

@@ -8,12 +8,12 @@ from unittest.mock import patch
 
 from dfs_core.limits import KIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import Address
-from dfs_core.store import node_disks
 from dfs_core.store.data_dir import DataDir
+from dfs_core.store.disks import node_disks
+from dfs_core.store.disks.node_disks import NodeDisks
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local import local_backend, packs
 from dfs_core.store.local.local_backend import BlockingChunkStore, FileChunkStore
-from dfs_core.store.node_disks import NodeDisks
 
 PACK_BYTES = 100 * KIB
 

@@ -13,9 +13,9 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.creation.cluster_init import capacity_of_disk
 from dfs_core.server.dispatch import answers
 from dfs_core.server.maintenance.vault_hold import VaultHold
+from dfs_core.store.disks.node_disk import NodeDisk
+from dfs_core.store.disks.node_disks import NodeDisks
 from dfs_core.store.hold.deletion_hold import DeletionHoldStore
-from dfs_core.store.node_disk import NodeDisk
-from dfs_core.store.node_disks import NodeDisks
 from dfs_core.transport.exchange import Exchange
 
 if TYPE_CHECKING:

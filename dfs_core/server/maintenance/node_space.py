@@ -25,7 +25,7 @@ from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.space.log_space import LogSpace
 from dfs_core.store.directory_usage import DirectoryWalk
-from dfs_core.store.node_disk import NodeDisk
+from dfs_core.store.disks.node_disk import NodeDisk
 from dfs_core.transport.exchange import Exchange
 
 

@@ -22,7 +22,7 @@ from dfs_core.errors import StoreError, StoreFull
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.blocking_io import finish_in_thread
-from dfs_core.store.node_disk import NodeDisk
+from dfs_core.store.disks.node_disk import NodeDisk
 from dfs_core.store.objects.object_url import ObjectUrl
 from dfs_core.store.open import owned_objects
 from dfs_core.util.task_record import TaskRecord

@@ -69,7 +69,7 @@ from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.secret_rotation import Rotation
 from dfs_core.server.recovery.vault_comparison import VaultComparison
-from dfs_core.store.node_disks import NodeDisks
+from dfs_core.store.disks.node_disks import NodeDisks
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls

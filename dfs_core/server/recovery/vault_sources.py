@@ -18,7 +18,7 @@ from dfs_core.paths import expand_path
 from dfs_core.server.config import CONFIG_NAME, OBJECTS_NAME, chunks_setting
 from dfs_core.server.recovery.arrival_order import Arrival, chained
 from dfs_core.store.data_dir import marker_of
-from dfs_core.store.disk_list import added_disks, read_owner, store_directories
+from dfs_core.store.disks.disk_list import added_disks, read_owner, store_directories
 from dfs_core.store.objects.object_url import ObjectUrl
 from dfs_core.store.offline_chunk_scan import (
     CHUNK_DIRECTORIES,

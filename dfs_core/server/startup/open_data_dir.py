@@ -42,7 +42,7 @@ from dfs_core.server.node_names import NameRegistry, name_at_start, saved_name_r
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import DataDir
-from dfs_core.store.node_disks import NodeDisks
+from dfs_core.store.disks.node_disks import NodeDisks
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.open import open_objects
 from dfs_core.store.watched_store import WatchedStore

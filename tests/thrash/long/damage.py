@@ -11,7 +11,7 @@ from blake3 import blake3
 
 from dfs_core.client import Client
 from dfs_core.limits import INLINE_BYTES_MAX
-from dfs_core.store.disk_list import store_directories
+from dfs_core.store.disks.disk_list import store_directories
 from tests.support.chunks_on_disk import PackedChunk, chunks_on_disk
 from tests.thrash.long.diary import DAMAGE, Trouble
 from tests.thrash.long.ledger import Ledger

@@ -17,13 +17,13 @@ from dfs_core.errors import ChunkNotFound, InvalidInput, Refused, StoreError
 from dfs_core.limits import GIB, KIB, MIB
 from dfs_core.model.ids import PARTITION_COUNT, Address, ClusterId, NodeId, sum_of
 from dfs_core.model.storage_state import HUNG_S
-from dfs_core.store import disk_mover
 from dfs_core.store.data_dir import DataDir, Marker, marker_of
-from dfs_core.store.disk_list import DiskOwner, create_disk_directory
+from dfs_core.store.disks import disk_mover
+from dfs_core.store.disks.disk_list import DiskOwner, create_disk_directory
+from dfs_core.store.disks.multi_disk_store import MultiDiskStore
+from dfs_core.store.disks.node_disks import NodeDisks
 from dfs_core.store.local import local_backend, packs
 from dfs_core.store.local.local_backend import FileChunkStore
-from dfs_core.store.multi_disk_store import MultiDiskStore
-from dfs_core.store.node_disks import NodeDisks
 from dfs_core.store.offline_chunk_scan import chunks_in_directory
 from dfs_core.store.vault_reader import open_vault_reader
 from dfs_core.testing.store_contract import ChunkStoreContract

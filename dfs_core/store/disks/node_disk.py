@@ -37,8 +37,8 @@ from dfs_core.model.storage_state import (
 )
 from dfs_core.store.base import ChunkStore, Usage
 from dfs_core.store.blocking_io import finish_in_thread
-from dfs_core.store.disk_list import OWNER_NAME, DiskEntry, DiskOwner, lock_disk_directory
-from dfs_core.store.disk_reader import DiskReader
+from dfs_core.store.disks.disk_list import OWNER_NAME, DiskEntry, DiskOwner, lock_disk_directory
+from dfs_core.store.disks.disk_reader import DiskReader
 from dfs_core.util.last_known import LastKnown
 from dfs_core.util.shield import finish_future
 from dfs_core.util.task_record import TaskRecord

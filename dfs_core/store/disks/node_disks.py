@@ -24,14 +24,14 @@ from dfs_core.model.disk_report import DISKS_MAX, DiskReport
 from dfs_core.model.space.fullness import is_full
 from dfs_core.model.storage_state import FULL, HUNG_S, TICK_S, WORKING
 from dfs_core.problems.advice import ADD_DISK, with_advice
-from dfs_core.store import disk_list
 from dfs_core.store.blocking_io import finish_in_thread
 from dfs_core.store.data_dir import DataDir
-from dfs_core.store.disk_list import DiskEntry, DiskList, DiskOwner
-from dfs_core.store.disk_mover import DiskMover
-from dfs_core.store.multi_disk_store import MultiDiskStore
-from dfs_core.store.node_disk import NodeDisk, OpenStore
-from dfs_core.store.snapshot_copies import SnapshotCopies
+from dfs_core.store.disks import disk_list
+from dfs_core.store.disks.disk_list import DiskEntry, DiskList, DiskOwner
+from dfs_core.store.disks.disk_mover import DiskMover
+from dfs_core.store.disks.multi_disk_store import MultiDiskStore
+from dfs_core.store.disks.node_disk import NodeDisk, OpenStore
+from dfs_core.store.disks.snapshot_copies import SnapshotCopies
 from dfs_core.util.format import format_size
 from dfs_core.util.service_manager import is_sandboxed
 from dfs_core.util.task_record import TaskRecord

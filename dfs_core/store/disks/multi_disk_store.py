@@ -26,7 +26,7 @@ from dfs_core.model.copies.disk_placement import disk_rank
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.model.space.fullness import is_full
 from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage, size_of
-from dfs_core.store.node_disk import DiskLost, NodeDisk
+from dfs_core.store.disks.node_disk import DiskLost, NodeDisk
 
 T = TypeVar("T")
 _Page = list[tuple[Address, int]]

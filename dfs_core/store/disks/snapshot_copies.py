@@ -20,10 +20,10 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.model.ids import Address
 from dfs_core.store.blocking_io import finish_in_thread
-from dfs_core.store.disk_reader import SNAPSHOT_COPY_NAME, read_snapshot_copy
+from dfs_core.store.disks.disk_reader import SNAPSHOT_COPY_NAME, read_snapshot_copy
+from dfs_core.store.disks.multi_disk_store import MultiDiskStore
+from dfs_core.store.disks.node_disk import NodeDisk
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.multi_disk_store import MultiDiskStore
-from dfs_core.store.node_disk import NodeDisk
 from dfs_core.util.task_record import TaskRecord
 
 T = TypeVar("T")

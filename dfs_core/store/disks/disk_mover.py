@@ -17,8 +17,8 @@ from dfs_core.limits import MIB
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.model.space.fullness import is_full
 from dfs_core.store.base import intact
-from dfs_core.store.multi_disk_store import MultiDiskStore
-from dfs_core.store.node_disk import DiskStore, NodeDisk
+from dfs_core.store.disks.multi_disk_store import MultiDiskStore
+from dfs_core.store.disks.node_disk import DiskStore, NodeDisk
 
 REPAIR_WAIT_S = 20  # for the next replacement of a chunk that cannot be read
 STEP_BYTES, STEP_CHUNKS, STEP_PARTITIONS = 32 * MIB, 1024, 64  # uploads to these partitions wait for one step
