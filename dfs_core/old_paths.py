@@ -222,6 +222,23 @@ _MOVED = {
     "dfs_core.system_node": "dfs_core.machine.system_node",
     "dfs_core.util.tls_ciphers": "dfs_core.tls.tls_ciphers",
     "dfs_core.util.tls_keys": "dfs_core.tls.tls_keys",
+    "dfs_tui.gateways.access_key_dialog": "dfs_tui.sharing.access_key_dialog",
+    "dfs_tui.gateways.actions": "dfs_tui.sharing.actions",
+    "dfs_tui.gateways.address_fields": "dfs_tui.sharing.address_fields",
+    "dfs_tui.gateways.detail": "dfs_tui.sharing.detail",
+    "dfs_tui.gateways.device_actions": "dfs_tui.sharing.device_actions",
+    "dfs_tui.gateways.device_dialog": "dfs_tui.sharing.device_dialog",
+    "dfs_tui.gateways.drive_setup": "dfs_tui.sharing.drive_setup",
+    "dfs_tui.gateways.own_gateways": "dfs_tui.sharing.own_gateways",
+    "dfs_tui.gateways.render": "dfs_tui.sharing.render",
+    "dfs_tui.gateways.s3_actions": "dfs_tui.sharing.s3_actions",
+    "dfs_tui.gateways.s3_dialog": "dfs_tui.sharing.s3_dialog",
+    "dfs_tui.gateways.share_actions": "dfs_tui.sharing.share_actions",
+    "dfs_tui.gateways.share_dialog": "dfs_tui.sharing.share_dialog",
+    "dfs_tui.gateways.shared_address_actions": "dfs_tui.sharing.shared_address_actions",
+    "dfs_tui.gateways.shared_address_dialog": "dfs_tui.sharing.shared_address_dialog",
+    "dfs_tui.gateways.state": "dfs_tui.sharing.state",
+    "dfs_tui.gateways.view": "dfs_tui.sharing.view",
 }
 # Old path -> the modules into which it was split.
 _SPLIT = {

@@ -36,7 +36,7 @@ unit/server/test_compression.py::test_a_damaged_frame_gives_one_clear_error_and_
 unit/server/test_machine_load.py unit/server/test_metrics.py
 unit/server/test_addresses.py unit/server/test_port_mapping.py unit/store/test_object_storage_client.py
 tui/cluster/test_local_fs.py tui/files/test_preview.py tui/web
-tui/gateways/test_sharing.py::test_a_temporary_link_ends_with_its_gateway
+tui/sharing/test_sharing.py::test_a_temporary_link_ends_with_its_gateway
 tui/test_screens.py::test_every_screen_equals_its_stored_text[120x36]
 process/test_trust.py::test_plain_content_appears_in_no_data_directory_and_on_no_connection
 process/test_filesystem.py process/gateways/test_s3.py

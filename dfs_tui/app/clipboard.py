@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dfs_core.client import AccessEntry, KeyEntry, LinkEntry, OperatorStatus
-from dfs_tui.gateways.state import Gateway, Grant
 from dfs_tui.logs.action_history import ActivityEntry
 from dfs_tui.logs.state import LogLine
 from dfs_tui.nodes.state import NodeRow
 from dfs_tui.peers.state import PeerLink
+from dfs_tui.sharing.state import Gateway, Grant
 from dfs_tui.transfers.state import Transfer
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import MenuItem

@@ -51,12 +51,6 @@ from dfs_tui.files.organize import OrganizeActions
 from dfs_tui.files.quota_actions import QuotaActions
 from dfs_tui.files.view import KeysPane
 from dfs_tui.follow_up.actions import FollowUpActions
-from dfs_tui.gateways.actions import AccessActions, AccessPoller
-from dfs_tui.gateways.device_actions import DeviceActions
-from dfs_tui.gateways.s3_actions import S3Actions
-from dfs_tui.gateways.share_actions import ShareActions
-from dfs_tui.gateways.shared_address_actions import SharedAddressActions
-from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.home.actions import ToDoActions
 from dfs_tui.home.machine_check import MachineCheck
 from dfs_tui.keymap import (
@@ -95,6 +89,12 @@ from dfs_tui.peers.actions import PeerActions
 from dfs_tui.repair.actions import RepairActions
 from dfs_tui.repair.sheet_actions import SheetActions
 from dfs_tui.settings.actions import ClusterSettings
+from dfs_tui.sharing.actions import AccessActions, AccessPoller
+from dfs_tui.sharing.device_actions import DeviceActions
+from dfs_tui.sharing.s3_actions import S3Actions
+from dfs_tui.sharing.share_actions import ShareActions
+from dfs_tui.sharing.shared_address_actions import SharedAddressActions
+from dfs_tui.sharing.view import GatewaysPane
 from dfs_tui.space.actions import SpaceActions
 from dfs_tui.sync.actions import SyncedFolders
 from dfs_tui.sync.take_along import TakeAlong

@@ -13,12 +13,12 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.folder_listing import FOLDER_SORTS, PARENT
 from dfs_tui.files.state import COLUMNS, Order
-from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.keymap import MACHINE, NEWEST
 from dfs_tui.local_pane.state import SORTS
 from dfs_tui.logs.render import line_of
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.peers.state import links_by_id
+from dfs_tui.sharing.view import GatewaysPane
 from dfs_tui.transfers.state import path_retrieved_to
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import MenuItem

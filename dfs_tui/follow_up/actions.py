@@ -22,8 +22,8 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.follow_up.missing_files import MissingFiles
 from dfs_tui.follow_up.page import StepsPage
 from dfs_tui.follow_up.plans import RECOVERY, THEFT, Plan, Progress, next_step, plan_of, progress_of
-from dfs_tui.gateways.actions import revoke_access
 from dfs_tui.nodes.state import RESPONDING, node_rows
+from dfs_tui.sharing.actions import revoke_access
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell

@@ -13,7 +13,7 @@ from dfs_core.server.creation.cluster_join import join
 from dfs_tui.cluster.connect import connected
 from dfs_tui.nodes import upkeep_actions
 from dfs_tui.nodes.state import node_rows
-from tests.tui.gateways.test_sharing import dashboard, on
+from tests.tui.sharing.test_sharing import dashboard, on
 
 pytestmark = pytest.mark.slow
 

@@ -9,8 +9,6 @@ from dfs_core.client.exclusions.excludes import Excluded
 from dfs_tui.app.command_parser import parse_command
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.source import SystemClock
-from dfs_tui.gateways.actions import create_access
-from dfs_tui.gateways.state import NewAccessKey, Permission
 from dfs_tui.logs.action_history import CannotRepeat, repeating_command
 from dfs_tui.nodes import actions as nodes
 from dfs_tui.peers import actions as links
@@ -18,6 +16,8 @@ from dfs_tui.peers.state import peer_links
 from dfs_tui.repair import actions as repair
 from dfs_tui.repair.sheet_actions import confirm_recovery
 from dfs_tui.repair.state import WorkerAt, WorkerRequest
+from dfs_tui.sharing.actions import create_access
+from dfs_tui.sharing.state import NewAccessKey, Permission
 from dfs_tui.transfers.state import DownloadRequest, RequestedUpload
 from dfs_tui.transfers.tasks import retrieve_again, store_again
 from dfs_tui.transfers.upload_plan import Plan

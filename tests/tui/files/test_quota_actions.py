@@ -3,8 +3,8 @@
 import asyncio
 
 from dfs_core.client import RunningDrive
-from tests.tui.gateways.test_sharing import on
 from tests.tui.home.test_remedies import start_remedy
+from tests.tui.sharing.test_sharing import on
 
 
 async def quotas(world):

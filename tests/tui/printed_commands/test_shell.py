@@ -31,11 +31,6 @@ from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files.quota_actions import set_quota
 from dfs_tui.files.state import PastListing
 from dfs_tui.follow_up.actions import end_steps
-from dfs_tui.gateways import actions as sharing
-from dfs_tui.gateways import shared_address_actions
-from dfs_tui.gateways.own_gateways import OwnGateways
-from dfs_tui.gateways.share_actions import make_link
-from dfs_tui.gateways.state import NewAccessKey, Permission, Route
 from dfs_tui.home.actions import dismiss_suggestion
 from dfs_tui.local_pane import tasks as local_tasks
 from dfs_tui.local_pane.state import Comparison
@@ -45,6 +40,11 @@ from dfs_tui.peers import actions as peers
 from dfs_tui.peers.state import peer_links
 from dfs_tui.repair import actions as repair
 from dfs_tui.settings import tasks as settings
+from dfs_tui.sharing import actions as sharing
+from dfs_tui.sharing import shared_address_actions
+from dfs_tui.sharing.own_gateways import OwnGateways
+from dfs_tui.sharing.share_actions import make_link
+from dfs_tui.sharing.state import NewAccessKey, Permission, Route
 from dfs_tui.space import actions as space
 from dfs_tui.sync import tasks as sync
 from dfs_tui.sync.state import FolderChoices, FolderWithState

@@ -4,8 +4,8 @@ from unittest import mock
 
 from dfs_tui.cluster.events import LinkLost
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.gateways.actions import POLL_S
 from dfs_tui.peers.state import peer_links
+from dfs_tui.sharing.actions import POLL_S
 from tests.tui.app_driver import Drive, dashboard
 from tests.tui.values import replace
 

@@ -12,7 +12,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from dfs_tui.cluster.source import ClusterSource, SourceError
-from dfs_tui.gateways.state import Gateway
+from dfs_tui.sharing.state import Gateway
 
 if TYPE_CHECKING:
     from dfs_core.client import Client

@@ -18,10 +18,10 @@ from dfs_core.s3_import.source_settings import POLICY
 from dfs_tui.app.terminal_commands import TerminalCommands
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.source import SystemClock
-from dfs_tui.gateways import device_actions, drive_setup, shared_address_actions
-from dfs_tui.gateways.render import terms
-from dfs_tui.gateways.state import LOOPBACK, Gateway, Route
 from dfs_tui.local_pane.tasks import FolderPair, SyncRequest, synchronise
+from dfs_tui.sharing import device_actions, drive_setup, shared_address_actions
+from dfs_tui.sharing.render import terms
+from dfs_tui.sharing.state import LOOPBACK, Gateway, Route
 from dfs_tui.widgets.cells import text_of
 from tests.support.shared_address import ADDRESS, OWN_URL, SHARED_URL, give_address
 from tests.support.virtual_time import advance
@@ -44,7 +44,7 @@ async def on(world, size):
 
 @pytest.fixture(autouse=True)
 def _network_is_loopback(monkeypatch):
-    monkeypatch.setattr("dfs_tui.gateways.share_actions.machine_addresses", lambda _: [LOOPBACK])
+    monkeypatch.setattr("dfs_tui.sharing.share_actions.machine_addresses", lambda _: [LOOPBACK])
 
 
 async def fetch(url):
@@ -204,7 +204,7 @@ async def test_sharing_folders_names_missing_ones_and_an_address_that_ends_and_o
     monkeypatch.setattr(drive_setup, "link_to_node", lambda *_: "node")
     row = Gateway(local.url, serves_s3=False, drive=local)
     for module in ("drive_setup", "view"):
-        monkeypatch.setattr(f"dfs_tui.gateways.{module}.drives", lambda _: [row])
+        monkeypatch.setattr(f"dfs_tui.sharing.{module}.drives", lambda _: [row])
     await client.store("family/a", b"sun")
     async with on(own_world, (100, 40)) as (drive, _):
         await drive.press("7")

@@ -12,10 +12,10 @@ from dfs_core.client.texts.quota_text import quota_warnings
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.quota_actions import set_quota
-from dfs_tui.gateways.actions import create_access
-from dfs_tui.gateways.drive_setup import route_to_drive, set_drive
-from dfs_tui.gateways.render import stop_question
-from dfs_tui.gateways.state import (
+from dfs_tui.sharing.actions import create_access
+from dfs_tui.sharing.drive_setup import route_to_drive, set_drive
+from dfs_tui.sharing.render import stop_question
+from dfs_tui.sharing.state import (
     CreatedKey,
     DeviceLogin,
     DriveAudience,
@@ -25,7 +25,7 @@ from dfs_tui.gateways.state import (
     link_to_node,
     shared_address,
 )
-from dfs_tui.gateways.view import GatewaysPane
+from dfs_tui.sharing.view import GatewaysPane
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 
@@ -40,7 +40,7 @@ class DeviceActions(Controller):
     _address = ""  # the last one that was typed, which the next device probably uses too
 
     def do_share_folders(self) -> None:
-        from dfs_tui.gateways.device_dialog import DeviceDialog  # imported on first use, for a faster start
+        from dfs_tui.sharing.device_dialog import DeviceDialog  # imported on first use, for a faster start
 
         if self.refuse_without_majority("share folders"):
             return

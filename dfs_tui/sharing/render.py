@@ -6,7 +6,7 @@ from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 from dfs_core.client import RunningDrive, SharedAddress
-from dfs_tui.gateways.state import ALL_ADDRESSES, DriveRoute, Gateway, Route
+from dfs_tui.sharing.state import ALL_ADDRESSES, DriveRoute, Gateway, Route
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Tone, cell
 

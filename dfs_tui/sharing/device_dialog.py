@@ -18,9 +18,9 @@ from dfs_core.gateway.drive.login_token import LINK_S, login_link
 from dfs_core.gateway.http.endpoint import AUTHORITY_PATH
 from dfs_core.gateway.http.urls import Reach, reach_of
 from dfs_core.gateway.s3.key_mapping import SIGNER
-from dfs_tui.gateways.address_fields import BAD_PORT, BAD_URL, URL_HINT, drive_address, port_number
-from dfs_tui.gateways.render import drive_start, unbroken
-from dfs_tui.gateways.state import DeviceLogin, DriveAudience, DriveRoute, NewAccessKey, Permission
+from dfs_tui.sharing.address_fields import BAD_PORT, BAD_URL, URL_HINT, drive_address, port_number
+from dfs_tui.sharing.render import drive_start, unbroken
+from dfs_tui.sharing.state import DeviceLogin, DriveAudience, DriveRoute, NewAccessKey, Permission
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell
 from dfs_tui.widgets.fields import Field

@@ -9,9 +9,9 @@ from urllib.parse import urlsplit
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.gateways.drive_setup import change_setting
-from dfs_tui.gateways.render import S3_STOPS, stop_question
-from dfs_tui.gateways.state import Gateway, connected_full_nodes, link_to_node, shared_address
+from dfs_tui.sharing.drive_setup import change_setting
+from dfs_tui.sharing.render import S3_STOPS, stop_question
+from dfs_tui.sharing.state import Gateway, connected_full_nodes, link_to_node, shared_address
 from dfs_tui.widgets.answers import Answer
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ class S3Actions(Controller):
 
     async def _open_dialog(self, bridge: Bridge) -> None:
         """Open the dialog for the first connected node that has S3 turned on, or else for the first one."""
-        from dfs_tui.gateways.s3_dialog import S3Dialog  # imported on first use, for a faster start
+        from dfs_tui.sharing.s3_dialog import S3Dialog  # imported on first use, for a faster start
 
         nodes = connected_full_nodes(bridge.view)
         answers = {link: await _setting(bridge, link) for link in nodes}

@@ -10,7 +10,7 @@ from textual.app import ComposeResult
 
 from dfs_core.client import PeerStatus, SharedAddress
 from dfs_core.client.texts.shared_address_text import change_notes
-from dfs_tui.gateways.detail import shared_address_section
+from dfs_tui.sharing.detail import shared_address_section
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.fields import Field

@@ -15,8 +15,8 @@ from dfs_core.client.texts.link_issuers import is_issuer, link_name
 from dfs_core.client.texts.shared_address_text import holder_text
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
-from dfs_tui.gateways.detail import client_section, links_section, selected_section, shared_address_section
-from dfs_tui.gateways.state import Gateway, Grant, drives, gateways, grants, shared_address
+from dfs_tui.sharing.detail import client_section, links_section, selected_section, shared_address_section
+from dfs_tui.sharing.state import Gateway, Grant, drives, gateways, grants, shared_address
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
 from dfs_tui.widgets.sections import SectionsBox

@@ -12,8 +12,8 @@ from dfs_core.util.format import shell_line
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.gateways.drive_setup import change_setting
-from dfs_tui.gateways.state import shared_address
+from dfs_tui.sharing.drive_setup import change_setting
+from dfs_tui.sharing.state import shared_address
 from dfs_tui.widgets.answers import Answer
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ class SharedAddressActions(Controller):
     """The controller of the shared address."""
 
     def do_shared_address(self) -> None:
-        from dfs_tui.gateways.shared_address_dialog import SharedAddressDialog  # imported on first use
+        from dfs_tui.sharing.shared_address_dialog import SharedAddressDialog  # imported on first use
 
         if not self.refuse_without_majority("change the shared address"):
             view, change = self.bridge.view, partial(set_shared_address, self.bridge)

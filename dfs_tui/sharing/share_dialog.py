@@ -14,10 +14,10 @@ from dfs_core.client import InvalidInput, RunningDrive
 from dfs_core.client.texts.timespec import parse_duration
 from dfs_core.gateway.drive_links import check_validity, fingerprint_at, link_warnings
 from dfs_core.gateway.share_links import check_duration
-from dfs_tui.gateways.address_fields import BAD_PORT, BAD_URL, URL_HINT, drive_address, port_number
-from dfs_tui.gateways.drive_setup import saves_address
-from dfs_tui.gateways.render import drive_start, link_address, terms, unbroken
-from dfs_tui.gateways.state import Audience, DriveRoute, Route, SharedLink
+from dfs_tui.sharing.address_fields import BAD_PORT, BAD_URL, URL_HINT, drive_address, port_number
+from dfs_tui.sharing.drive_setup import saves_address
+from dfs_tui.sharing.render import drive_start, link_address, terms, unbroken
+from dfs_tui.sharing.state import Audience, DriveRoute, Route, SharedLink
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.dialog import MARGIN
 from dfs_tui.widgets.fields import Field

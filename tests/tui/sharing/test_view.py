@@ -3,9 +3,9 @@
 from dfs_core.client import AccessEntry
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import reduce
-from dfs_tui.gateways.detail import client_section
-from dfs_tui.gateways.state import Gateway, gateways
-from dfs_tui.gateways.view import access_cells
+from dfs_tui.sharing.detail import client_section
+from dfs_tui.sharing.state import Gateway, gateways
+from dfs_tui.sharing.view import access_cells
 from tests.tui.app_driver import dashboard
 from tests.tui.values import replace
 from tests.tui.worlds import N2, report, view_of

@@ -9,8 +9,8 @@ from textual import events
 from textual.app import ComposeResult
 
 from dfs_core.gateway.s3.key_mapping import SIGNER
-from dfs_tui.gateways.render import unbroken
-from dfs_tui.gateways.state import CreatedKey, NewAccessKey, Permission
+from dfs_tui.sharing.render import unbroken
+from dfs_tui.sharing.state import CreatedKey, NewAccessKey, Permission
 from dfs_tui.widgets.cells import Glyphs, cell
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.form_dialog import FormDialog

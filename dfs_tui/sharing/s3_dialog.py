@@ -11,10 +11,10 @@ from textual.app import ComposeResult
 from dfs_core.client import S3Setting
 from dfs_core.gateway.http.endpoint import AUTHORITY_PATH, S3_PORT
 from dfs_core.gateway.http.urls import Reach, reach_of
-from dfs_tui.gateways.address_fields import BAD_PORT, port_number
-from dfs_tui.gateways.detail import client_endpoint
-from dfs_tui.gateways.render import S3_STOPS
-from dfs_tui.gateways.state import ALL_ADDRESSES, LOOPBACK
+from dfs_tui.sharing.address_fields import BAD_PORT, port_number
+from dfs_tui.sharing.detail import client_endpoint
+from dfs_tui.sharing.render import S3_STOPS
+from dfs_tui.sharing.state import ALL_ADDRESSES, LOOPBACK
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.form_dialog import FormDialog

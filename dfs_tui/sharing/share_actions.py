@@ -14,11 +14,11 @@ from dfs_core.util.machine_addresses import machine_addresses
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.gateways.drive_setup import route_to_drive, saves_address, set_drive, set_drive_url
-from dfs_tui.gateways.own_gateways import OwnGateways
-from dfs_tui.gateways.render import link_address
-from dfs_tui.gateways.state import Audience, DriveAudience, DriveRoute, Route, SharedLink, shared_address
 from dfs_tui.nodes.state import node_rows
+from dfs_tui.sharing.drive_setup import route_to_drive, saves_address, set_drive, set_drive_url
+from dfs_tui.sharing.own_gateways import OwnGateways
+from dfs_tui.sharing.render import link_address
+from dfs_tui.sharing.state import Audience, DriveAudience, DriveRoute, Route, SharedLink, shared_address
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import operands
 
@@ -45,7 +45,7 @@ class ShareActions(Controller):
 
     def _open_dialog(self, key: str) -> None:
         from dfs_core.gateway.share_links import gateways_for  # imported here: few sessions share files
-        from dfs_tui.gateways.share_dialog import ShareDialog
+        from dfs_tui.sharing.share_dialog import ShareDialog
 
         endpoint = next(iter(gateways_for(self._peers(), key, shared_address(self.bridge.view))), "")
         route_to = partial(_route, self.bridge, key, is_remote=self.app.terminal.is_remote)

@@ -9,7 +9,8 @@ from urllib.parse import urlsplit
 from dfs_core.client import RunningDrive
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.gateways.state import (
+from dfs_tui.nodes.state import RESPONDING, node_rows
+from dfs_tui.sharing.state import (
     ALL_ADDRESSES,
     LOOPBACK,
     DriveAudience,
@@ -18,7 +19,6 @@ from dfs_tui.gateways.state import (
     drives,
     link_to_node,
 )
-from dfs_tui.nodes.state import RESPONDING, node_rows
 
 if TYPE_CHECKING:
     from dfs_core.client import Client

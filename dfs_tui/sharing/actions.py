@@ -13,11 +13,11 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import AccessListed
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.gateways.detail import client_endpoints
-from dfs_tui.gateways.s3_actions import STARTED_BY_HAND
-from dfs_tui.gateways.state import CreatedKey, Gateway, NewAccessKey, Permission, gateways
-from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.nodes.actions import list_operators
+from dfs_tui.sharing.detail import client_endpoints
+from dfs_tui.sharing.s3_actions import STARTED_BY_HAND
+from dfs_tui.sharing.state import CreatedKey, Gateway, NewAccessKey, Permission, gateways
+from dfs_tui.sharing.view import GatewaysPane
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import ask_name
 from dfs_tui.widgets.format import names_or_count, plural, printable
@@ -54,7 +54,7 @@ class AccessActions(Controller):
     """The controller that creates access keys, resumes links, and ends the selected row of Sharing."""
 
     def do_add_access(self) -> None:
-        from dfs_tui.gateways.access_key_dialog import AccessKeyDialog  # imported on first use, for a faster start
+        from dfs_tui.sharing.access_key_dialog import AccessKeyDialog  # imported on first use, for a faster start
 
         if self.refuse_without_majority("create an access key"):
             return
