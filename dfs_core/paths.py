@@ -8,9 +8,9 @@ back to the local cluster would send files to the wrong cluster whenever the own
 therefore the default only on a machine without a node of its own. A machine with neither uses the cluster that it has
 joined as an operator.
 
-The machine's node is the user's own one, or else the system node (`machine/node_record.py`, `machine/system_node.py`). A `DFS_HOME`
-other than the usual one hides the system node, and a user who may not use that node hides it with a local cluster or
-an operator's certificate.
+The machine's node is the user's own one, or else the system node (`machine/node_record.py`, `machine/system_node.py`).
+A `DFS_HOME` other than the usual one hides the system node, and a user who may not use that node hides it with a local
+cluster or an operator's certificate.
 """
 
 from __future__ import annotations

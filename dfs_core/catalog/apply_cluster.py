@@ -282,7 +282,8 @@ def _check_member(record: MemberRecord) -> None:
 
 
 def _check_zone(zone: str) -> None:
-    # Do not replace this with `model.members.member.check_zone`: that may change between releases, and outcomes must not.
+    # Do not replace this with `model.members.member.check_zone`: that may change between releases, and outcomes must
+    # not.
     fits = len(zone.encode()) <= ZONE_BYTES_MAX and not any(
         ord(character) < 0x20 or 0x7F <= ord(character) < 0xA0 for character in zone
     )

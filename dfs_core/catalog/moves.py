@@ -1,7 +1,8 @@
 """The table `move`, which links the old and the new key of each move, and the queries that follow these links.
 
-`model/history/file_history.py` explains files and stretches. A link exists exactly as long as the tombstone of its move, and
-always leads to a higher version number, so that following links ends. A catalog below LEVEL_MOVES has no such table.
+`model/history/file_history.py` explains files and stretches. A link exists exactly as long as the tombstone of its
+move, and always leads to a higher version number, so that following links ends. A catalog below LEVEL_MOVES has no such
+table.
 """
 
 from __future__ import annotations

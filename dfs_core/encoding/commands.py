@@ -83,7 +83,8 @@ class ManifestPage(msgspec.Struct, frozen=True):
     chunk of the page, which has `tail_bytes`.
 
     From feature level 9 on, both sizes are 0 if the page has compressed chunks. `sealed` then begins with the encrypted
-    size of each address as an unencrypted u32, and the addresses include the bases of deltas (`model/content/manifest.py`).
+    size of each address as an unencrypted u32, and the addresses include the bases of deltas
+    (`model/content/manifest.py`).
     """
 
     number: int  # from 1
@@ -300,7 +301,7 @@ class LiftHold(Command, frozen=True, tag="lift_hold"):
 
 
 class RaiseLevel(Command, frozen=True, tag="raise_level"):
-    """Raise the cluster's feature level, so that later entries may use the features of `level` (`model/copies/layout.py`).
+    """Raise the cluster's feature level, so that later entries may use its features (`model/copies/layout.py`).
 
     Every member on the member list of `revision` has reported that it supports this level. The command is refused if
     the list has changed since.

@@ -51,7 +51,7 @@ class FindBases(ClientRequest, frozen=True, tag="find_bases"):
 
 
 class SignVersions(ClientRequest, frozen=True, tag="sign_versions"):
-    """A request for the signatures of these versions (`model/content/block_matching.py`), which follow on the stream."""
+    """A request for these versions' signatures (`model/content/block_matching.py`), which follow on the stream."""
 
     files: list[FileVersion]
     reply = Done

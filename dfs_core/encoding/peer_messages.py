@@ -1,8 +1,8 @@
 """The messages that nodes send to each other.
 
-Raft's messages are defined with its state machine (`model/consensus/raft_types.py`). Messages about the cluster's health are in
-`admin_messages`, because clients read the same reports. Cluster secrets are only sent between full nodes on the member
-list, in `HoldSecret` and `SecretTold`, whose reprs hide them.
+Raft's messages are defined with its state machine (`model/consensus/raft_types.py`). Messages about the cluster's
+health are in `admin_messages`, because clients read the same reports. Cluster secrets are only sent between full nodes
+on the member list, in `HoldSecret` and `SecretTold`, whose reprs hide them.
 """
 
 from __future__ import annotations
@@ -1008,7 +1008,7 @@ class AskReceipts(Message, frozen=True, tag="ask_receipts"):
 
 
 class ListSumsTold(Message, frozen=True, tag="list_sums_told"):
-    """The response to AskListSums: sixteen checksums for each prefix, concatenated (`model/audit/address_prefixes.py`)."""
+    """The response to AskListSums: sixteen checksums per prefix, concatenated (`model/audit/address_prefixes.py`)."""
 
     sums: bytes
     protocol = 14

@@ -1,4 +1,4 @@
-"""Measure the disk space that the files of a data directory use, for the space account (`model/space/space_account.py`).
+"""Measure the disk space of the files in a data directory, for the space account (`model/space/space_account.py`).
 
 The chunk store counts the directories of chunk files, and the content of packs. This module measures everything else.
 """

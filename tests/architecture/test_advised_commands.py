@@ -85,7 +85,7 @@ def test_metrics_in_the_alerting_rules_exist():
 
 @pytest.mark.parametrize(
     "module",
-    ["model/health", "cli/commands/doctor", "doctor/", "server/maintenance/health", "server/alerts/"],
+    ["model/audit/health", "cli/commands/doctor", "doctor/", "server/maintenance/health", "server/alerts/"],
 )
 def test_health_checks_take_their_advice_from_the_advice_module(module):
     found = [each for each in sources() if each.path.startswith(f"dfs_core/{module}")]

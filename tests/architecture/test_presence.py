@@ -16,9 +16,9 @@ ALLOWED = [
     ("client/sync_service/daemon.py", "self._config_dir.glob"),
     ("db/page_checksums.py", "Path(apsw.__file__).parent.glob"),
     ("server/recovery/vault_sources.py", "os.path.isdir"),
+    ("store/durable_io.py", "os.path.isdir"),
     ("store/local/chunk_files.py", "os.path.isdir"),
     *[("store/local/chunk_files.py", "os.path.lexists")] * 2,
-    ("store/durable_io.py", "os.path.isdir"),
     *[("store/local/packs.py", "os.path.isdir")] * 2,
 ]
 

@@ -1,8 +1,8 @@
 """Simulate two full voters and a witness under random faults, and then lose one full voter permanently.
 
 The other full voter and the witness must continue with every acknowledged command. As in a real witness,
-`dfs_core.model.consensus.raft_witness` decides which entries may be discarded. Each rule in `RULES` can be disabled to show that
-it is needed.
+`dfs_core.model.consensus.raft_witness` decides which entries may be discarded. Each rule in `RULES` can be disabled to
+show that it is needed.
 """
 
 from contextlib import suppress

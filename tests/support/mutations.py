@@ -17,10 +17,10 @@ SEED = 36
 # A mutant must not be able to connect to or listen on another address, or to install a service.
 _NOT_CHANGED = re.compile(
     r"dfs_core/(testing|transport/(discovery|listener|sockets|mesh|data_lanes|fd_passing|control_socket|relay|hello)"
-    r"|model/member"
+    r"|model/members/member"
     r"|server/(config|s3_process|members/(addresses|apply_listener|port_mapping)|maintenance/alert\w*)"
     r"|server/(creation/cluster_join|status/metrics)"
-    r"|gateway/(notifications|run|server|share_links)|store/object\w*|catalog/apply_cluster"
+    r"|gateway/(s3/(notifications|server)|run|share_links|http/urls)|store/objects|catalog/apply_cluster"
     r"|client/connections/(connection|operator_connection)"
     r"|cli/commands/(alerts|import_s3|serve|service)|local/(service|state))\b|dfs_tui/(web|cluster/connect)\b"
 )

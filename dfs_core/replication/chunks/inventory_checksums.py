@@ -4,7 +4,8 @@ catalog.
 A partition is the set of chunks that share the first 12 bits of their address; messages and the `ChunkStore` interface
 call it a "bucket". `Inventory` holds this node's checksums, and `InventoriedStore` wraps the chunk store to report each
 change to it. At startup, the checksums come from `ChunkStore.summarize` while the chunk store is in use; on a local
-disk, most are saved (`store/local/partition_summaries.py`). `InventoryReports` collects those of all nodes on the leader.
+disk, most are saved (`store/local/partition_summaries.py`). `InventoryReports` collects those of all nodes on the
+leader.
 
 A checksum can be wrong if the effect of a change is unknown: a call was cancelled or failed, two changes to a chunk
 overlapped, or another program deleted files. A suspect partition is recounted soon. So is one for which a listing by
@@ -13,7 +14,8 @@ harmless, because holders are queried for the chunk itself before anything is de
 
 HEALTHY must not rest on checksums that this node knows to be wrong. `Inventory.losses` therefore rises whenever copies
 may be gone that the node has not deleted, and the inventory reports `recounting` until it knows which ones
-(`model/audit/count_basis.py`). The earlier checksums stay in use for repair, because a slow disk may need an hour for this.
+(`model/audit/count_basis.py`). The earlier checksums stay in use for repair, because a slow disk may need an hour for
+this.
 
 A chunk that is listed with an impossible size is damaged, for example by a power failure. It is examined immediately,
 because its node would otherwise count as a holder until the next scrub pass.

@@ -1,8 +1,8 @@
 """Build the first log entry of a leader whose cluster may have lost acknowledged entries.
 
-`model.consensus.raft` decides when that is the case. The entry holds the command `SkipNumbers`, which keeps the version numbers
-of the lost entries from being used again. Releases before 0.9.0 cannot apply it. Members may be offline during the
-election, so each full node saves the feature levels that its peers last reported.
+`model.consensus.raft` decides when that is the case. The entry holds the command `SkipNumbers`, which keeps the version
+numbers of the lost entries from being used again. Releases before 0.9.0 cannot apply it. Members may be offline during
+the election, so each full node saves the feature levels that its peers last reported.
 """
 
 from __future__ import annotations

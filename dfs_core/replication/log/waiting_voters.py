@@ -1,7 +1,8 @@
 """Explain that no leader is elected because a voter waits for other nodes, and what the user can do about it.
 
-A voter whose log may lack entries takes part in elections only after it has reached all other voters (`model.consensus.raft`).
-It lists the missing nodes in its report, so that every node, including a vault, gives the same explanation.
+A voter whose log may lack entries takes part in elections only after it has reached all other voters
+(`model.consensus.raft`). It lists the missing nodes in its report, so that every node, including a vault, gives the
+same explanation.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The leader's audit (anti-entropy): compare every node's inventory with the catalog, and report missing copies.
 
-For each partition, the expected summary says which checksum each node should have (`model/audit/expected_summary.py`), and
-the node's inventory has the actual one. Only if they differ are the references read and the chunk lists compared
+For each partition, the expected summary says which checksum each node should have (`model/audit/expected_summary.py`),
+and the node's inventory has the actual one. Only if they differ are the references read and the chunk lists compared
 (`model/audit/partition_audit.py`). No list is requested from a node whose checksum still matches an earlier layout. A
 partition is checked when its references, an inventory, the layout or the set of reachable nodes changes, and after a
 leader change. Changes that the audit has advised are checked together (`advised_changes.py`). An idle cluster therefore

@@ -28,8 +28,8 @@ ID_BYTES = 16
 class MarkOutWorker:
     """The leader's worker that marks unreachable nodes out, and marks them in again when they return.
 
-    `model.members.liveness` decides once a second, based on this node's view of its peers, the views in their reports, the
-    member list and the setting `out_ms`. Each change is a log entry that names the expected previous state, so it
+    `model.members.liveness` decides once a second, based on this node's view of its peers, the views in their reports,
+    the member list and the setting `out_ms`. Each change is a log entry that names the expected previous state, so it
     cannot undo another decision. A new leader needs no history, because every node measures how long its peers have
     been silent.
     """

@@ -16,8 +16,8 @@ A damaged copy is quarantined immediately and replaced, but never deleted, becau
 is unreadable for another reason, such as its permissions, is reported and skipped, provided that other chunks can be
 read. Each finished partition is compared with the inventory, so that the audit notices files that other programs
 deleted. At the end of a pass, a vault also reads the chunks in its deletion hold, which no other node can replace
-(`store/hold/deletion_hold.py`). Then the chunk store's counters are corrected, all of the node's databases are read, and the
-catalog's rows are compared with their digest. A node with a damaged database restarts and rebuilds it.
+(`store/hold/deletion_hold.py`). Then the chunk store's counters are corrected, all of the node's databases are read,
+and the catalog's rows are compared with their digest. A node with a damaged database restarts and rebuilds it.
 """
 
 from __future__ import annotations

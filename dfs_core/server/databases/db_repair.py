@@ -9,8 +9,8 @@ quarantine/, and the node starts again in the same process. Every start recreate
     catalog.sqlite   rebuilt from the log if that has all entries; otherwise from a snapshot of another full node, or,
                      failing that, from the newest snapshot that was stored as chunks (`CatalogRenewal`)
     log.sqlite       begins after the catalog's last entry. The node may have acknowledged entries that are now lost;
-                     `model.consensus.raft` describes what it must not do until it has them again. A node that is the only voter
-                     salvages the entries that are still readable in the damaged log
+                     `model.consensus.raft` describes what it must not do until it has them again. A node that is the
+                     only voter salvages the entries that are still readable in the damaged log
 
 A repair can therefore be interrupted at any point, and a deleted file is handled like a damaged one.
 """

@@ -1,8 +1,8 @@
 """A vault's side of restore points: accept offers, complete them, and issue receipts.
 
 A restore point is complete only when this vault has looked for each of its chunks and found it. The deletion hold then
-keeps these chunks (`store/hold/deletion_hold_index.py`). No request can end that for the newest restore point, and none can
-shorten the hold of an earlier one. docs/internals/restore-points.md describes the design.
+keeps these chunks (`store/hold/deletion_hold_index.py`). No request can end that for the newest restore point, and none
+can shorten the hold of an earlier one. docs/internals/restore-points.md describes the design.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Find out which nodes share a machine, and let the leader give them a common zone (`model/members/machine_zones.py`)."""
+"""Find out which nodes share a machine, and let the leader give them one zone (`model/members/machine_zones.py`)."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """One chunk store that is made of the chunk stores of a node's disks.
 
-A new chunk goes to the disk that its partition belongs on (`model/copies/disk_placement.py`), or to the next one if that is
-full. No table records this: each disk knows in memory which partitions it has chunks of, so a call wakes only the disks
-that it needs. A lost disk is left out, so its chunks count as missing. Only without any disk do calls fail.
+A new chunk goes to the disk that its partition belongs on (`model/copies/disk_placement.py`), or to the next one if
+that is full. No table records this: each disk knows in memory which partitions it has chunks of, so a call wakes only
+the disks that it needs. A lost disk is left out, so its chunks count as missing. Only without any disk do calls fail.
 
 Callers do not see that a chunk moves (`disk_mover.py`), or is on two disks after a crash. While a partition moves, its
 changes wait, and the old copies are deleted only after the calls that may have missed the new ones have ended.
