@@ -1,13 +1,12 @@
 """The second stage of starting a node: build its parts from the open data directory and connect them to each other.
 
-They are built in this order (the mesh is the set of connections to other nodes):
+`build_node_parts` lists the steps. Each step returns a record of related parts, and `NodeParts` has the fields of all
+these records. Each part receives what it needs through its constructor.
 
-    mesh → log replica (full nodes) → chunk service → full parts, or witness role → status, heartbeat
-
-Each part receives what it needs through its constructor, from local variables. A few dependencies point to a part that
-is built later, and they use a `Forward` reference. The mesh calls back into nearly all parts, the status reads their
-facts, the cleanup of failed uploads sends status reports, and the announcer leaves out the shared address. No such
-reference is used before `Node.start` lets the mesh connect.
+A few dependencies point to a part that is built later, and they use a `Forward` reference. The mesh (the set of
+connections to other nodes) calls back into nearly all parts, the status reads their facts, the cleanup of failed
+uploads sends status reports, and the announcer leaves out the shared address. No such reference is used before
+`Node.start` lets the mesh connect.
 """
 
 # ruff: noqa: PLW0108 - the lambdas delay `Forward.get` until they are called
@@ -71,41 +70,86 @@ from dfs_core.transport.mesh import Mesh
 from dfs_core.util.changes import Changes
 from dfs_core.util.forward_reference import Forward
 
-_Role = FullParts | CatalogRenewal | WitnessRole
+
+@dataclass(frozen=True, kw_only=True)
+class _NetworkParts:
+    """The parts that connect this node to its peers and keep track of its clients."""
+
+    base_context: NodeContext  # without the log and the catalog
+    after_mesh: AsyncExitStack  # closes the log only after the mesh, because each handshake reads the log
+    rollback_check: RollbackCheck
+    screening: PeerScreening
+    address_book: AddressBook
+    announcer: AddressAnnouncer
+    pointers: PointerRegistry
+    transfers: Transfers
+    clients: ClientRegistry
 
 
 @dataclass(frozen=True, kw_only=True)
-class NodeParts:
-    """The parts of a node that its life cycle needs. `build_node_parts` creates them."""
+class _StorageParts:
+    """The parts that keep the log, the catalog and the chunks."""
 
-    local: LocalState
-    context: NodeContext
-    transfers: Transfers
-    clients: ClientRegistry
-    operators: Operators
-    announcer: AddressAnnouncer
-    pointers: PointerRegistry
-    rollback_check: RollbackCheck
+    replica: LogReplica | None  # None on a vault, and while the catalog is missing
+    missing_catalog: CatalogMissing | None
     chunk_service: ChunkService
-    storage_monitor: StorageMonitor
-    disks: DisksApi
     compaction: PackCompaction
     hold: VaultHold | None  # None on a full node
-    problems: ProblemList
-    status: StatusSource
-    heartbeat: Heartbeat
-    clocks: ClockComparison
-    activity: ActivitySharing
-    peer_events: PeerEvents
-    peer_api: PeerApi
-    bans: PeerBansApi
+
+
+@dataclass(frozen=True, kw_only=True)
+class _RoleParts:
+    """The parts that depend on the node's role. Exactly one of the three is set."""
+
+    full: FullParts | None = None
+    renewal: CatalogRenewal | None = None  # on a full node that waits for a catalog; until then it acts like a vault
+    witness_role: WitnessRole | None = None  # on a vault
+
+
+@dataclass(frozen=True, kw_only=True)
+class _AutolockParts:
+    """The parts that let this node and its peers unlock their encrypted data directories after a restart."""
+
     keeper: Keeper
     slot_renewal: SlotRenewal | None  # None without autolock, and while the node has no catalog
     key_file_check: KeyFileCheck | None  # None without autolock
-    # Exactly one of these three is set.
-    full: FullParts | None
-    renewal: CatalogRenewal | None  # on a full node that waits for a catalog; until then it acts like a vault
-    witness_role: WitnessRole | None  # on a vault
+
+
+@dataclass(frozen=True, kw_only=True)
+class _CheckParts:
+    """The parts that check the node's storage and its clock, and that ban peers."""
+
+    storage_monitor: StorageMonitor
+    clocks: ClockComparison
+    bans: PeerBansApi
+
+
+@dataclass(frozen=True, kw_only=True)
+class _StatusParts:
+    """The parts that report the node's state to its clients and peers."""
+
+    status: StatusSource
+    activity: ActivitySharing
+    heartbeat: Heartbeat
+
+
+@dataclass(frozen=True, kw_only=True)
+class _HandlerParts:
+    """The parts that handle the messages of peers, and requests to change the disks."""
+
+    peer_events: PeerEvents
+    peer_api: PeerApi
+    disks: DisksApi
+
+
+@dataclass(frozen=True, kw_only=True)
+class NodeParts(_NetworkParts, _StorageParts, _RoleParts, _AutolockParts, _CheckParts, _StatusParts, _HandlerParts):
+    """The parts of a node. `build_node_parts` creates them."""
+
+    local: LocalState
+    context: NodeContext  # includes the log and the catalog if the node has them
+    problems: ProblemList
+    operators: Operators
 
     def facts(self, process: ProcessFacts) -> NodeFacts:
         """Ask each part for its current facts."""
@@ -143,9 +187,37 @@ async def build_node_parts(
     `forwarded()` returns the addresses at which a router forwards connections to this node, and `process()` the facts
     of the caller, which builds `dispatcher` from the result.
     """
-    info, members, data_dir, clock = local.info, local.members, local.data_dir.path, environment.clock
+    later: Forward[NodeParts] = Forward("the node")
+    network = await _build_network_parts(local, environment, stack, forwarded, later, dispatcher)
+    storage = await _build_storage_parts(local, environment, stack, network, later)
+    context = storage.replica.context if storage.replica else network.base_context
+    problems = ProblemList(context, local.info, storage.chunk_service.health_board)
+    role = await _build_role_parts(context, local, environment, stack, network, storage, problems, later)
+    autolock = await _build_autolock_parts(context, local, environment, role.full)
+    _add_task_records(context, local, network, storage)
+    checks = _build_check_parts(context, local, environment, network, storage, role, autolock, problems)
+    operators = await _load_operators(context, local, role.full)
+    status = _build_status_parts(context, local, stack, network, storage, role, problems, process, later)
+    handlers = _build_handler_parts(context, local, environment, network, storage, role, checks, status)
+
+    built = vars(network) | vars(storage) | vars(role) | vars(autolock) | vars(checks) | vars(status) | vars(handlers)
+    parts = NodeParts(local=local, context=context, problems=problems, operators=operators, **built)
+    later.set(parts)
+    return parts
+
+
+async def _build_network_parts(
+    local: LocalState,
+    environment: Environment,
+    stack: AsyncExitStack,
+    forwarded: Callable[[], tuple[str, ...]],
+    later: Forward[NodeParts],
+    dispatcher: Forward[Dispatcher],
+) -> _NetworkParts:
+    info, members = local.info, local.members
+    clock = environment.clock
     events = EventBus(clock, info.names.in_text)
-    transfers = Transfers(clock, events, data_dir / "tmp")
+    transfers = Transfers(clock, events, local.data_dir.path / "tmp")
     rollback_check = await asyncio.to_thread(RollbackCheck, local.state, info, local.nonce, members)
     stack.push_async_callback(rollback_check.close)
 
@@ -156,7 +228,6 @@ async def build_node_parts(
         changes.notify()  # even a refused node may reveal a rollback or a forced recovery
         return rollback_check.check_hello(node, hello)
 
-    later: Forward[NodeParts] = Forward("the node")
     screening = await asyncio.to_thread(
         PeerScreening,
         local.state,
@@ -165,7 +236,7 @@ async def build_node_parts(
         links=lambda node: later.get().context.peers.links(node),
         check=check_hello,
     )
-    after_mesh = await stack.enter_async_context(AsyncExitStack())  # for the log, which each handshake reads
+    after_mesh = await stack.enter_async_context(AsyncExitStack())
     mesh = _build_mesh(local, environment, screening, later, dispatcher)
     stack.push_async_callback(mesh.close)
     address_book = AddressBook(await asyncio.to_thread(local.state.address_records), mesh.set_addresses)
@@ -184,20 +255,37 @@ async def build_node_parts(
         changes=changes,
         started_at=clock.now(),
     )
-    announcer = AddressAnnouncer(
-        context, local.identity, info, address_book, forwarded, lambda: later.get().shared_host()
+    return _NetworkParts(
+        base_context=context,
+        after_mesh=after_mesh,
+        rollback_check=rollback_check,
+        screening=screening,
+        address_book=address_book,
+        announcer=AddressAnnouncer(
+            context, local.identity, info, address_book, forwarded, lambda: later.get().shared_host()
+        ),
+        pointers=PointerRegistry(local.state, info.cluster, members, on_authority_changed=mesh.set_authority),
+        transfers=transfers,
+        clients=ClientRegistry(events),
     )
-    pointers = PointerRegistry(local.state, info.cluster, members, on_authority_changed=mesh.set_authority)
-    clients = ClientRegistry(events)
 
-    reserve = local.state.file.reserve = environment.reserve(data_dir)
+
+async def _build_storage_parts(
+    local: LocalState,
+    environment: Environment,
+    stack: AsyncExitStack,
+    network: _NetworkParts,
+    later: Forward[NodeParts],
+) -> _StorageParts:
+    context, pointers = network.base_context, network.pointers
+    reserve = local.state.file.reserve = environment.reserve(local.data_dir.path)
     opened = _open_replica(context, local, environment, reserve.release if reserve else lambda: None)
     replica = opened if isinstance(opened, LogReplica) else None
     if replica is not None:
-        after_mesh.push_async_callback(replica.close)
+        network.after_mesh.push_async_callback(replica.close)
     chunk_service = ChunkService(
         context,
-        info=info,
+        info=local.info,
         state=local.state,
         store=local.chunk_store,
         inventory=local.inventory,
@@ -214,163 +302,210 @@ async def build_node_parts(
     hold = None
     if isinstance(local.backend, DeletionHoldStore):
         local.backend.index.reserve = reserve
-        hold = VaultHold(context, local.backend, info, local.chunk_store, lambda: pointers.saved().snapshot)
-        if not are_all_lost(info.added_disks()):  # the vault must start even then, so that it can get other disks
+        hold = VaultHold(context, local.backend, local.info, local.chunk_store, lambda: pointers.saved().snapshot)
+        if not are_all_lost(local.info.added_disks()):  # the vault must start even then, so that it can get other disks
             await hold.record_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
+    missing_catalog = opened if isinstance(opened, CatalogMissing) else None
+    return _StorageParts(
+        replica=replica, missing_catalog=missing_catalog, chunk_service=chunk_service, compaction=compaction, hold=hold
+    )
 
-    problems = ProblemList(replica.context if replica else context, info, chunk_service.health_board)
-    full, renewal, witness_role = None, None, None
-    role: _Role
-    if replica is not None:
-        context = replica.context
-        role = full = build_full_parts(
-            replica,
-            local=local,
-            chunk_service=chunk_service,
-            problems=problems,
-            compaction=compaction,
-            pointers=pointers,
-            transfers=transfers,
-            announcer=announcer,
-            send_report=lambda node: later.get().heartbeat.send_report(node),
-            environment=environment,
-        )
-        after_mesh.push_async_callback(full.eraser.purges.save)
-        stack.push_async_callback(full.writer.close)
-        stack.push_async_callback(full.moves.close)
-        stack.push_async_callback(full.paused_links.close)
-        stack.push_async_callback(full.follow_up.close)
-        stack.push_async_callback(full.expected_backups.close)
-        stack.push_async_callback(full.quota_history.close)
-        stack.push_async_callback(full.refused_uploads.close)
-    elif isinstance(opened, CatalogMissing):
-        role = renewal = (RejoinRenewal if is_rejoining(local.state) else CatalogRenewal)(
-            context, data_dir, opened, partial(_rescue_catalog, local, pointers, chunk_service)
-        )
-    else:
-        role = witness_role = WitnessRole(context, local, environment, after_mesh)
+
+async def _build_role_parts(
+    context: NodeContext,
+    local: LocalState,
+    environment: Environment,
+    stack: AsyncExitStack,
+    network: _NetworkParts,
+    storage: _StorageParts,
+    problems: ProblemList,
+    later: Forward[NodeParts],
+) -> _RoleParts:
+    if storage.missing_catalog is not None:
+        renewal_class = RejoinRenewal if is_rejoining(local.state) else CatalogRenewal
+        rescue = partial(_rescue_catalog, local, network.pointers, storage.chunk_service)
+        return _RoleParts(renewal=renewal_class(context, local.data_dir.path, storage.missing_catalog, rescue))
+    if storage.replica is None:
+        witness_role = WitnessRole(context, local, environment, network.after_mesh)
         await witness_role.start()
+        return _RoleParts(witness_role=witness_role)
+    full = build_full_parts(
+        storage.replica,
+        local=local,
+        chunk_service=storage.chunk_service,
+        problems=problems,
+        compaction=storage.compaction,
+        pointers=network.pointers,
+        transfers=network.transfers,
+        announcer=network.announcer,
+        send_report=lambda node: later.get().heartbeat.send_report(node),
+        environment=environment,
+    )
+    network.after_mesh.push_async_callback(full.eraser.purges.save)
+    stack.push_async_callback(full.writer.close)
+    stack.push_async_callback(full.moves.close)
+    stack.push_async_callback(full.paused_links.close)
+    stack.push_async_callback(full.follow_up.close)
+    stack.push_async_callback(full.expected_backups.close)
+    stack.push_async_callback(full.quota_history.close)
+    stack.push_async_callback(full.refused_uploads.close)
+    return _RoleParts(full=full)
 
-    machine, slot_renewal = machine_digest(environment.kernel_id()), None
-    kept_keys = await asyncio.to_thread(load_kept_keys, local.data_dir)
+
+async def _build_autolock_parts(
+    context: NodeContext, local: LocalState, environment: Environment, full: FullParts | None
+) -> _AutolockParts:
+    data_dir, info = local.data_dir, local.info
+    machine = machine_digest(environment.kernel_id())
+    kept_keys = await asyncio.to_thread(load_kept_keys, data_dir)
     members_applied = full.apply_listener.members_applied if full else None
-    keeper = Keeper(context, local.data_dir, kept_keys, info.names, machine, members_applied)
-    if replica is not None and local.data_dir.slots is not None:
-        slot_renewal = SlotRenewal(replica.context, local.data_dir, replica.keyring.get, info.names, machine)
-    key_file_check = KeyFileCheck(context, local.data_dir, info.config.key_file) if local.data_dir.slots else None
+    keeper = Keeper(context, data_dir, kept_keys, info.names, machine, members_applied)
+    slot_renewal = None
+    if full is not None and data_dir.slots is not None:
+        slot_renewal = SlotRenewal(full.context, data_dir, full.replica.keyring.get, info.names, machine)
+    key_file_check = KeyFileCheck(context, data_dir, info.config.key_file) if data_dir.slots else None
+    return _AutolockParts(keeper=keeper, slot_renewal=slot_renewal, key_file_check=key_file_check)
 
-    for task in (
-        local.inventory.task,
-        local.start_counter.task,
-        pointers.task,
-        rollback_check.task,
-        chunk_service.fence.task,
+
+def _add_task_records(context: NodeContext, local: LocalState, network: _NetworkParts, storage: _StorageParts) -> None:
+    """Add the records of these background tasks to the context, so that the node reports a task that keeps failing."""
+    for part in (
+        local.inventory,
+        local.start_counter,
+        network.pointers,
+        network.rollback_check,
+        storage.chunk_service.fence,
     ):
-        context.tasks.add(task)
-    if info.disks is not None:
-        context.tasks.add_source(info.disks.tasks)
+        context.tasks.add(part.task)
+    if local.info.disks is not None:
+        context.tasks.add_source(local.info.disks.tasks)
+
+
+def _build_check_parts(
+    context: NodeContext,
+    local: LocalState,
+    environment: Environment,
+    network: _NetworkParts,
+    storage: _StorageParts,
+    role: _RoleParts,
+    autolock: _AutolockParts,
+    problems: ProblemList,
+) -> _CheckParts:
+    """Build these parts, and register the checks of all parts with `problems`."""
+    chunk_service = storage.chunk_service
     bans = PeerBansApi(context)
-    for part in (rollback_check, chunk_service.scrub, chunk_service.worker_pool, hold, role, bans, key_file_check):
+    clocks = ClockComparison(context, environment.is_clock_synchronized)
+    for part in (
+        network.rollback_check,
+        chunk_service.scrub,
+        chunk_service.worker_pool,
+        storage.hold,
+        role.full or role.renewal or role.witness_role,
+        bans,
+        autolock.key_file_check,
+        network.screening,
+        clocks,
+    ):
         if part is not None:
             problems.check_node(part.problems)
-    problems.check_node(screening.problems)
-    clocks = ClockComparison(context, environment.is_clock_synchronized)
-    problems.check_node(clocks.problems)
-    register_checks(problems, context, info, chunk_service, clients, full)
-    operators = await asyncio.to_thread(
+    register_checks(problems, context, local.info, chunk_service, network.clients, role.full)
+    storage_monitor = StorageMonitor(
+        context,
+        info=local.info,
+        store=local.watched_store,
+        is_crowded=chunk_service.is_crowded,
+        recount=local.chunk_store.recount_after_loss,
+        on_recovered=chunk_service.hurry,
+    )
+    return _CheckParts(storage_monitor=storage_monitor, clocks=clocks, bans=bans)
+
+
+async def _load_operators(context: NodeContext, local: LocalState, full: FullParts | None) -> Operators:
+    return await asyncio.to_thread(
         Operators,
-        members=members,
-        info=info,
+        members=local.members,
+        info=local.info,
         state=local.state,
-        clock=clock,
+        clock=context.clock,
         changes_rules=full.bucket_settings.are_changed_by if full else None,
     )
+
+
+def _build_status_parts(
+    context: NodeContext,
+    local: LocalState,
+    stack: AsyncExitStack,
+    network: _NetworkParts,
+    storage: _StorageParts,
+    role: _RoleParts,
+    problems: ProblemList,
+    process: Callable[[], ProcessFacts],
+    later: Forward[NodeParts],
+) -> _StatusParts:
+    replica = storage.replica
     status = StatusSource(
         context,
-        info,
-        chunk_service=chunk_service,
-        transfers=transfers,
+        local.info,
+        chunk_service=storage.chunk_service,
+        transfers=network.transfers,
         problems=problems,
         facts=lambda: later.get().facts(process()),
-        full=FullNodeFacts(full) if full else None,
+        full=FullNodeFacts(role.full) if role.full else None,
     )
     stack.push_async_callback(status.close)
-    activity = ActivitySharing(context, transfers, info.boot, status.report)
+    activity = ActivitySharing(context, network.transfers, local.info.boot, status.report)
     heartbeat = Heartbeat(
         context,
-        book=address_book,
-        names=info.names,
+        book=network.address_book,
+        names=local.info.names,
         report=activity.report,
         follows_log=lambda: replica is not None and replica.consensus.leader is not None and not replica.is_stalled(),
     )
+    return _StatusParts(status=status, activity=activity, heartbeat=heartbeat)
+
+
+def _build_handler_parts(
+    context: NodeContext,
+    local: LocalState,
+    environment: Environment,
+    network: _NetworkParts,
+    storage: _StorageParts,
+    role: _RoleParts,
+    checks: _CheckParts,
+    status: _StatusParts,
+) -> _HandlerParts:
+    info = local.info
+    chunk_service = storage.chunk_service
     peer_events = PeerEvents(
         context=context,
         local=local,
-        address_book=address_book,
-        records=PeerRecords(info.node, local.state, address_book, info.names),
-        pointers=pointers,
+        address_book=network.address_book,
+        records=PeerRecords(info.node, local.state, network.address_book, info.names),
+        pointers=network.pointers,
         chunk_service=chunk_service,
-        heartbeat=heartbeat,
-        clocks=clocks,
-        activity=activity,
-        rollback_check=rollback_check,
-        replica=replica,
-        renewal=renewal,
-        witness_role=witness_role,
+        heartbeat=status.heartbeat,
+        clocks=checks.clocks,
+        activity=status.activity,
+        rollback_check=network.rollback_check,
+        replica=storage.replica,
+        renewal=role.renewal,
+        witness_role=role.witness_role,
     )
     peer_api = PeerApi(
         context,
         store=local.chunk_store,
-        snapshot_copies=info.disks.snapshot_copies if hold and info.disks else None,
+        snapshot_copies=info.disks.snapshot_copies if storage.hold and info.disks else None,
         fence=chunk_service.fence,
         arrivals=chunk_service.chunks.arrivals,
-        consensus=full.consensus if full else None,
-        admission=full.admission if full else None,
+        consensus=role.full.consensus if role.full else None,
+        admission=role.full.admission if role.full else None,
         count_bytes=chunk_service.count_bytes,
         windows=environment.windows,
         names=info.names,
         broadcast_name=peer_events.broadcast_name,
         pass_on=chunk_service.forward_chunks,
     )
-
-    parts = NodeParts(
-        local=local,
-        context=context,
-        transfers=transfers,
-        clients=clients,
-        operators=operators,
-        announcer=announcer,
-        pointers=pointers,
-        rollback_check=rollback_check,
-        chunk_service=chunk_service,
-        storage_monitor=StorageMonitor(
-            context,
-            info=info,
-            store=local.watched_store,
-            is_crowded=chunk_service.is_crowded,
-            recount=local.chunk_store.recount_after_loss,
-            on_recovered=chunk_service.hurry,
-        ),
-        disks=DisksApi(context, local, hold),
-        compaction=compaction,
-        hold=hold,
-        problems=problems,
-        status=status,
-        heartbeat=heartbeat,
-        clocks=clocks,
-        activity=activity,
-        peer_events=peer_events,
-        peer_api=peer_api,
-        bans=bans,
-        keeper=keeper,
-        slot_renewal=slot_renewal,
-        key_file_check=key_file_check,
-        full=full,
-        renewal=renewal,
-        witness_role=witness_role,
-    )
-    later.set(parts)
-    return parts
+    return _HandlerParts(peer_events=peer_events, peer_api=peer_api, disks=DisksApi(context, local, storage.hold))
 
 
 def _build_mesh(
