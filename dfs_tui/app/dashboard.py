@@ -146,30 +146,54 @@ class DfsApp(BaseApp):
     def __init__(self, bridge: Bridge, glyphs: Glyphs) -> None:
         # Set this before the theme. Otherwise Textual converts colours to greys, which makes this theme black on black.
         super().__init__(ansi_color=True if "NO_COLOR" in os.environ else None)
+        self.bridge = bridge
+        self.glyphs = glyphs
+        self.settings = Settings()
+        self.read_only = False
+        self.has_started = False
+        self._prepare_drawing()
+        self._prepare_input()
+        self._create_frame_controllers()
+        self._create_file_controllers()
+        self._create_cluster_controllers()
+        self._create_sharing_controllers()
+        self._create_own_node_controllers()
+        self.controllers = [part for part in vars(self).values() if isinstance(part, Controller)]
+        self._owners: dict[str, Controller | None] = {}  # by the name of a method; each frame needs dozens
+        self._register_themes()
+
+    def _prepare_drawing(self) -> None:
         if self.console.color_system == "256":
             self.add_line_filter(NearestColours())
         self.screen_diff = ScreenDiff()
         self.clear_images: Callable[[], None] = lambda: None  # clears images drawn with a terminal graphics protocol
-        self._system_clipboard = SystemClipboard()
-        self.bridge = bridge
-        self.glyphs = glyphs
-        self.read_only = False
-        self.takes_mouse = True
-        # Textual takes an attribute `key_NAME` for the handler of the key NAME, such as "at".
-        self.last_key = ""
-        self.has_started = False
-        self.last_key_at = 0.0  # when the last key was pressed (monotonic)
-        self.ignore_keys_until = 0.0  # keys pressed before this time were not meant for the dialog that just opened
         self._drawn_second = 0
         self._widgets: dict[str, Widget] = {}  # by selector; a query is too slow for each action of the help
         self._pacer = FramePacer()
         self._last_event_at = 0.0  # when the last event arrived (monotonic)
+
+    def _prepare_input(self) -> None:
+        self._system_clipboard = SystemClipboard()
+        self.takes_mouse = True
+        # Textual takes an attribute `key_NAME` for the handler of the key NAME, such as "at".
+        self.last_key = ""
+        self.last_key_at = 0.0  # when the last key was pressed (monotonic)
+        self.ignore_keys_until = 0.0  # keys pressed before this time were not meant for the dialog that just opened
         self.key_queue = KeyQueue(self)
+
+    def _create_frame_controllers(self) -> None:
+        """Create the controllers of the headline, the tabs and the commands, which all views share."""
         self.status = Status(self)
         self.errors = ErrorReports(self)
         self.views = ViewSwitcher(self)
-        self.terminal = TerminalCommands(self)
         self.lists = ListActions(self)
+        self.terminal = TerminalCommands(self)
+        self.commands = Commands(self)
+        self.preferences = Preferences(self)
+        self.clusters = Clusters(self)
+
+    def _create_file_controllers(self) -> None:
+        """Create the controllers of the Files and Sync views, and of uploads and downloads."""
         self.keys = KeyActions(self)
         self.inspector = KeyInspector(self)
         self.folders = FolderNavigation(self)
@@ -181,6 +205,14 @@ class DfsApp(BaseApp):
         self.drops = DropHandler(self)
         self.local_pane = LocalPaneActions(self)
         self.pane_copy = PaneCopy(self)
+        self.synced = SyncedFolders(self)
+        self.take_along = TakeAlong(self)
+
+    def _create_cluster_controllers(self) -> None:
+        """Create the controllers of the Home, Nodes and Log views, and of the cluster's settings."""
+        self.to_do = ToDoActions(self)
+        self.machine_check = MachineCheck(self)
+        self.follow_up: FollowUpActions = FollowUpActions(self)
         self.nodes = NodeActions(self)
         self.machines: MachineActions = MachineActions(self)
         self.removal = RemovalActions(self)
@@ -189,33 +221,30 @@ class DfsApp(BaseApp):
         self.repair = RepairActions(self)
         self.sheet = SheetActions(self)
         self.upkeep = UpkeepActions(self)
-        self.to_do = ToDoActions(self)
-        self.machine_check = MachineCheck(self)
-        self.follow_up: FollowUpActions = FollowUpActions(self)
-        self.logs = LogActions(self)
-        self.access = AccessPoller(self)
-        self.cluster_settings = ClusterSettings(self)
         self.space = SpaceActions(self)
+        self.chaos = Chaos(self)
+        self.logs = LogActions(self)
+        self.cluster_settings = ClusterSettings(self)
+
+    def _create_sharing_controllers(self) -> None:
+        """Create the controllers of the Sharing view: access keys, devices, S3 and links."""
+        self.access = AccessPoller(self)
         self.access_keys = AccessActions(self)
         self.devices = DeviceActions(self)
         self.s3 = S3Actions(self)
         self.shared_address = SharedAddressActions(self)
         self.shares = ShareActions(self)
-        self.synced = SyncedFolders(self)
-        self.take_along = TakeAlong(self)
-        self.chaos = Chaos(self)
+
+    def _create_own_node_controllers(self) -> None:
+        """Create the controllers of this machine's node: its setup, and its recovery if it cannot start."""
         self.own_node = OwnNodeActions(self)
         self.machine_page = MachinePage(self)
         self.setup = SetupActions(self)
         self.giving_up = GiveUpActions(self)
         self.rejoining = RejoinActions(self)
         self.recovered_files = RecoveredFiles(self)
-        self.clusters = Clusters(self)
-        self.commands = Commands(self)
-        self.preferences = Preferences(self)
-        self.settings = Settings()
-        self.controllers = [part for part in vars(self).values() if isinstance(part, Controller)]
-        self._owners: dict[str, Controller | None] = {}  # by the name of a method; each frame needs dozens
+
+    def _register_themes(self) -> None:
         for theme in THEMES:
             self.register_theme(theme)
         self.theme = "ansi-dark" if self.no_color else THEMES[0].name  # Textual's own filter would still send greys
