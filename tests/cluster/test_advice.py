@@ -71,6 +71,7 @@ from tests.world import CHUNK, World, back_up_running
 FILES = {f"file {number}": Random(number).randbytes(200_000) for number in range(3)}
 TABLE = {name: each for name, each in vars(advice).items() if isinstance(each, Advice)}
 _covered: set[Advice] = {step for row in ROWS.values() for step in row.advice}
+_covered.add(advice.UNMUTE)  # only alerts give it, and `problems/test_alerts.py` follows it
 _seen: set[Advice] = set()
 
 

@@ -59,7 +59,8 @@ async def test_a_task_that_runs_only_after_changes_is_retried_until_it_succeeds(
     vault = await own_world.join()
     with patch.object(vault.pointers, "save", side_effect=BROKEN):
         await own_world.run("recovery", "snapshot")
-        assert (await only_problem(own_world.node, "task_failing")).nodes == [vault.node_id.short]
+        (problem,) = (await advance_until(lambda: shown(own_world.node))).values()
+        assert (problem.kind, problem.nodes) == ("task_failing", [vault.node_id.short])
     await all_end(own_world.node)
 
 

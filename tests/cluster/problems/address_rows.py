@@ -64,6 +64,24 @@ async def renamed_interface(world, monkeypatch):
         await until_gone(world.node, "address_unusable")
 
 
+@row("address_unusable", advice.CONNECT_INTERFACE, marks=[pytest.mark.needs("linux")])
+async def interface_in_another_subnet(world, monkeypatch):
+    _, second, _ = await three_machines(world)
+    await world.client.set_shared_address(ADDRESS)
+    cluster = (await world.client.status()).cluster
+
+    async def keepalived():
+        while True:
+            await says_yes(cluster, SERVES, interface="eth0")
+            await asyncio.sleep(1)
+
+    connect_interfaces(monkeypatch, eth0="198.51.100.0/24")
+    async with announced(world, second, drive=SHARED_URL), running(keepalived()):
+        yield Caused(about=second)
+        connect_interfaces(monkeypatch, eth0="192.0.2.0/24")
+        await until_gone(world.node, "address_unusable")
+
+
 @row("address_mismatch", advice.MATCH_GATEWAYS)
 async def drive_on_another_port(world, monkeypatch):
     first, second, _ = await three_machines(world)

@@ -420,6 +420,8 @@ async def test_a_waiting_folder_hides_no_other_even_if_it_is_muted(own_world, se
     await report_folder(own_world, "diary", "waiting", "a change")
     await advance(QUIET_S)
     assert sent == []
+    await own_world.run(*note.split("'")[1].split()[1:])
+    assert (await next_alert(sent)).startswith("a synced folder on n1 is waiting")
 
 
 async def test_a_lost_disk_or_a_paused_worker_of_a_vault_hides_no_other(own_world, sent_by_one):
