@@ -157,6 +157,7 @@ class Peer:
             str, str
         ] = {}  # maps the `error` of the last failed dial to its text without the address
         self.address = ""  # the address that was last dialled
+        self.connected_at = now  # when it last got a link after having none
         self.banned_until = float("-inf")
         self.is_of_other_restore = False  # such a vault does not know this node's certificate, and so gives no reason
         self.suggested: tuple[str, ...] = ()  # more addresses to try, from other nodes or the local network
@@ -477,6 +478,10 @@ class Mesh:
         now = self._clock.now()
         silent = sorted(node for node, peer in self._peers.items() if not peer.up(now))
         return {node: self._peers[node].silent_s(now) for node in silent}
+
+    def connected_s(self, node: NodeId) -> float | None:
+        """Return the seconds since `node` has connected, or None if there is no link to it."""
+        return None if self.link(node) is None else self._clock.now() - self._peers[node].connected_at
 
     # -- requests
 
@@ -857,6 +862,7 @@ class Mesh:
         if link.hello.address_record and self._on_address_record is not None:
             self._on_address_record(peer.node, link.hello.address_record)
         if first:
+            peer.connected_at = self._clock.now()
             self._connected(peer.node, link.address)
 
     async def _watch(self, peer: Peer, link: Link) -> None:

@@ -28,6 +28,7 @@ RETRY_S, RETRY_S_MAX = 60.0, 600.0  # the pause after a failure doubles
 UNANSWERED_RETRY_S_MAX = 3600.0  # a receiver that has not responded in time may get the message with each attempt
 HEARTBEAT_S = 45.0  # by default, Uptime Kuma expects one every 60 s; healthchecks.io accepts five in a minute
 HEARTBEAT_FAILURES = 3  # in a row make a problem
+RETURNING_S = 10.0  # after a node has connected, the health and the reports of others may still call it unreachable
 NO_MACHINE = "no machine on which it was added is reachable"
 _log = logging.getLogger(__name__)
 
@@ -137,6 +138,8 @@ class Outbox:
             errors = []
             attempts.is_unanswered = False
             for node in routes:
+                if receiver.kind != HEARTBEAT:
+                    await self._wait_for_return(node)
                 began_at = clock.now()
                 error = await self._deliver(node, receiver)
                 attempts.is_unanswered |= clock.now() - began_at >= TIMEOUT_S
@@ -148,6 +151,12 @@ class Outbox:
                 self._failed(receiver, attempts, routes, errors[0] if errors else NO_MACHINE)
         finally:
             attempts.task = None
+
+    async def _wait_for_return(self, node: NodeId) -> None:
+        """Wait if `node` has only just connected. It would otherwise deliver a message that calls it unreachable."""
+        connected_s = self._context.peers.connected_s(node)
+        if connected_s is not None and connected_s < RETURNING_S:
+            await self._context.clock.sleep(RETURNING_S - connected_s)
 
     async def _deliver(self, node: NodeId, receiver: Receiver) -> str:
         """Have `node` deliver what is due. Return an error message, or "" if nothing is due any more."""
