@@ -153,6 +153,8 @@ class Alerts:
         self._note_ends({name: incidents[name] for name, each in changes.items() if each is None}, observer, now_ms)
         self.records.incidents.note(changes)
         self.records.discard_obsolete(self._receivers.by_id(), self._trusted_ms() if self._seen.has_majority else 0)
+        if any(each and each.is_due and not each.alerts for each in changes.values()):
+            return self._checked_at  # an absence may have become overdue, which only the next list of problems shows
         return min(self._outbox.send_due(), self._checked_at + self._timer.next_change_s)
 
     def _observe(self, health: HealthFound) -> tuple[Observer, Observation]:
