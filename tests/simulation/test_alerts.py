@@ -1,6 +1,6 @@
 """Run a few seeds of the simulation of alerts, with and without each of their rules. `make alerts` runs many more.
 
-Four cases that few seeds reach have a script.
+Cases that few seeds reach have a script.
 """
 
 import asyncio
@@ -130,3 +130,38 @@ def test_a_delivery_that_a_sleep_has_interrupted_is_not_held_against_the_receive
             assert "alert_undelivered" not in [each.kind for each in status.problems]
 
     assert "is paused" in texts_of(script)[0]
+
+
+def test_a_node_that_returns_does_not_mail_that_it_cannot_be_reached():
+    async def script(cluster):
+        courier = min(cluster.nodes, key=lambda node: node.ready.context.consensus.leads)
+        await cluster.command(courier, lambda client: client.add_alert("mail", ADDRESSES["mail"]))
+        await asyncio.sleep(DELAY_S)
+        cluster.suspend(courier)
+        await asyncio.sleep(2 * DUE_S)
+        cluster.wake(courier)
+        await asyncio.sleep(DUE_S)
+
+    texts = texts_of(script)
+    assert "not reported before" in texts[-1]
+    assert "node cannot be reached" not in str(texts)
+
+
+def test_an_overdue_absence_shares_a_message_with_a_warning_that_is_due_at_the_same_moment():
+    async def script(cluster):
+        await cluster.join("full", int(DAY_S * 1000))
+        *others, laptop = cluster.nodes
+        await cluster.command(others[0], lambda client: client.add_alert("webhook", ADDRESSES["webhook"]))
+        await cluster.command(others[0], lambda client: client.set_worker("scrub", "pause"))
+        await asyncio.sleep(DELAY_S)
+        await cluster.stop(laptop)
+        await asyncio.sleep(DUE_S)
+        for node in others:
+            cluster.suspend(node)
+        cluster.skip(2 * DAY_S)
+        for node in others:
+            cluster.wake(node)
+        await asyncio.sleep(2 * DUE_S)
+
+    (text,) = texts_of(script)
+    assert "is paused" in text and "has been offline" in text
