@@ -10,7 +10,6 @@ from dfs_core.encoding.commands import (
     Commit,
     Condemn,
     Forget,
-    FoundCluster,
     KeepSnapshot,
     ManifestPage,
     Refer,
@@ -22,6 +21,11 @@ from dfs_core.encoding.commands import (
     Tick,
 )
 from dfs_core.encoding.peer_messages import MemberRecord
+
+try:
+    from dfs_core.encoding.commands import FoundCluster
+except ImportError:  # tests/released also runs this module under releases before 0.16.0
+    from dfs_core.encoding.commands import Found as FoundCluster
 
 SEALED = 65_536 + 16
 
