@@ -1,5 +1,6 @@
 """The documentation matches the code: generated pages, safeguards, file paths and links."""
 
+import ast
 import importlib
 import re
 from pathlib import Path
@@ -66,6 +67,24 @@ def test_the_diagrams_of_the_design_name_existing_modules_and_messages():
         assert modules
         assert modules - {*sources} == set()
         assert {*re.findall(r"\b(?:[A-Z][a-z]+){2,}\b", diagram)} - classes == set()
+
+
+def functions_in(module: str) -> set[str]:
+    """Return the names of a module's functions, and those of its methods as `Class.method`."""
+    top = ast.parse(text_of(module)).body
+    scopes = [("", top), *((f"{node.name}.", node.body) for node in top if isinstance(node, ast.ClassDef))]
+    kinds = (ast.FunctionDef, ast.AsyncFunctionDef)
+    return {prefix + node.name for prefix, body in scopes for node in body if isinstance(node, kinds)}
+
+
+@pytest.mark.parametrize("transfer", ["an upload", "a download"])
+def test_the_design_names_existing_functions_of(transfer):
+    section = text_of("docs/internals/design.md").partition(f"\n### The functions of {transfer}\n")[2]
+    rows = re.findall(r"\| `([\w/]+\.py)` \| (.*?) \|", section.partition("\n## ")[0])
+    assert len(rows) > 10
+    for module, cell in rows:
+        defined = functions_in(module if module.startswith("dfs_tui/") else f"dfs_core/{module}")
+        assert set(cell.replace("`", "").split(", ")) - defined == set(), module
 
 
 def test_the_table_of_features_names_existing_modules_and_packages():
