@@ -5,7 +5,11 @@ served by threads, so the loop only hands over complete chunks and waits for the
 link, which is the main connection to the peer. Each lane belongs to one link and is closed with it.
 
 To open a lane, a peer requests a token over its link, dials the listener's port, and sends the token first. No token
-starts like a TLS handshake, so the listener can tell lanes from links by their first bytes.
+starts like a TLS handshake, so the listener can tell lanes from links by their first bytes. With the token comes a
+secret, with which the lane encrypts its bytes in pieces called *records* (`crypto/record_layer.py`).
+
+`Lane` is either end of such a connection. `LanePool` dials lanes for this node's requests. `LaneServer` accepts the
+lanes of peers, and gives each request to its handler as a `LaneExchange`.
 """
 
 from __future__ import annotations
@@ -65,7 +69,7 @@ _DEAD_AFTER_S = 30  # without a TCP acknowledgement; a busy node may read nothin
 
 
 class LaneLost(Exception):
-    """A lane (a connection for chunk data) has failed, though its link may still work. The message gives the reason."""
+    """A lane has failed, though its link may still work. The message gives the reason."""
 
 
 class Lane:
@@ -86,16 +90,18 @@ class Lane:
     ) -> None:
         """Take ownership of the connected socket `connection`. The caller must call `open` next.
 
-        `secret` and `chacha` are those of `LaneOffered`. `token` is given only on the side that dialled.
+        `secret` encrypts the lane: with ChaCha20-Poly1305 if `chacha` is set, and otherwise with AES-GCM. `token` is
+        given only on the side that dialled.
         """
         self.link = link
         link.lanes.add(self)
         self.busy = False  # a request is in progress
-        self.handling: asyncio.Task[None] | None = None  # the task that handles the other side's request
-        self.used = True  # since the last check for idle lanes
-        self.lost = False
-        self._connection, self._threads = connection, threads
-        self._running: asyncio.Future[Any] | None = None
+        self.handler_task: asyncio.Task[None] | None = None  # the task that handles the other side's request
+        self.recently_used = True  # since the last check for idle lanes
+        self.lost = False  # the socket was shut down
+        self._connection = connection
+        self._threads = threads
+        self._thread_call: asyncio.Future[Any] | None = None  # the call that is using the socket in a thread
         self._token = token
         self._writer = RecordWriter(secret, dialled=bool(token), chacha=chacha)
         self._reader = RecordReader(secret, dialled=bool(token), chacha=chacha)
@@ -131,7 +137,7 @@ class Lane:
         """Wait for the peer's next request and return it. No thread is occupied while waiting."""
         await readable(self._connection)
         self._connection.setblocking(True)  # some event loops change this
-        return await self._run(self._receive)
+        return await self._run(self._receive_message)
 
     async def send(self, message: msgspec.Struct, data: Buffer = b"") -> None:
         """Send a message, followed by `data`."""
@@ -140,7 +146,7 @@ class Lane:
 
     async def read_into(self, buffer: memoryview) -> None:
         """Fill `buffer` with the next bytes from the peer."""
-        await self._run(self._fill, buffer)
+        await self._run(self._receive_data, buffer)
         self.link.lanes_received_bytes += len(buffer)
 
     def drop(self) -> None:
@@ -150,25 +156,24 @@ class Lane:
             self._connection.shutdown(socket.SHUT_RDWR)
 
     def on_link_closed(self) -> None:
-        """Abort this data connection and cancel its running handler, because the main link to the peer was closed."""
+        """Abort this lane and cancel its running handler, because its link was closed."""
         self.drop()
-        if self.handling is not None:
-            self.handling.cancel()
+        if self.handler_task is not None:
+            self.handler_task.cancel()
 
     async def close(self) -> None:
         """Abort any transfer, and close the socket once no thread is using it."""
         self.drop()
         self.link.lanes.discard(self)
-        if self._running is not None:
-            await wait_despite_cancellation(self._running)
+        if self._thread_call is not None:
+            await wait_despite_cancellation(self._thread_call)
         self._connection.close()
 
     async def _run(self, call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run `call` in a thread. Wait for it to finish even if cancelled, since it uses the caller's buffers."""
-        self.used = True
-        self._running = running = asyncio.get_running_loop().run_in_executor(
-            self._threads, lambda: call(*args, **kwargs)
-        )
+        self.recently_used = True
+        running = asyncio.get_running_loop().run_in_executor(self._threads, lambda: call(*args, **kwargs))
+        self._thread_call = running
         try:
             return await shield(running)
         except asyncio.CancelledError:
@@ -179,44 +184,45 @@ class Lane:
             self.drop()
             raise LaneLost(error.strerror or str(error) or type(error).__name__) from error
         finally:
-            self._running = None
+            self._thread_call = None
 
     # -- called in threads
 
     def _greet(self, token: bytes) -> None:
         """Exchange encrypted greetings, by which each side proves that it has the lane's secret."""
         _set_timeout(self._connection, HELLO_TIMEOUT_S)
-        if token:
+        is_dialler = bool(token)
+        if is_dialler:
             self._write(memoryview(token))
             self._send(Done())
-        greeting = self._receive()
+        greeting = self._receive_message()
         if not isinstance(greeting, Done):
             raise ConnectionError("the peer did not start the data connection with a valid greeting")
-        if not token:
+        if not is_dialler:
             self._send(Done())
         _set_timeout(self._connection, STREAM_STALL_S)
 
     def _send_request(self, request: Message, data: Buffer, timeout_s: float) -> Message:
         self._send(request, data)
-        return self._reply(request, timeout_s)
+        return self._receive_reply(request, timeout_s)
 
     def _fetch(self, request: Message, size_max: int, timeout_s: float) -> tuple[Message, bytearray]:
         self._send(request)
-        reply = self._reply(request, timeout_s)
+        reply = self._receive_reply(request, timeout_s)
         size = getattr(reply, "size", -1)
         if not 0 <= size <= size_max:
             raise ConnectionError(
                 f"malformed reply: the peer announced {size} bytes of data, but at most {size_max} are allowed"
             )
         data = bytearray(size)
-        self._fill(memoryview(data))
+        self._receive_data(memoryview(data))
         return reply, data
 
-    def _reply(self, request: Message, timeout_s: float) -> Message:
+    def _receive_reply(self, request: Message, timeout_s: float) -> Message:
         _set_timeout(self._connection, timeout_s)
         try:
-            reply = self._receive()
-        except BlockingIOError:
+            reply = self._receive_message()
+        except BlockingIOError:  # this is how a blocking socket reports its timeout
             self.drop()
             raise PeerTimeout(self.link.name, f"no answer within {timeout_s:g} s") from None
         finally:
@@ -229,11 +235,12 @@ class Lane:
             )
         return reply
 
-    def _receive(self) -> msgspec.Struct:
+    def _receive_message(self) -> msgspec.Struct:
+        """Receive a message, which is one record. The record's header gives its length."""
         self._read(self._record[:HEADER_BYTES])
         try:
             payload = memoryview(bytearray(length_of(self._record[:HEADER_BYTES])))
-            self._open(payload, HEADER_BYTES)
+            self._receive_record(payload, already_read=HEADER_BYTES)
             return _CODEC.decode(payload)
         except (RemoteProtocolError, SealBroken) as error:
             raise ConnectionError(str(error)) from error
@@ -245,23 +252,24 @@ class Lane:
             self._write(self._writer.seal(rest[:RECORD_BYTES_MAX], self._record))
             rest = rest[RECORD_BYTES_MAX:]
 
-    def _fill(self, buffer: memoryview) -> None:
+    def _receive_data(self, buffer: memoryview) -> None:
         try:
             while buffer:
-                self._open(buffer[:RECORD_BYTES_MAX])
+                self._receive_record(buffer[:RECORD_BYTES_MAX])
                 buffer = buffer[RECORD_BYTES_MAX:]
         except SealBroken as error:
             raise ConnectionError(str(error)) from error
 
-    def _open(self, target: memoryview, received: int = 0) -> None:
-        """Receive the next encrypted record and decrypt it into `target`. `received` bytes of it were already read."""
+    def _receive_record(self, target: memoryview, already_read: int = 0) -> None:
+        """Receive the next record, except for its first `already_read` bytes, and decrypt it into `target`."""
         record = self._record[: len(target) + OVERHEAD_BYTES]
-        self._read(record[received:])
+        self._read(record[already_read:])
         self._reader.open(record, target)
 
     def _write(self, data: memoryview) -> None:
         while data:
-            data = data[self._connection.send(data) :]
+            size = self._connection.send(data)
+            data = data[size:]
 
     def _read(self, buffer: memoryview) -> None:
         while buffer:
@@ -293,8 +301,9 @@ def _configure_socket(connection: socket.socket) -> None:
 def _timeval() -> struct.Struct:
     """Return the layout of this system's `struct timeval`: seconds and microseconds.
 
-    It has 16 bytes, also where `long` has 32 bits, unless the system still counts time with 32 bits. On macOS the
-    microseconds are 32 bits and padding, which in little-endian order is the same as 64 bits.
+    Both fields have 64 bits, unless the system still counts time with 32 bits. The size of `long` does not tell which,
+    so this asks the kernel. On macOS the microseconds have 32 bits plus padding, which in little-endian order is the
+    same as 64 bits.
     """
     with socket.socket(socket.AF_UNIX) as probe:
         size = len(probe.getsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, 16))
@@ -314,8 +323,8 @@ def _set_timeout(connection: socket.socket, seconds: float) -> None:
 _log = logging.getLogger(__name__)
 
 
-class _Lanes:
-    """A `LanePool`'s state for one link: its idle data connections (lanes), the number in use, and waiting requests."""
+class _LinkLanes:
+    """A `LanePool`'s state for one link: its idle lanes, the number of lanes in use, and the waiting requests."""
 
     def __init__(self) -> None:
         self.free: list[Lane] = []  # used as a stack, so that surplus lanes stay idle and get closed
@@ -325,9 +334,9 @@ class _Lanes:
         self.waiting: deque[asyncio.Future[Lane | None]] = deque()
 
     @property
-    def open(self) -> int:
+    def count(self) -> int:
         """The number of lanes, including the one being dialled."""
-        return len(self.free) + self.in_use + self.dialling
+        return len(self.free) + self.in_use + (1 if self.dialling else 0)
 
     def wake_waiter(self, lane: Lane | None) -> bool:
         """Hand `lane` to the first request that is waiting for one. Returns False if no request is waiting.
@@ -341,9 +350,14 @@ class _Lanes:
                 return True
         return False
 
+    def send_waiters_to_link(self) -> None:
+        """Make all waiting requests send their data over the link."""
+        while self.wake_waiter(None):
+            pass
+
 
 class LanePool:
-    """A pool of this node's outgoing lanes (connections for chunk data) to all peers.
+    """A pool of this node's outgoing lanes to all peers.
 
     Lanes are optional: if `acquire` returns None, the chunk is sent over the link.
     """
@@ -351,7 +365,7 @@ class LanePool:
     def __init__(self, connect: Callable[[Link], Awaitable[socket.socket]]) -> None:
         """`connect(link)` opens a socket to the listener of the link's peer, or raises PeerUnreachable."""
         self._connect = connect
-        self._lanes: dict[Link, _Lanes] = {}
+        self._lanes: dict[Link, _LinkLanes] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._threads = ThreadPoolExecutor(LANES_MAX, "lane")
 
@@ -372,27 +386,32 @@ class LanePool:
             self._begin_dialling(link, lanes)
         if not lanes.in_use and not lanes.dialling:
             return None
+        return await self._wait_for_lane(link, lanes)
+
+    async def _wait_for_lane(self, link: Link, lanes: _LinkLanes) -> Lane | None:
+        """Wait until a lane is released or has been dialled. Returns None if the request should use the link."""
         future: asyncio.Future[Lane | None] = asyncio.get_running_loop().create_future()
         lanes.waiting.append(future)
         try:
             # If this node dialled the link directly, a lane to the same address will open too, even if slowly.
-            will_open = lanes.in_use or (link.dialled and link.via is None)
-            await asyncio.wait([future], timeout=None if will_open else LANE_WAIT_S)
+            is_direct = link.dialled and link.via is None
+            is_lane_certain = lanes.in_use > 0 or is_direct
+            await asyncio.wait([future], timeout=None if is_lane_certain else LANE_WAIT_S)
             return future.result() if future.done() else None
         except asyncio.CancelledError:
-            if future.done() and not future.cancelled() and (given := future.result()) is not None:
-                self.release(given)  # it was assigned in the same iteration of the event loop
+            # A lane may have been assigned to this request just before the cancellation.
+            lane = future.result() if future.done() and not future.cancelled() else None
+            if lane is not None:
+                self.release(lane)
             raise
         finally:
             future.cancel()
 
     def prepare(self, link: Link) -> None:
-        """Start opening a lane (data connection) ahead of time if the link has none, since that takes three round
-        trips.
-        """
+        """Start opening a lane ahead of time if the link has none, since opening takes three round trips."""
         if link.supports(AskLane) and not link.ended:
             lanes = self._lanes_of(link)
-            if not lanes.open and self._may_dial(lanes):
+            if not lanes.count and self._may_dial(lanes):
                 self._begin_dialling(link, lanes)
 
     def release(self, lane: Lane) -> None:
@@ -402,9 +421,9 @@ class LanePool:
         if lanes is not None:
             lanes.in_use -= 1
             if not lane.lost:
-                self._add(lanes, lane)
+                self._make_available(lanes, lane)
                 return
-            self._fail_waiters(lanes)
+            self._fall_back_to_link(lanes)
         self._spawn(lane.close())
 
     def back_off(self, link: Link) -> None:
@@ -420,38 +439,39 @@ class LanePool:
         await asyncio.gather(*tasks, return_exceptions=True)
         self._threads.shutdown(wait=False)
 
-    def _lanes_of(self, link: Link) -> _Lanes:
+    def _lanes_of(self, link: Link) -> _LinkLanes:
         lanes = self._lanes.get(link)
         if lanes is None:
-            lanes = self._lanes[link] = _Lanes()
+            lanes = self._lanes[link] = _LinkLanes()
             self._spawn(self._close_idle_lanes(link, lanes))
         return lanes
 
-    def _begin_dialling(self, link: Link, lanes: _Lanes) -> None:
+    def _begin_dialling(self, link: Link, lanes: _LinkLanes) -> None:
         lanes.dialling = True
         self._spawn(self._dial(link, lanes))
 
-    def _mark_in_use(self, lanes: _Lanes, lane: Lane) -> Lane:
+    def _mark_in_use(self, lanes: _LinkLanes, lane: Lane) -> Lane:
         lanes.in_use += 1
         lane.busy = True
         return lane
 
-    def _add(self, lanes: _Lanes, lane: Lane) -> None:
-        self._mark_in_use(lanes, lane)
-        if not lanes.wake_waiter(lane):
-            lanes.in_use -= 1
-            lane.busy = False
+    def _make_available(self, lanes: _LinkLanes, lane: Lane) -> None:
+        """Give an idle lane to the first waiting request, or else keep it for later requests."""
+        if lanes.wake_waiter(lane):
+            self._mark_in_use(lanes, lane)
+        else:
             lanes.free.append(lane)
 
-    def _may_dial(self, lanes: _Lanes) -> bool:
+    def _may_dial(self, lanes: _LinkLanes) -> bool:
         return (
             not lanes.dialling
-            and lanes.open < LANES_PER_LINK
-            and sum(each.open for each in self._lanes.values()) < LANES_MAX
+            and lanes.count < LANES_PER_LINK
+            and sum(each.count for each in self._lanes.values()) < LANES_MAX
             and asyncio.get_running_loop().time() >= lanes.backoff_until
         )
 
-    async def _dial(self, link: Link, lanes: _Lanes) -> None:
+    async def _dial(self, link: Link, lanes: _LinkLanes) -> None:
+        """Request a token over the link, open a lane with it, and make the lane available."""
         lane = None
         try:
             request = AskLane(cipher_speed.has_chacha(), cipher_speed.prefers_chacha())
@@ -471,37 +491,36 @@ class LanePool:
             raise
         else:
             if self._lanes.get(link) is lanes:
-                self._add(lanes, lane)
+                self._make_available(lanes, lane)
             else:  # the link was closed in the meantime
                 await lane.close()
         finally:
             lanes.dialling = False
-            self._fail_waiters(lanes)
+            self._fall_back_to_link(lanes)
 
-    def _fail_waiters(self, lanes: _Lanes) -> None:
-        """Make requests that wait for a data connection use the main link, if no data connection is open or opening."""
-        while not lanes.open and lanes.wake_waiter(None):
-            pass
+    def _fall_back_to_link(self, lanes: _LinkLanes) -> None:
+        """Make the waiting requests use the link if no lane is open or being dialled."""
+        if not lanes.count:
+            lanes.send_waiters_to_link()
 
-    async def _close_idle_lanes(self, link: Link, lanes: _Lanes) -> None:
-        """Periodically close the link's data connections (lanes) that have not been used since the previous check.
+    async def _close_idle_lanes(self, link: Link, lanes: _LinkLanes) -> None:
+        """Periodically close the link's lanes that have not been used since the previous check.
 
-        When the link closes, close all those that are not carrying a request.
+        When the link closes, close all lanes that are not carrying a request.
         """
         ended = asyncio.ensure_future(link.wait_closed())
         try:
             while not ended.done():
                 await asyncio.wait([ended], timeout=LANE_IDLE_S)
-                idle = [lane for lane in lanes.free if not lane.used]
-                lanes.free = [lane for lane in lanes.free if lane.used]
+                idle = [lane for lane in lanes.free if not lane.recently_used]
+                lanes.free = [lane for lane in lanes.free if lane.recently_used]
                 for lane in lanes.free:
-                    lane.used = False
+                    lane.recently_used = False
                 await asyncio.gather(*(lane.close() for lane in idle))
         finally:
             ended.cancel()
             del self._lanes[link]
-            while lanes.wake_waiter(None):
-                pass
+            lanes.send_waiters_to_link()
             await asyncio.gather(*(lane.close() for lane in lanes.free))
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
@@ -511,7 +530,7 @@ class LanePool:
 
 
 class LaneExchange(BaseExchange):
-    """A request that arrived over a lane (a connection for chunk data), as its handler sees it.
+    """A request that arrived over a lane, as its handler sees it.
 
     It implements the part of `Exchange` that chunk handlers use: `read_into`, `respond`, and a single `send` with all
     the data.
@@ -521,9 +540,10 @@ class LaneExchange(BaseExchange):
         super().__init__(lane.link, request)
         self._lane = lane
         announced = request.size if isinstance(request, StoreChunk | StoreChunks) else 0
-        self._unread = min(max(0, announced), SEALED_BYTES_MAX)  # announcing a larger size gets the lane closed
+        # If a peer sends more than the limit, the excess is read as the next request, which fails and closes the lane.
+        self._unread = min(max(0, announced), SEALED_BYTES_MAX)
         self._reply: Message | None = None
-        self._over = False
+        self._is_reply_sent = False
 
     async def read_into(self, buffer: bytearray | memoryview) -> int:
         """Fill `buffer` from the request's data. Returns the number of bytes, which is smaller only at the end."""
@@ -543,11 +563,11 @@ class LaneExchange(BaseExchange):
 
     async def send(self, data: Buffer, *, last: bool = False) -> None:
         """Send the reply followed by all of its data. Must be called once, after `respond`, with `last` set."""
-        if self._reply is None or self._over or not last:
+        if self._reply is None or self._is_reply_sent or not last:
             raise LocalProtocolError(
                 "internal error: on a data connection, all data must be sent in one call after the reply"
             )
-        self._over = True
+        self._is_reply_sent = True
         try:
             await self._lane.send(self._reply, data)
         except LaneLost as lost:
@@ -570,8 +590,8 @@ class LaneExchange(BaseExchange):
             part = scratch[: self._unread]
             await self._lane.read_into(part)
             self._unread -= len(part)
-        if not self._over:
-            self._over = True
+        if not self._is_reply_sent:
+            self._is_reply_sent = True
             await self._lane.send(self._reply or Done())
 
 
@@ -580,12 +600,12 @@ _NOT_TLS = 0x80  # set in a token's first byte, since a TLS handshake starts wit
 
 
 class _Offer(NamedTuple):
-    """A data connection (lane) that a peer may open with the token that it was given, until the time `due`."""
+    """A lane that a peer may open with the token that it was given."""
 
     link: Link
     secret: bytes
     chacha: bool
-    due: float
+    expires_at: float
 
 
 def _chooses_chacha(request: AskLane) -> bool:
@@ -596,10 +616,10 @@ def _chooses_chacha(request: AskLane) -> bool:
 
 
 class LaneServer:
-    """The accepting side of lanes (connections for chunk data): issues tokens to peers and serves their requests."""
+    """The accepting side of lanes: issues tokens to peers and serves their requests."""
 
     def __init__(self, handler: Handler) -> None:
-        """Create a server that answers requests for a new data connection (AskLane) and passes others to `handler`."""
+        """Create a server that answers requests for a new lane (AskLane), and passes all others to `handler`."""
         self._handler = handler
         self._offers: dict[bytes, _Offer] = {}
         self._lanes: set[Lane] = set()
@@ -619,10 +639,11 @@ class LaneServer:
         """
         now = asyncio.get_running_loop().time()
         self._offers = {
-            token: offer for token, offer in self._offers.items() if offer.due > now and not offer.link.ended
+            token: offer for token, offer in self._offers.items() if offer.expires_at > now and not offer.link.ended
         }
-        reserved = [*(offer.link for offer in self._offers.values()), *(lane.link for lane in self._lanes)]
-        if len(reserved) >= LANES_MAX or reserved.count(link) >= LANES_PER_LINK:
+        links = [offer.link for offer in self._offers.values()]  # one entry for each offered or open lane
+        links += [lane.link for lane in self._lanes]
+        if len(links) >= LANES_MAX or links.count(link) >= LANES_PER_LINK:
             raise NotAllowed("too many data connections are open")
         token = bytes([_NOT_TLS | secrets.randbits(7)]) + secrets.token_bytes(TOKEN_BYTES - 1)
         secret = secrets.token_bytes(SECRET_BYTES)
@@ -644,7 +665,7 @@ class LaneServer:
         except OSError:
             return False
         offer = self._offers.pop(token, None)
-        if offer is None or offer.link.ended or asyncio.get_running_loop().time() > offer.due:
+        if offer is None or offer.link.ended or asyncio.get_running_loop().time() > offer.expires_at:
             return False
         accepted.recv(TOKEN_BYTES)
         lane = Lane(accepted, offer.link, self._threads, offer.secret, chacha=offer.chacha)
@@ -661,6 +682,7 @@ class LaneServer:
         return True
 
     async def _serve(self, lane: Lane, request: msgspec.Struct) -> None:
+        """Run the handler for one request and send its reply. A request that is not allowed ends the lane."""
         reason = refusal(lane.link.role, request)
         if reason or not isinstance(request, StoreChunk | StoreChunks | FetchChunk | FetchChunks):
             _log.warning(
@@ -672,8 +694,10 @@ class LaneServer:
             raise LaneLost("the peer sent a request that is not allowed on a data connection")
         lane.busy = True
         exchange = LaneExchange(lane, request)
-        lane.handling = asyncio.get_running_loop().create_task(run_handler(cast("Exchange", exchange), self._handler))
-        await lane.handling
+        lane.handler_task = asyncio.get_running_loop().create_task(
+            run_handler(cast("Exchange", exchange), self._handler)
+        )
+        await lane.handler_task
         await exchange.complete()
         lane.busy = False
 

@@ -1,8 +1,15 @@
-"""Exchanges: one request on a link with everything that belongs to it, as the requester and the handler see it.
+"""The asyncio interface to one request on a link, for the side that sends it and for the side that handles it.
 
-A request, its reply, its interim messages and up to two byte streams share one id. One stream goes from the requester
-to the responder, the other in the opposite direction. The responder's last frame ends the exchange on both sides, even
-if the requester's stream was not read completely.
+An *exchange* consists of a request, its reply, any *interim messages* (events that the responder sends meanwhile), and
+up to one byte stream in each direction. The responder's last frame ends the exchange on both sides, even if the
+requester's stream was not read completely.
+
+    requester   Link.open ─► send ─► reply or interim ─► read
+    responder   Responder.dispatch ─► run_handler ─► the handler: read, event, respond, send
+
+`link_state_machine.py` has the rules of the protocol, and `streams.py` the flow control. This module adds the waiting:
+a call queues frames in the state machine, has them written (`link.wire.pump`), and sleeps until the link wakes it
+through one of the `on_*` methods.
 """
 
 from __future__ import annotations
@@ -36,7 +43,8 @@ class Signal:
         self._waiting: list[asyncio.Future[None]] = []
 
     def wake(self) -> None:
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for future in waiting:
             if not future.done():
                 future.set_result(None)
@@ -66,17 +74,19 @@ class Exchange(BaseExchange):
     with` early resets the exchange.
     """
 
-    def __init__(self, link: Link, wire: OpenExchange, request: msgspec.Struct) -> None:
-        """Wrap `wire`, the exchange's state in the protocol layer. Only `Link` and `Responder` create exchanges."""
+    def __init__(self, link: Link, state: OpenExchange, request: msgspec.Struct) -> None:
+        """Wrap the exchange's `state` in the link's state machine. Only `Link` and `Responder` create exchanges."""
         super().__init__(link, request)
-        self._open = wire
-        self._error: DfsError | None = None
-        self._reply: msgspec.Struct | None = None
-        self._unsent_reply: Message | None = None
-        self._interims: deque[tuple[msgspec.Struct, int]] = deque()
-        self._reading, self._writing, self._receiving = Signal(), Signal(), Signal()
-        self._waits_began: list[float] = []  # of the tasks that are waiting for the other side
-        wire.owner = self
+        self._state = state
+        self._error: DfsError | None = None  # why the exchange was aborted
+        self._reply: msgspec.Struct | None = None  # the reply that the requester has received
+        self._unsent_reply: Message | None = None  # the reply that the responder holds back; see `respond`
+        self._interims: deque[tuple[msgspec.Struct, int]] = deque()  # unread interim messages, with their sizes
+        self._readable = Signal()
+        self._writable = Signal()
+        self._message_arrived = Signal()
+        self._wait_starts: list[float] = []  # since when each task has been waiting for the other side, oldest first
+        state.owner = self
 
     async def __aenter__(self) -> Self:
         return self
@@ -94,25 +104,25 @@ class Exchange(BaseExchange):
         `data` is not copied and must not change until this returns. If the responder has already finished, the
         requester's data is discarded and this returns immediately; `reply` then returns the response.
         """
-        self._check()
+        self._raise_if_aborted()
         self._flush_reply(last=False)
-        outgoing = self._open.outgoing
-        if self._open.over:
+        outgoing = self._state.outgoing
+        if self._state.over:
             return
-        self.link.connection.send_data(self._open, memoryview(data).cast("B"), last=last)
+        self.link.connection.send_data(self._state, memoryview(data).cast("B"), last=last)
         self.link.wire.pump()
         try:
             while outgoing.pending:
-                await self._wait_with_progress(self._writing, lambda: outgoing.left)
+                await self._wait_with_progress(self._writable, lambda: outgoing.pending_bytes)
         except BaseException:
             # Part of the data may have been sent, and the caller will reuse its buffer, so the stream cannot continue.
             self._abort(Cancelled("sending was cancelled"))
             raise
-        self._check()
+        self._raise_if_aborted()
 
     async def finish(self) -> None:
         """End this side's stream. This happens automatically when a handler returns."""
-        self._check()
+        self._raise_if_aborted()
         self._end_stream()
 
     async def reset(self, error: DfsError) -> None:
@@ -121,26 +131,30 @@ class Exchange(BaseExchange):
 
     def limit_window(self, window: int) -> None:
         """Limit the flow control window of both streams to `window` bytes. Both sides must call it before sending."""
-        self._open.incoming.limit_window(window)
-        self._open.outgoing.limit_window(window)
+        self._state.incoming.limit_window(window)
+        self._state.outgoing.limit_window(window)
 
     def widen_window(self, window: int = STREAM_CREDIT_BYTES) -> None:
-        """Let the other side send `window` bytes ahead, up to the usual credit. Only local links start with less."""
-        self._open.incoming.widen_window(min(window, STREAM_CREDIT_BYTES))
+        """Let the other side send up to `window` bytes before this side reads them, but at most STREAM_CREDIT_BYTES.
 
-    def set_pressure(self, is_short: bool) -> None:
-        """Let the other side send less in advance while memory `is_short`."""
-        if is_short:
-            self._open.incoming.narrow_window(SHORT_CREDIT_BYTES)
+        Only links on a Unix socket start with a smaller window than that.
+        """
+        self._state.incoming.widen_window(min(window, STREAM_CREDIT_BYTES))
+
+    def set_pressure(self, is_memory_short: bool) -> None:
+        """Narrow the window of the incoming stream while memory is short, and widen it again afterwards."""
+        if is_memory_short:
+            self._state.incoming.narrow_window(SHORT_CREDIT_BYTES)
         else:
             self.widen_window()
 
     @property
     def stalled_s(self) -> float:
         """How long this side has been waiting for the other one to send or take data, or 0.0 if it is not waiting."""
-        if not self._waits_began:
+        if not self._wait_starts:
             return 0.0
-        return asyncio.get_running_loop().time() - max(self._waits_began[0], self._open.moved_at)
+        stalled_since = max(self._wait_starts[0], self._state.last_activity_at)
+        return asyncio.get_running_loop().time() - stalled_since
 
     def fail(self, error: DfsError) -> None:
         """Abort the exchange, so that all calls on both sides raise `error`."""
@@ -149,14 +163,14 @@ class Exchange(BaseExchange):
 
     async def read(self, size_max: int) -> bytes:
         """Read 1 to `size_max` bytes from the other side's stream. Returns b"" at the end of the stream."""
-        incoming = self._open.incoming
+        incoming = self._state.incoming
         while not incoming.readable:
-            self._check()
-            await self.link.in_time(self._wait_for_peer(self._reading))
-        if not incoming.ended:
-            self._check()
+            self._raise_if_aborted()
+            await self.link.in_time(self._wait_for_peer(self._readable))
+        if not incoming.ended:  # a stream that has arrived completely stays readable after an abort
+            self._raise_if_aborted()
         data = incoming.take(size_max)
-        self._consumed()
+        self._grant_credit()
         return data
 
     async def read_into(self, buffer: bytearray | memoryview) -> int:
@@ -164,15 +178,15 @@ class Exchange(BaseExchange):
 
         Data is received directly into `buffer`. Only one task may read at a time.
         """
-        incoming = self._open.incoming
+        incoming = self._state.incoming
         if not incoming.ended:
-            self._check()
+            self._raise_if_aborted()
         incoming.offer(memoryview(buffer).cast("B"))
         try:
-            self._consumed()
+            self._grant_credit()
             while not incoming.filled:
-                self._check()
-                await self._wait_with_progress(self._reading, lambda: incoming.filled_bytes)
+                self._raise_if_aborted()
+                await self._wait_with_progress(self._readable, lambda: incoming.filled_bytes)
         finally:
             filled = incoming.withdraw()
         return filled
@@ -193,8 +207,8 @@ class Exchange(BaseExchange):
     async def wait_reply(self) -> Message:
         """Wait for the reply without a timeout and return it. Raises the peer's error if the reply is `Failed`."""
         while self._reply is None:
-            self._check()
-            await self._receiving.wait()
+            self._raise_if_aborted()
+            await self._message_arrived.wait()
         reply = self._reply
         if isinstance(reply, Failed):
             raise from_wire(reply.code, reply.text, reply.facts, node=self.link.name)
@@ -211,16 +225,16 @@ class Exchange(BaseExchange):
         If the responder failed, its error is raised after the last message.
         """
         while not self._interims:
-            self._check()
-            if self._open.over:
+            self._raise_if_aborted()
+            if self._state.over:
                 if isinstance(self._reply, Failed):
-                    await self.wait_reply()
+                    await self.wait_reply()  # raises the responder's error
                 return None
-            await self._receiving.wait()
+            await self._message_arrived.wait()
         message, size = self._interims.popleft()
-        self._open.incoming.message_read(size)
+        self._state.incoming.message_read(size)
         self.widen_window()
-        self._consumed()
+        self._grant_credit()
         if not isinstance(message, Message):
             raise RemoteProtocolError(f"the peer sent {type(message).__name__}, which is not a valid event")
         return message
@@ -229,8 +243,8 @@ class Exchange(BaseExchange):
 
     async def respond(self, message: Message) -> None:
         """Send the reply, which is allowed only once. Data may follow with `send` and `finish`."""
-        self._check()
-        if self._unsent_reply is not None or self._open.replied:
+        self._raise_if_aborted()
+        if self._unsent_reply is not None or self._state.replied:
             raise LocalProtocolError("internal error: a request can be answered only once")
         await self.link.room()
         # Send it in the next loop iteration: if the handler has returned by then, one frame also ends the exchange.
@@ -239,11 +253,11 @@ class Exchange(BaseExchange):
 
     async def event(self, message: Message) -> None:
         """Send an interim message, waiting for flow control credit if the requester reads too slowly."""
-        self._check()
+        self._raise_if_aborted()
         await self.link.room()
-        while not self.link.connection.send_interim(self._open, message):
-            await self._wait_for_peer(self._writing)
-            self._check()
+        while not self.link.connection.send_interim(self._state, message):
+            await self._wait_for_peer(self._writable)
+            self._raise_if_aborted()
         self.link.wire.pump()
 
     # -- called by the link
@@ -251,20 +265,20 @@ class Exchange(BaseExchange):
     def on_reply(self, reply: msgspec.Struct) -> None:
         """Store the reply that arrived, and wake the tasks waiting for it."""
         self._reply = reply
-        self._receiving.wake()
+        self._message_arrived.wake()
 
     def on_interim(self, message: msgspec.Struct, size: int) -> None:
         """Queue an interim message that arrived. Reading it returns `size` bytes of flow control credit."""
         self._interims.append((message, size))
-        self._receiving.wake()
+        self._message_arrived.wake()
 
     def on_readable(self) -> None:
         """Wake the reader, because the incoming stream has data or has ended."""
-        self._reading.wake()
+        self._readable.wake()
 
     def on_writable(self) -> None:
         """Wake the writer, because its data was sent or more flow control credit arrived."""
-        self._writing.wake()
+        self._writable.wake()
 
     def on_aborted(self, error: DfsError) -> None:
         """Fail the exchange with `error`, because the other side reset it or the link was lost."""
@@ -275,38 +289,39 @@ class Exchange(BaseExchange):
 
     def on_ended(self) -> None:
         """Wake all waiting tasks, because the exchange has ended."""
-        for signal in (self._reading, self._writing, self._receiving):
+        for signal in (self._readable, self._writable, self._message_arrived):
             signal.wake()
 
     def handler_returned(self) -> None:
         """Finish the exchange after its handler returned: reply with `Done` if it sent no reply, and end the stream."""
-        if not self._open.over:
-            if self._unsent_reply is None and not self._open.replied:
+        if not self._state.over:
+            if self._unsent_reply is None and not self._state.replied:
                 self._unsent_reply = Done()
             self._end_stream()
 
     def handler_failed(self, error: DfsError) -> None:
         """Report a handler's error to the requester: as the reply or, if a reply was already sent, by a reset."""
-        if self._open.replied:
+        if self._state.replied:
             self._abort(error)
             return
         self._unsent_reply = failure(error)
         self._flush_reply(last=True)
         self.link.wire.pump()
 
-    # -- internal
+    # -- waiting, and queueing frames
 
-    def _check(self) -> None:
+    def _raise_if_aborted(self) -> None:
         if self._error is not None:
             raise self._error
 
     async def _wait_for_peer(self, signal: Signal) -> None:
+        """Wait for `signal`, and record the start of the wait for `stalled_s`."""
         began = asyncio.get_running_loop().time()
-        self._waits_began.append(began)
+        self._wait_starts.append(began)
         try:
             await signal.wait()
         finally:
-            self._waits_began.remove(began)
+            self._wait_starts.remove(began)
 
     async def _wait_with_progress(self, signal: Signal, progress: Callable[[], int]) -> None:
         """Wait for `signal` as long as the counter `progress()` keeps changing. Raises PeerTimeout if it stalls."""
@@ -322,25 +337,27 @@ class Exchange(BaseExchange):
 
     def _end_stream(self) -> None:
         self._flush_reply(last=True)
-        if not self._open.over and not self._open.outgoing.finishing:
-            self.link.connection.send_data(self._open, memoryview(b""), last=True)
+        if not self._state.over and not self._state.outgoing.finishing:
+            self.link.connection.send_data(self._state, memoryview(b""), last=True)
         self.link.wire.pump()
 
-    def _consumed(self) -> None:
-        self.link.connection.send_credit(self._open)
+    def _grant_credit(self) -> None:
+        self.link.connection.send_credit(self._state)
         self.link.wire.pump()
 
     def _flush_reply(self, *, last: bool = False) -> None:
         if self._unsent_reply is not None:
-            reply, self._unsent_reply = self._unsent_reply, None
-            self.link.send_reply(self._open, reply, last=last)
+            reply = self._unsent_reply
+            self._unsent_reply = None
+            self.link.send_reply(self._state, reply, last=last)
 
     def _abort(self, error: DfsError) -> None:
-        if not self._open.over:
+        """Reset the exchange if it is still open. Later calls raise `error`, unless all incoming data has arrived."""
+        if not self._state.over:
             self._unsent_reply = None
-            self.link.connection.send_reset(self._open, failure(error))
+            self.link.connection.send_reset(self._state, failure(error))
             self.link.wire.pump()
-        if self._error is None and not self._open.incoming.ended:
+        if self._error is None and not self._state.incoming.ended:
             self._error = error
 
 
@@ -364,9 +381,10 @@ class Responder:
 
     def __init__(self, link: Link, handler: Handler | None) -> None:
         """If `handler` is None, all incoming requests are rejected."""
-        self._link, self._handler = link, handler
+        self._link = link
+        self._handler = handler
         self._tasks: dict[Exchange, asyncio.Task[None]] = {}
-        self._refused: set[type[msgspec.Struct]] = set()
+        self._logged_types: set[type[msgspec.Struct]] = set()
 
     def admits(self, message: msgspec.Struct) -> bool:
         """Return whether the peer's role may send this one-way message, and log a rejection."""
@@ -375,21 +393,19 @@ class Responder:
             self._log_refusal(message, reason)
         return not reason
 
-    def dispatch(self, opened: OpenExchange, message: msgspec.Struct) -> Exchange | None:
+    def dispatch(self, state: OpenExchange, message: msgspec.Struct) -> Exchange | None:
         """Start the handler for an incoming request. Returns its exchange, or None if the request was rejected."""
-        reason = (
-            "this end of the connection accepts no requests"
-            if self._handler is None
-            else _refusal(self._link.role, message)
-        )
-        if reason or self._handler is None:
-            self._log_refusal(message, reason)
-            self._link.send_reply(opened, Failed("not_allowed", reason), last=True)
+        if self._handler is None:
+            self._reject(state, message, "this end of the connection accepts no requests")
             return None
-        if len(self._tasks) >= 2 * self._link.connection.ours.requests_max:
+        if reason := _refusal(self._link.role, message):
+            self._reject(state, message, reason)
+            return None
+        # A cancelled request no longer counts against `requests_max`, although its handler may still be running.
+        if len(self._tasks) >= 2 * self._link.connection.own_hello.requests_max:
             self._link.drop("too many cancelled requests are still running: requests are sent and cancelled too fast")
             return None
-        exchange = Exchange(self._link, opened, message)
+        exchange = Exchange(self._link, state, message)
         task = asyncio.get_running_loop().create_task(run_handler(exchange, self._handler))
         self._tasks[exchange] = task
         task.add_done_callback(lambda _: self._tasks.pop(exchange, None))
@@ -406,9 +422,13 @@ class Responder:
         while self._tasks:
             await asyncio.wait(list(self._tasks.values()))
 
+    def _reject(self, state: OpenExchange, message: msgspec.Struct, reason: str) -> None:
+        self._log_refusal(message, reason)
+        self._link.send_reply(state, Failed("not_allowed", reason), last=True)
+
     def _log_refusal(self, message: msgspec.Struct, reason: str) -> None:
-        if type(message) not in self._refused:
-            self._refused.add(type(message))
+        if type(message) not in self._logged_types:
+            self._logged_types.add(type(message))
             _log.warning("%s: refused: %s", self._link.address, reason)
 
 
@@ -428,8 +448,8 @@ async def run_handler(exchange: Exchange, handler: Handler) -> None:
 
 
 def _refusal(role: str, message: msgspec.Struct) -> str:
-    from dfs_core.transport.sender_authorization import (
-        refusal,  # imported here, since clients do not need all message types
-    )
+    """Return why a peer with this role may not send `message`, or "" if it may."""
+    # Imported late, because it loads all message types, which a client does not need.
+    from dfs_core.transport.sender_authorization import refusal
 
     return refusal(role, message)

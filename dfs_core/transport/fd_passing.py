@@ -1,11 +1,15 @@
 """Pass a file descriptor from a client to a local node, so that the node reads or writes the file directly.
 
-asyncio's transports discard file descriptors, so each one is passed on a separate connection to the control socket:
+A client sends its requests over a *link*, a connection to the node's Unix socket. asyncio's transports discard file
+descriptors, so each descriptor is passed on a separate connection to the same socket:
 
-    client ── MARK and the descriptor ──► node     no HELLO begins like this
+    client ── MARK and the descriptor ──► node     the first bytes of a link never equal MARK
     client ◄── the file's token ────────── node     a request with this token uses the file
     client ── end of the stream ────────► node     a file that no request has used is closed
     client ◄── end of the stream ───────── node     the node has closed the file
+
+The client calls `pass_file`. The node calls `is_passing_file` and `PassedFiles.receive` for the connection, and then
+`PassedFiles.take` for the request.
 
 If the node cannot use the file, it closes the connection without sending a token, and the data is sent over the link
 instead. Since the client opened the file, the node needs no permission to access it.
@@ -35,7 +39,7 @@ from dfs_core.transport.sockets import readable
 if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
-MARK = b"dfs-file"  # the first byte of a HELLO is 0
+MARK = b"dfs-file"  # a link begins with a HELLO frame, whose first byte is 0
 _AREA_MARK = b"dfs-area"  # older clients also offer shared memory; if it is declined, they use the link
 TOKEN_BYTES = 16
 OFFSET_BYTES = 8  # size of the file offset that follows the token
@@ -49,6 +53,7 @@ RELEASE_TIMEOUT_S = 2.0  # time for the node to finish a read or write
 
 def can_pass_file(link: Link) -> bool:
     """Return whether the link leads to a node on this machine that accepts file descriptors."""
+    # `StoreFile.lent` is the field that carries the token. Older nodes lack it.
     return link.role == "local" and link.supports(StoreFile, "lent") and hasattr(os, "preadv")
 
 
@@ -82,14 +87,19 @@ async def pass_file(
             raise FileUnusable(str(path), error.reason) from error
         finally:
             if token:
-                try:
-                    connection.shutdown(socket.SHUT_WR)
-                    async with awake_timeout(RELEASE_TIMEOUT_S):
-                        await loop.sock_recv(connection, 1)
-                except TimeoutError:
-                    await asyncio.to_thread(on_not_released)
-                except OSError:  # the node has exited
-                    pass
+                await _wait_for_release(connection, on_not_released)
+
+
+async def _wait_for_release(connection: socket.socket, on_not_released: Callable[[], None]) -> None:
+    """End the client's stream, and wait until the node ends its own to show that it has closed the file."""
+    try:
+        connection.shutdown(socket.SHUT_WR)
+        async with awake_timeout(RELEASE_TIMEOUT_S):
+            await asyncio.get_running_loop().sock_recv(connection, 1)
+    except TimeoutError:
+        await asyncio.to_thread(on_not_released)
+    except OSError:  # the node has exited
+        pass
 
 
 # -- node
@@ -128,33 +138,37 @@ class PassedFile:
             if fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_RDWR:
                 os.pwrite(descriptor, b"", 0)
 
-    def read_into(self, buffer: memoryview, at: int) -> int:
-        """Fill `buffer` from offset `at`. Returns the number of bytes, which is smaller only at the end of the file.
+    def read_into(self, buffer: memoryview, offset: int) -> int:
+        """Fill `buffer` from `offset`. Returns the number of bytes, which is smaller only at the end of the file.
 
         Raises FileUnusable if reading fails.
         """
-        count = 0
+        total = 0
         with self._in_use() as descriptor:
-            while count < len(buffer) and (more := os.preadv(descriptor, [buffer[count:]], at + count)):
-                count += more
-        return count
+            while total < len(buffer):
+                count = os.preadv(descriptor, [buffer[total:]], offset + total)
+                if not count:
+                    break
+                total += count
+        return total
 
-    def write(self, data: memoryview, at: int, *, exclusive: bool = False) -> None:
-        """Write `data` at offset `at`, which must be the end of the file. Blocks of zeros become holes.
+    def write(self, data: memoryview, offset: int, *, exclusive: bool = False) -> None:
+        """Write `data` at `offset`, which must be the end of the file. Blocks of zeros become holes.
 
         `exclusive` means that the client does not read the file meanwhile, which allows direct I/O.
         Raises FileUnusable if writing fails, for example on a full disk.
         """
         with self._in_use() as descriptor:
-            for part, zeros in split_zero_blocks(data, at):
-                if not (zeros and _extend(descriptor, at + len(part))):
-                    written = write_direct(descriptor, part, at) if exclusive else 0
-                    _write(descriptor, part[written:], at + written)
-                at += len(part)
+            for part, is_zeros in split_zero_blocks(data, offset):
+                became_hole = is_zeros and _extend(descriptor, offset + len(part))
+                if not became_hole:
+                    written = write_direct(descriptor, part, offset) if exclusive else 0
+                    _write_all(descriptor, part[written:], offset + written)
+                offset += len(part)
 
     def close(self) -> None:
         """Close the file as soon as no thread is using it, then set `released`. Idempotent."""
-        if self._lock.acquire(blocking=False):
+        if self._lock.acquire(blocking=False):  # no thread is using the file, so closing does not block the loop
             self._lock.release()
             self._close()
             self.released.set()
@@ -164,6 +178,7 @@ class PassedFile:
 
     @contextlib.contextmanager
     def _in_use(self) -> Iterator[int]:
+        """Yield the descriptor, keep it open during the block, and turn an OSError into FileUnusable."""
         try:
             with self._lock:
                 yield self._descriptor  # -1 after `close`: every call then fails
@@ -181,14 +196,14 @@ class PassedFiles:
     """A registry, by token, of the files that clients have passed to this node and that no request has claimed yet."""
 
     def __init__(self) -> None:
-        self._waiting: dict[bytes, PassedFile] = {}
+        self._unclaimed: dict[bytes, PassedFile] = {}
 
     def take(self, token: bytes) -> PassedFile:
         """Remove and return the file with this token; the caller must close it.
 
         Raises InvalidInput if the token is unknown or was already used.
         """
-        file = self._waiting.pop(token, None)
+        file = self._unclaimed.pop(token, None)
         if file is None:
             raise InvalidInput("malformed request: its token matches no open file that was passed to the node")
         return file
@@ -203,16 +218,16 @@ class PassedFiles:
 
         loop = asyncio.get_running_loop()
         token = secrets.token_bytes(TOKEN_BYTES)
-        self._waiting[token] = file
+        self._unclaimed[token] = file
         try:
-            if len(self._waiting) <= PASSED_FILES_MAX:
+            if len(self._unclaimed) <= PASSED_FILES_MAX:
                 await asyncio.to_thread(file.check)
                 await loop.sock_sendall(connection, token)
-                await loop.sock_recv(connection, 1)
+                await loop.sock_recv(connection, 1)  # returns when the client ends its stream
         except (OSError, FileUnusable):
             pass  # the client has disconnected, or will send the data over the link
         finally:
-            if self._waiting.pop(token, None) is not None:
+            if self._unclaimed.pop(token, None) is not None:  # otherwise a request has taken the file and closes it
                 file.close()
         await file.released.wait()
 
@@ -222,9 +237,10 @@ def _receive_descriptor(connection: socket.socket) -> int:
 
     Returns -1 if none arrived or the message was unexpected; any descriptors that came with it are closed.
     """
-    mark, descriptors = b"", list[int]()
-    with contextlib.suppress(OSError):
+    try:
         mark, descriptors, _, _ = socket.recv_fds(connection, len(MARK), _DESCRIPTORS_MAX)
+    except OSError:
+        return -1
     if len(descriptors) == 1 and mark == MARK:
         os.set_inheritable(descriptors[0], False)
         return descriptors[0]
@@ -233,10 +249,11 @@ def _receive_descriptor(connection: socket.socket) -> int:
     return -1
 
 
-def _write(descriptor: int, data: memoryview, at: int) -> None:
+def _write_all(descriptor: int, data: memoryview, offset: int) -> None:
     while data:
-        count = os.pwrite(descriptor, data, at)
-        data, at = data[count:], at + count
+        count = os.pwrite(descriptor, data, offset)
+        data = data[count:]
+        offset += count
 
 
 def _extend(descriptor: int, size: int) -> bool:

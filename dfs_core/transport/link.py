@@ -58,7 +58,7 @@ from dfs_core.transport.link_state_machine import (
     RequestReceived,
     ResetReceived,
     StreamDrained,
-    StreamMoved,
+    StreamReadable,
     Timing,
     hello_missed,
 )
@@ -365,7 +365,7 @@ class Link:
 
     def _on_events(self, events: list[Event]) -> None:
         for event in events:
-            if isinstance(event, StreamMoved):
+            if isinstance(event, StreamReadable):
                 if event.exchange.owner is not None:
                     event.exchange.owner.on_readable()
             elif isinstance(event, StreamDrained | CreditReceived):
@@ -379,7 +379,7 @@ class Link:
                 if exchange is not None:
                     self._exchanges[exchange] = None
             elif isinstance(event, HelloReceived):
-                if self.connection.ours.purpose == "peer":
+                if self.connection.own_hello.purpose == "peer":
                     self.wire.set_low_latency()
                 if not self._opened.done():
                     self._opened.set_result(event.hello)

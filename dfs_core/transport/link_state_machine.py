@@ -4,16 +4,20 @@
         │                 └──their GOODBYE, or EOF───────────────▲
         └──our GOODBYE──► CLOSING        theirs, or EOF──────────┘
 
-The dialler sends its HELLO first, and the listener replies with its own. Then both sides may send requests. Each
-request opens an *exchange*, which contains the reply, interim messages, and one byte stream in each direction (see
-`streams`). The exchange ends with a REPLY that has the flag LAST, the responder's final DATA, or a RESET from either
-side. Later frames for an ended exchange are ignored; frames for an exchange that never existed are an error.
+A link carries frames (`encoding/frame.py`); capitals such as HELLO name their kinds and flags. The *dialler*, the side
+that connected, sends its HELLO first, and the listener replies with its own. Then both sides may send requests. Each
+request opens an *exchange*, which contains the reply, interim messages such as progress events, and one byte stream in
+each direction (`streams.py`). The exchange ends with a REPLY that has the flag LAST, the responder's final DATA, or a
+RESET from either side. Later frames for an ended exchange are ignored; frames for one that never existed are an error.
+
+The file defines the states and the events, then three parts: `Exchanges` (the open requests), `Outbox` (the frames to
+send) and `Deadlines` (timeouts and pings). The last class is the state machine itself, which combines these parts.
 
 Frames are sent by priority: first CREDIT, PING and PONG, then messages in order, then one DATA frame from each stream
 in turn. A heartbeat therefore waits for at most one DATA frame, and no stream starves another.
 
 The caller does the I/O and supplies the time. `receive_buffer()` returns memory to fill, and `received(n, now)` must
-follow before any other call. `events()` returns what happened, `data_to_send()` returns the buffers to write, and
+follow before any other call. `events()` returns what trigger, `data_to_send()` returns the buffers to write, and
 `tick(now)` must be called at `next_deadline()`. If the other side violates the protocol, RemoteProtocolError is raised
 once and a GOODBYE with the reason is queued; the connection is then CLOSING and ignores input.
 """
@@ -76,6 +80,7 @@ class Input(Enum):
     LOST = auto()
 
 
+# All allowed transitions; anything else is a protocol error. docs/internals/protocol.md shows them.
 TRANSITIONS: dict[tuple[State, Input], State] = {
     (State.GREETING, Input.HELLO): State.OPEN,
     (State.GREETING, Input.GOODBYE): State.CLOSED,
@@ -86,16 +91,14 @@ TRANSITIONS: dict[tuple[State, Input], State] = {
     **{(state, Input.LOST): State.CLOSED for state in State},
 }
 
-"""All allowed transitions; anything else is a protocol error. docs/internals/protocol.md shows them."""
 
-
-def next_state(state: State, happened: Input) -> State:
+def next_state(state: State, trigger: Input) -> State:
     """Return the connection state that follows an input. Raises RemoteProtocolError if the input is not allowed."""
     try:
-        return TRANSITIONS[state, happened]
+        return TRANSITIONS[state, trigger]
     except KeyError:
         raise RemoteProtocolError(
-            f"protocol violation: {happened.name} is not allowed while the connection is {state.name}"
+            f"protocol violation: {trigger.name} is not allowed while the connection is {state.name}"
         ) from None
 
 
@@ -106,15 +109,17 @@ class OpenExchange:
     data that arrived earlier can still be read from `incoming`. `owner` is free for the caller to use.
     """
 
-    __slots__ = ("id", "incoming", "moved_at", "ours", "outgoing", "over", "owner", "replied", "waiting")
+    __slots__ = ("id", "incoming", "is_queued", "last_activity_at", "ours", "outgoing", "over", "owner", "replied")
 
     def __init__(self, id_: int, *, ours: bool, incoming: ReceiveStream, outgoing: SendStream) -> None:
-        self.id, self.ours = id_, ours
-        self.incoming, self.outgoing = incoming, outgoing
+        self.id = id_
+        self.ours = ours
+        self.incoming = incoming
+        self.outgoing = outgoing
         self.replied = False
         self.over = False
-        self.waiting = False  # its stream is queued in the outbox
-        self.moved_at = 0.0  # when the peer last sent data or credit
+        self.is_queued = False  # its stream is queued in the outbox
+        self.last_activity_at = 0.0  # when the peer last sent data or credit
         self.owner: Any = None
 
 
@@ -153,7 +158,7 @@ class OneWayReceived(msgspec.Struct, frozen=True):
     message: msgspec.Struct
 
 
-class StreamMoved(msgspec.Struct, frozen=True):
+class StreamReadable(msgspec.Struct, frozen=True):
     """Event: an incoming stream has new data, has filled the reader's buffer, or has ended."""
 
     exchange: OpenExchange
@@ -198,7 +203,7 @@ Event = (
     | ReplyReceived
     | InterimReceived
     | OneWayReceived
-    | StreamMoved
+    | StreamReadable
     | StreamDrained
     | CreditReceived
     | ResetReceived
@@ -221,8 +226,8 @@ class Exchanges:
         self._dialled = dialled
         self._open: dict[int, OpenExchange] = {}
         self._next_id = 1 if dialled else 2
-        self._last_theirs = 0
-        self.theirs_count = 0
+        self._last_peer_id = 0
+        self.theirs_count = 0  # open requests from the peer
 
     @property
     def ours_count(self) -> int:
@@ -243,9 +248,9 @@ class Exchanges:
 
     def open_theirs(self, id_: int, incoming: ReceiveStream, outgoing: SendStream) -> OpenExchange:
         """Open an exchange for a request from the peer. Raises RemoteProtocolError if the peer may not use this id."""
-        if self._is_ours(id_) or id_ <= self._last_theirs:
+        if self._is_ours(id_) or id_ <= self._last_peer_id:
             raise RemoteProtocolError(f"protocol violation: a request has the id {id_}, which its sender may not use")
-        self._last_theirs = id_
+        self._last_peer_id = id_
         exchange = self._open[id_] = OpenExchange(id_, ours=False, incoming=incoming, outgoing=outgoing)
         self.theirs_count += 1
         return exchange
@@ -253,21 +258,26 @@ class Exchanges:
     def find(self, id_: int) -> OpenExchange | None:
         """Return the exchange with this id, or None if it has ended. Raises RemoteProtocolError if it never existed."""
         exchange = self._open.get(id_)
-        if exchange is None and id_ > (self._next_id - 2 if self._is_ours(id_) else self._last_theirs):
+        if exchange is not None:
+            return exchange
+        last_used_id = self._next_id - 2 if self._is_ours(id_) else self._last_peer_id
+        if id_ > last_used_id:
             raise RemoteProtocolError(f"protocol violation: a frame belongs to the request {id_}, which does not exist")
-        return exchange
+        return None
 
     def remove(self, exchange: OpenExchange) -> None:
         """Remove an ended exchange."""
         del self._open[exchange.id]
-        self.theirs_count -= not exchange.ours
+        if not exchange.ours:
+            self.theirs_count -= 1
 
     def all(self) -> list[OpenExchange]:
         """Return the open exchanges, oldest first."""
         return list(self._open.values())
 
     def _is_ours(self, id_: int) -> bool:
-        return bool(id_ & 1) == self._dialled
+        is_from_dialler = id_ % 2 == 1
+        return is_from_dialler == self._dialled
 
 
 Piece = bytes | memoryview
@@ -304,8 +314,8 @@ class Outbox:
 
     def add_stream(self, exchange: OpenExchange) -> None:
         """Queue the exchange's outgoing stream for sending, if it has a frame ready and is not queued yet."""
-        if exchange.outgoing.ready and not exchange.waiting:
-            exchange.waiting = True
+        if exchange.outgoing.ready and not exchange.is_queued:
+            exchange.is_queued = True
             self._streams.append(exchange)
 
     def drop_streams(self) -> None:
@@ -329,10 +339,10 @@ class Outbox:
             self.messages_bytes -= len(frame)
             pieces.append(frame)
             size += len(frame)
-        done: list[OpenExchange] = []
+        drained: list[OpenExchange] = []
         while self._streams and size < size_max:
             exchange = self._streams.popleft()
-            exchange.waiting = False
+            exchange.is_queued = False
             outgoing = exchange.outgoing
             if not outgoing.ready:
                 continue
@@ -341,21 +351,26 @@ class Outbox:
             if len(payload):
                 pieces.append(payload)
             size += len(payload)
-            self.add_stream(exchange)
+            self.add_stream(exchange)  # at the end of the queue, so that the streams take turns
             if not outgoing.pending:
-                done.append(exchange)
-        return pieces, done
+                drained.append(exchange)
+        return pieces, drained
 
 
-# In ping intervals. Peers report once per interval, and the margins keep pings out of packets of their own.
-_SILENCE = 1.875  # of silence before a ping; its PONG arrives before the peer becomes suspect
-_GRID = 0.375  # such a ping waits for a multiple of this, so that the pings of many links share one wake-up
-_SILENCE_MIN = 1.125  # the same on a link whose round trips are slow or unknown
-_TURN = 0.4  # the side that sent the last ping waits this much longer, so that the sides take turns
-_RTT_FIRST = 2.125  # before the first measurement of the round trip, at most
-_RTT_EVERY = 4.75  # between two measurements of the round trip, at most
-_RTT_EARLY = 1.75  # after this long, the measurement is sent along with the next one-way message
-_RTT_AGAIN = 0.05  # between two measurements on a new link whose distance is in doubt
+# These times are multiples of `Timing.ping_s`. Nodes send each other a report once per such interval. The times lie
+# between whole intervals, so that a link that carries reports needs no extra packets for pings.
+#
+# Pings that check whether a silent peer is alive:
+_SILENCE_MIN = 1.125  # the shortest silence before a ping, which applies if round trips are slow or unknown
+_SILENCE_USUAL = 1.875  # the silence before a ping, less a round trip, so that its PONG precedes any suspicion
+_TURN_DELAY = 0.4  # the side that sent the last ping waits this much longer, so that the sides take turns
+_WAKE_UP_GRID = 0.375  # pings are delayed to a multiple of this, so that the pings of many links share one wake-up
+# Pings that measure the round trip time (RTT), even if the peer is not silent:
+_RTT_FIRST_MAX = 2.125  # the longest time before the first measurement
+_RTT_INTERVAL_MAX = 4.75  # the longest time between two measurements
+_RTT_INTERVAL_EARLY = 1.75  # after this long, a ping is sent along with the next one-way message
+_RTT_INTERVAL_NEW_LINK = 0.05  # a new link that seems slow is measured this often, since its peer may only be busy
+
 _PINGS_REMEMBERED = 16  # unanswered pings; on a congested network, a PONG may arrive several pings later
 _SUSPENDED_S = 1.0  # a deadline check that is later than this means that the process was suspended
 
@@ -397,7 +412,7 @@ class Deadlines:
     """
 
     def __init__(self, timing: Timing, now: float, phase: float = 0.0) -> None:
-        """`phase` shifts the times of pings, so that nodes on one machine do not all send theirs at once."""
+        """`phase`, from 0 to 1, shifts the pings, so that nodes on one machine do not all send theirs at once."""
         self._phase = phase
         self.received_at = now
         self.trips = RoundTrips()
@@ -405,7 +420,7 @@ class Deadlines:
         self._hello_due: float | None = now + timing.hello_s
         self._frame_due: float | None = None
         self._suspended_s = 0.0  # time suspended since the last received bytes
-        self._checked_at = now
+        self._checked_at = now  # the last time at which this process is known to have run
         self._pinged_at = now
         self._pings_count = 0
         self._unanswered: dict[bytes, float] = {}  # when each ping was sent, oldest first
@@ -415,7 +430,8 @@ class Deadlines:
 
         `completed` is true if they completed a frame, and `mid_frame` if the last frame is still incomplete.
         """
-        self.received_at, self._suspended_s = now, 0.0
+        self.received_at = now
+        self._suspended_s = 0.0
         self._checked_at = now
         if not mid_frame or self._timing.frame_s is None:
             self._frame_due = None
@@ -434,15 +450,17 @@ class Deadlines:
 
     def next(self) -> float | None:
         """Return the time of the next deadline or ping, or None if there is none."""
-        dues = [due for due in (self._hello_due, self._frame_due) if due is not None]
+        times = [due for due in (self._hello_due, self._frame_due) if due is not None]
         if self._hello_due is None and self._timing.ping_s is not None:
-            dues += [self._next_ping(self._timing.ping_s), self._silent_due]
-        return min(dues, default=None)
+            times += [self._next_ping(self._timing.ping_s), self._silent_due]
+        return min(times, default=None)
 
     def missed(self, now: float) -> str:
         """Return a description of the deadline that the peer has missed by `now`, or "" if it has missed none."""
-        due, checked_at, self._checked_at = self.next(), self._checked_at, now
-        if due is not None and (late_s := now - max(due, checked_at)) > _SUSPENDED_S:
+        due = self.next()
+        late_s = 0.0 if due is None else now - max(due, self._checked_at)
+        self._checked_at = now
+        if late_s > _SUSPENDED_S:
             self._extend_deadlines(late_s + _SUSPENDED_S)  # plus a moment to read what arrived in the meantime
         if self._hello_due is not None and now >= self._hello_due:
             return hello_missed(self._timing.hello_s)
@@ -457,14 +475,16 @@ class Deadlines:
         ping_s = self._timing.ping_s
         if ping_s is None or self._hello_due is not None:
             return None
-        if now < (self._pinged_at + _RTT_EARLY * ping_s if early else self._next_ping(ping_s)):
+        due = self._pinged_at + _RTT_INTERVAL_EARLY * ping_s if early else self._next_ping(ping_s)
+        if now < due:
             return None
         self._pings_count += 1
         self._pinged_at = now
         token = self._pings_count.to_bytes(PING_BYTES, "big")
         self._unanswered[token] = now
         if len(self._unanswered) > _PINGS_REMEMBERED:
-            del self._unanswered[next(iter(self._unanswered))]
+            oldest = next(iter(self._unanswered))
+            del self._unanswered[oldest]
         return token
 
     @property
@@ -474,24 +494,32 @@ class Deadlines:
         A frame that is still arriving delays the next message, so the estimate is at least as long as that frame has
         taken so far.
         """
-        began = self.received_at if self._frame_due is None else self._frame_due - (self._timing.frame_s or 0.0)
-        return max(self.trips.slow_s, self.received_at - began)
+        frame_began = self.received_at
+        if self._frame_due is not None:
+            frame_began = self._frame_due - (self._timing.frame_s or 0.0)
+        return max(self.trips.slow_s, self.received_at - frame_began)
 
     @property
     def _silent_due(self) -> float:
+        """The time at which the peer will have been silent for too long. A slow link gets more time."""
         return self.received_at + self._suspended_s + self._timing.silent_s * timeout_factor(self.trips.slow_s)
 
     def _next_ping(self, ping_s: float) -> float:
+        """Return when the next ping is due: after a silence of the peer, or for the next measurement if sooner."""
         if self.trips.needs_more and not self._unanswered:
-            return max(self.received_at, self._pinged_at + _RTT_AGAIN * ping_s)
-        earliest = max(self.received_at, self._pinged_at) + _SILENCE_MIN * ping_s
+            return max(self.received_at, self._pinged_at + _RTT_INTERVAL_NEW_LINK * ping_s)
+        after_shortest_silence = max(self.received_at, self._pinged_at) + _SILENCE_MIN * ping_s
         if self.trips.last_s is None:
-            return min(earliest, self._pinged_at + _RTT_FIRST * ping_s)
-        silent_from = max(self.received_at, self._pinged_at + _TURN * ping_s)
-        latest = silent_from + _SILENCE * ping_s - self.trips.slow_s
-        latest += (self._phase * ping_s - latest) % (_GRID * ping_s)
-        latest = round(latest, 6)  # the same float for all links
-        return min(max(earliest, latest), self._pinged_at + _RTT_EVERY * ping_s)
+            return min(after_shortest_silence, self._pinged_at + _RTT_FIRST_MAX * ping_s)
+        silent_since = max(self.received_at, self._pinged_at + _TURN_DELAY * ping_s)
+        after_usual_silence = silent_since + _SILENCE_USUAL * ping_s - self.trips.slow_s
+        after_silence = max(after_shortest_silence, self._next_wake_up(after_usual_silence, ping_s))
+        return min(after_silence, self._pinged_at + _RTT_INTERVAL_MAX * ping_s)
+
+    def _next_wake_up(self, time: float, ping_s: float) -> float:
+        """Round `time` up to the grid of times at which all links of this node send their pings."""
+        delay_s = (self._phase * ping_s - time) % (_WAKE_UP_GRID * ping_s)
+        return round(time + delay_s, 6)  # rounded, so that all links get exactly the same float
 
     def _extend_deadlines(self, suspended_s: float) -> None:
         self._suspended_s += suspended_s
@@ -501,7 +529,7 @@ class Deadlines:
             self._frame_due += suspended_s
 
 
-_INPUTS = {Kind.HELLO: Input.HELLO, Kind.GOODBYE: Input.GOODBYE}
+_INPUTS = {Kind.HELLO: Input.HELLO, Kind.GOODBYE: Input.GOODBYE}  # every other kind is Input.FRAME
 _CREDIT_MAX = 2**40
 
 
@@ -528,9 +556,13 @@ class LinkStateMachine:
         self._on_ping = on_ping
         self.state = State.GREETING
         self.hello: Hello | None = None  # the peer's
-        self.ours, self._dialled, self._codecs, self._judge = hello, dialled, codecs, judge
+        self.own_hello = hello  # it has the limits that the peer must respect
+        self._dialled = dialled
+        self._codecs = codecs
+        self._judge = judge
         self._timing = timing or Timing()
-        self.deadlines = Deadlines(self._timing, now, phase=sum(hello.node[:1]) / 256)
+        phase = hello.node[0] / 256 if hello.node else 0.0  # node ids are random, and a client has none
+        self.deadlines = Deadlines(self._timing, now, phase=phase)
         self._terms: LinkTerms | None = None
         self._codec: Codec | None = None
         self._events: list[Event] = []
@@ -557,7 +589,7 @@ class LinkStateMachine:
         if self.state not in (State.GREETING, State.OPEN):
             return
         self._now = now
-        count = self._inbox.frames_count
+        frames_before = self._inbox.frames_count
         try:
             self._inbox.received(size)
         except HelloRefused as error:
@@ -565,7 +597,7 @@ class LinkStateMachine:
         except ProtocolError as error:
             prefix = "it is not a dfs node: " if self.state is State.GREETING else ""
             raise self._protocol_error(f"{prefix}{error}") from error
-        completed = self._inbox.frames_count != count
+        completed = self._inbox.frames_count != frames_before
         self.deadlines.on_received(now, mid_frame=self._inbox.mid_frame, completed=completed)
 
     def receive_eof(self) -> None:
@@ -575,7 +607,8 @@ class LinkStateMachine:
 
     def events(self) -> list[Event]:
         """Return the events since the last call, in order."""
-        events, self._events = self._events, []
+        events = self._events
+        self._events = []
         return events
 
     # -- bytes out
@@ -586,10 +619,10 @@ class LinkStateMachine:
         They must not change until they are written. No DATA frame is larger than `size_max`.
         """
         frame_bytes_max = min(size_max, self._terms.send_frame_bytes_max) if self._terms else 0
-        pieces, done = self._outbox.take(size_max, frame_bytes_max)
-        for exchange in done:
+        pieces, drained = self._outbox.take(size_max, frame_bytes_max)
+        for exchange in drained:
             self._events.append(StreamDrained(exchange))
-            if exchange.outgoing.ended and not exchange.ours:
+            if exchange.outgoing.ended and not exchange.ours:  # the responder's final DATA ends the exchange
                 self._end(exchange)
         return pieces
 
@@ -647,7 +680,7 @@ class LinkStateMachine:
                 "internal error: cannot send a request: the link is not open or has too many in progress"
             )
         payload = self._encode(message)
-        exchange = self.exchanges.open_ours(*self._streams(ours=True, last=last))
+        exchange = self.exchanges.open_ours(*self._new_streams(ours=True, last=last))
         self._send_message(MessageFlag.REQUEST | (LAST if last else 0), exchange.id, payload)
         return exchange
 
@@ -700,8 +733,9 @@ class LinkStateMachine:
         if exchange.over:
             return
         payload = b"" if message is None else self._encode(message)
-        frame = encode_frame(Kind.RESET, payload if len(payload) <= RESET_BYTES_MAX else b"", id_=exchange.id)
-        self._outbox.add_message(frame)
+        if len(payload) > RESET_BYTES_MAX:
+            payload = b""  # the reason is optional
+        self._outbox.add_message(encode_frame(Kind.RESET, payload, id_=exchange.id))
         self._end(exchange)
 
     def send_goodbye(self, reason: str) -> None:
@@ -721,8 +755,10 @@ class LinkStateMachine:
 
         Call this after reading from the incoming stream.
         """
-        if not exchange.over and (due := exchange.incoming.credit_due(self._now)):
-            self._outbox.add_urgent(encode_frame(Kind.CREDIT, encode_credit(due), id_=exchange.id))
+        if exchange.over:
+            return
+        if credit := exchange.incoming.credit_due(self._now):
+            self._outbox.add_urgent(encode_frame(Kind.CREDIT, encode_credit(credit), id_=exchange.id))
 
     # -- received frames (`streams.FrameSink`)
 
@@ -730,15 +766,16 @@ class LinkStateMachine:
         """Validate a frame's header. For a DATA frame of an open exchange, return the stream that receives it."""
         kind = header.kind
         next_state(self.state, _INPUTS.get(kind, Input.FRAME))  # only a check; the complete frame changes the state
-        if kind == Kind.MESSAGE and header.size > self.ours.message_bytes_max:
+        limits = self.own_hello
+        if kind == Kind.MESSAGE and header.size > limits.message_bytes_max:
             raise RemoteProtocolError(
-                f"protocol violation: a message has {header.size} bytes; the limit is {self.ours.message_bytes_max}"
+                f"protocol violation: a message has {header.size} bytes; the limit is {limits.message_bytes_max}"
             )
         if kind != Kind.DATA:
             return None
-        if header.size > self.ours.frame_bytes_max:
+        if header.size > limits.frame_bytes_max:
             raise RemoteProtocolError(
-                f"protocol violation: a DATA frame has {header.size} bytes; the limit is {self.ours.frame_bytes_max}"
+                f"protocol violation: a DATA frame has {header.size} bytes; the limit is {limits.frame_bytes_max}"
             )
         exchange = self.exchanges.find(header.id)
         if exchange is None:
@@ -748,20 +785,20 @@ class LinkStateMachine:
         exchange.incoming.begin_frame(header.size, last=bool(header.flags & END))
         return exchange.incoming
 
-    def on_data(self, header: Header, *, whole: bool, moved: bool) -> None:
+    def on_data(self, header: Header, *, is_complete: bool, wakes_reader: bool) -> None:
         """Handle the arrival of some or all of a DATA frame's payload.
 
-        `whole` is true if the frame is now complete. `moved` is true if a reader waiting on the stream can continue.
+        `is_complete` is true if the whole frame has arrived, and `wakes_reader` if the stream's reader can continue.
         """
         exchange = self.exchanges.find(header.id)
         if exchange is None:
             return
-        exchange.moved_at = self._now
+        exchange.last_activity_at = self._now
         self.send_credit(exchange)
-        if whole and exchange.incoming.ended and exchange.ours:
+        if is_complete and exchange.incoming.ended and exchange.ours:  # the responder's final DATA
             self._end(exchange)
-        if moved:
-            self._events.append(StreamMoved(exchange))
+        if wakes_reader:
+            self._events.append(StreamReadable(exchange))
 
     def on_frame(self, header: Header, payload: memoryview) -> None:
         """Handle a complete received frame of any kind except DATA."""
@@ -776,36 +813,46 @@ class LinkStateMachine:
         elif kind == Kind.PONG:
             self.deadlines.on_pong(bytes(payload), self._now)
         elif kind == Kind.RESET:
-            exchange = self.exchanges.find(header.id)
-            if exchange is not None:
-                message = self._decode(payload) if len(payload) else None
-                self._events.append(ResetReceived(exchange, message))
-                self._end(exchange)
+            self._on_reset(header, payload)
         elif kind == Kind.HELLO:
             self._on_hello(payload)
         else:
-            self.state = next_state(self.state, Input.GOODBYE)
-            self._inbox.stop()
-            self._events.append(GoodbyeReceived(bytes(payload).decode("utf-8", "replace")))
-            self._end_all()
+            self._on_goodbye(payload)
+
+    def _on_reset(self, header: Header, payload: memoryview) -> None:
+        exchange = self.exchanges.find(header.id)
+        if exchange is not None:
+            message = self._decode(payload) if len(payload) else None
+            self._events.append(ResetReceived(exchange, message))
+            self._end(exchange)
+
+    def _on_goodbye(self, payload: memoryview) -> None:
+        self.state = next_state(self.state, Input.GOODBYE)
+        self._inbox.stop()
+        self._events.append(GoodbyeReceived(bytes(payload).decode("utf-8", "replace")))
+        self._end_all()
 
     def _on_hello(self, payload: memoryview) -> None:
         theirs = decode_hello(payload)
         self.state = next_state(self.state, Input.HELLO)
-        dialler, listener = (self.ours, theirs) if self._dialled else (theirs, self.ours)
-        if not self._dialled:
-            self.ours = listener = msgspec.structs.replace(self.ours, purpose=theirs.purpose)
-        terms = negotiate(dialler, listener, dialled=self._dialled)
+        if self._dialled:
+            terms = negotiate(self.own_hello, theirs, dialled=True)
+        else:
+            self.own_hello = msgspec.structs.replace(self.own_hello, purpose=theirs.purpose)
+            terms = negotiate(theirs, self.own_hello, dialled=False)
         if reason := self._judge(theirs):
             raise HelloRefused(reason)
-        self.hello, self._terms, self._codec = theirs, terms, self._codecs[terms.codec]
+        self._codec = self._codecs[terms.codec]
+        self._terms = terms
+        self.hello = theirs
         self.deadlines.on_hello()
         if not self._dialled:
-            self._outbox.add_urgent(encode_frame(Kind.HELLO, encode_hello(self.ours)))
+            self._outbox.add_urgent(encode_frame(Kind.HELLO, encode_hello(self.own_hello)))
         self._events.append(HelloReceived(theirs, terms))
 
     def _on_message(self, header: Header, payload: memoryview) -> None:
-        flag, last = header.flags & ~LAST, bool(header.flags & LAST)
+        flag = header.flags & ~LAST
+        last = bool(header.flags & LAST)
         if flag == MessageFlag.ONE_WAY:
             self._events.append(OneWayReceived(self._decode(payload)))
             return
@@ -830,18 +877,18 @@ class LinkStateMachine:
             self._end(exchange)
 
     def _on_request(self, id_: int, message: msgspec.Struct, *, last: bool) -> None:
-        if self.exchanges.theirs_count >= self.ours.requests_max:
+        if self.exchanges.theirs_count >= self.own_hello.requests_max:
             raise RemoteProtocolError(
-                f"protocol violation: the peer sent more than {self.ours.requests_max} concurrent requests"
+                f"protocol violation: the peer sent more than {self.own_hello.requests_max} concurrent requests"
             )
-        exchange = self.exchanges.open_theirs(id_, *self._streams(ours=False, last=last))
+        exchange = self.exchanges.open_theirs(id_, *self._new_streams(ours=False, last=last))
         self._events.append(RequestReceived(exchange, message))
 
     def _on_credit(self, header: Header, size: int) -> None:
         exchange = self.exchanges.find(header.id)
         if exchange is None:
             return
-        exchange.moved_at = self._now
+        exchange.last_activity_at = self._now
         exchange.outgoing.credit += size
         if exchange.outgoing.credit > _CREDIT_MAX:
             raise RemoteProtocolError("protocol violation: the peer granted too much flow control credit for a stream")
@@ -850,9 +897,10 @@ class LinkStateMachine:
 
     # -- exchanges
 
-    def _streams(self, *, ours: bool, last: bool) -> tuple[ReceiveStream, SendStream]:
+    def _new_streams(self, *, ours: bool, last: bool) -> tuple[ReceiveStream, SendStream]:
+        """Create the incoming and the outgoing stream of a request. With `last`, the requester's has already ended."""
         assert self._terms is not None
-        incoming = ReceiveStream(self.ours.stream_credit, self._timing.window_s)
+        incoming = ReceiveStream(self.own_hello.stream_credit, self._timing.window_s)
         outgoing = SendStream(self._terms.send_credit)
         if last and ours:
             outgoing.drop()
@@ -892,5 +940,6 @@ class LinkStateMachine:
         self._outbox.add_message(encode_frame(Kind.MESSAGE, payload, flags=flags, id_=id_))
 
     def _protocol_error(self, reason: str) -> RemoteProtocolError:
+        """Start closing the connection because of the peer's violation, and return the error to raise."""
         self.send_goodbye(reason)
         return RemoteProtocolError(reason)

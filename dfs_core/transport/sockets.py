@@ -90,7 +90,7 @@ class Wire(asyncio.BufferedProtocol):
         self._transport, self._connection = transport, connection
         self._on_events, self._on_closed = on_events, on_closed
         self._encrypted = transport.get_extra_info("ssl_object") is not None
-        self._write_bytes = max(_WRITE_BYTES, connection.ours.frame_bytes_max)
+        self._write_bytes = max(_WRITE_BYTES, connection.own_hello.frame_bytes_max)
         transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
         _enlarge_send_buffer(transport.get_extra_info("socket"))
         if self.reason is not None:  # the socket was already lost

@@ -1,7 +1,12 @@
-"""The byte streams of an exchange, their credit-based flow control, and the frame parser. No I/O happens here.
+"""The byte streams of a request, their credit-based flow control, and the frame parser. No I/O happens here.
 
-A sender may send only as many bytes as it has credit for. The receiver's HELLO sets each stream's initial credit, and
-CREDIT frames grant more as data is read. Unread data is therefore bounded, and a slow reader slows only its own sender.
+A link carries *frames*, each a header and a payload. Every request has one byte stream in each direction, whose bytes
+travel in DATA frames. `SendStream` splits the sender's data into payloads. On the other side, `Inbox` parses the frames
+and puts their payloads into a `ReceiveStream`.
+
+A sender may send only as many bytes as it has *credit* for. The receiver's HELLO, the first frame of the link, sets
+each stream's initial credit, and CREDIT frames grant more as data is read. The credit and the unread data together stay
+within the stream's *window*. Unread data is therefore bounded, and a slow reader slows only its own sender.
 
     SendStream      OPEN ──finish()──► ENDING ──last frame taken──► ENDED        any state ──drop()──► ENDED
     ReceiveStream   OPEN ──END header──► ENDING ──its payload received──► ENDED
@@ -36,7 +41,7 @@ class SendStream:
         return self._pending is not None
 
     @property
-    def left(self) -> int:
+    def pending_bytes(self) -> int:
         """The number of bytes of the queued buffer that have not been sent yet."""
         return 0 if self._pending is None else len(self._pending)
 
@@ -50,7 +55,9 @@ class SendStream:
         """Whether a frame can be sent now: there is data and credit for it, or the end of the stream is due."""
         if self.ended:
             return False
-        return self.credit > 0 if self._pending is not None else self._finishing
+        if self._pending is not None:
+            return self.credit > 0
+        return self._finishing
 
     def limit_window(self, window: int) -> None:
         """Limit the data that is sent but not yet read by the peer to `window` bytes."""
@@ -87,25 +94,31 @@ class SendStream:
 
     def drop(self) -> None:
         """Discard any unsent data and end the stream."""
-        self._pending, self.ended = None, True
+        self._pending = None
+        self.ended = True
 
 
 class ReceiveStream:
-    """The receiving half of a byte stream: data that has not been read yet, and the buffer for the next bytes."""
+    """The receiving half of a byte stream: data that has not been read yet, and the buffer for the next bytes.
+
+    For each DATA frame, `Inbox` calls `begin_frame`, then `receive_buffer` and `received` until the payload is
+    complete, and then `end_frame`. The reader either copies data out with `take`, or has its own buffer filled between
+    `offer` and `withdraw`.
+    """
 
     def __init__(self, credit: int, recent_s: float = 0.0) -> None:
         """The window starts at `credit`, and grows by what was read in the last `recent_s` seconds."""
         self.credit = credit  # bytes that the other side may still send
         self._window = Window(credit, STREAM_WINDOW_GROWTH_MAX * credit, recent_s)
-        self._granted = credit  # the credit, the unread data and `_unreturned` together
-        self._unreturned = 0  # read, but not returned as credit yet
-        self._arrived: deque[memoryview] = deque()
-        self._spill: memoryview | None = None
-        self._spilled = 0
-        self._target: memoryview | None = None
-        self._filled = 0
-        self.ending = False
-        self.ended = False
+        self._read_since_grant = 0  # bytes that were read, but not returned to the sender as credit yet
+        self._granted = credit  # the sum of `credit`, the unread data and `_read_since_grant`
+        self._reader_buffer: memoryview | None = None  # the buffer passed to `offer`
+        self._filled = 0  # bytes in the reader's buffer
+        self._temporary: memoryview | None = None  # receives the data for which the reader has offered no room
+        self._temporary_bytes = 0
+        self._unread: deque[memoryview] = deque()  # earlier temporary buffers, oldest first
+        self.ending = False  # the header of the last frame has arrived
+        self.ended = False  # the payload of the last frame has arrived too
 
     # -- receiving
 
@@ -125,25 +138,26 @@ class ReceiveStream:
 
     def receive_buffer(self, remaining: int) -> memoryview:
         """Return a non-empty buffer for the next bytes of the current frame, of which `remaining` are still missing."""
-        target = self._target
+        target = self._reader_buffer
         if target is not None and self._filled < len(target):
             return target[self._filled : self._filled + remaining]
-        if self._spill is None:
-            self._spill, self._spilled = memoryview(bytearray(remaining)), 0
-        return self._spill[self._spilled :]
+        if self._temporary is None:
+            self._temporary = memoryview(bytearray(remaining))
+            self._temporary_bytes = 0
+        return self._temporary[self._temporary_bytes :]
 
     def received(self, size: int) -> bool:
         """Record that `size` bytes were written to `receive_buffer()`. Return whether a waiting reader can continue."""
-        target = self._target
+        target = self._reader_buffer
         if target is not None and self._filled < len(target):
             self._filled += size
-            self._unreturned += size
+            self._read_since_grant += size
             return self._filled == len(target)
-        assert self._spill is not None
-        self._spilled += size
-        if self._spilled < len(self._spill):
+        assert self._temporary is not None
+        self._temporary_bytes += size
+        if self._temporary_bytes < len(self._temporary):
             return False
-        self._queue_spill()
+        self._queue_temporary()
         return True
 
     def end_frame(self) -> bool:
@@ -151,28 +165,28 @@ class ReceiveStream:
         self.ended = self.ending
         return self.ended
 
-    def _queue_spill(self) -> None:
-        if self._spill is not None and self._spilled:
-            self._arrived.append(self._spill[: self._spilled])
-        self._spill = None
+    def _queue_temporary(self) -> None:
+        if self._temporary is not None and self._temporary_bytes:
+            self._unread.append(self._temporary[: self._temporary_bytes])
+        self._temporary = None
 
     # -- reading
 
     @property
     def readable(self) -> bool:
         """Whether `take` would return data, or the stream has ended."""
-        return bool(self._arrived) or self.ended or (self._spill is not None and self._spilled > 0)
+        return bool(self._unread) or self.ended or (self._temporary is not None and self._temporary_bytes > 0)
 
     def take(self, size_max: int) -> bytes:
         """Remove and return up to `size_max` received bytes, or b"" if there are none. Check `ended` for the end."""
-        self._queue_spill()
-        if not self._arrived:
+        self._queue_temporary()
+        if not self._unread:
             return b""
-        first = self._arrived.popleft()
+        first = self._unread.popleft()
         if len(first) > size_max:
-            self._arrived.appendleft(first[size_max:])
+            self._unread.appendleft(first[size_max:])
             first = first[:size_max]
-        self._unreturned += len(first)
+        self._read_since_grant += len(first)
         return bytes(first)
 
     def offer(self, target: memoryview) -> bool:
@@ -180,24 +194,25 @@ class ReceiveStream:
 
         Returns whether it is already full or the stream has ended.
         """
-        if self._target is not None:
+        if self._reader_buffer is not None:
             raise LocalProtocolError("internal error: a stream can have only one reader at a time")
-        self._queue_spill()
-        self._target, self._filled = target, 0
-        while self._arrived and self._filled < len(target):
-            first = self._arrived.popleft()
+        self._queue_temporary()
+        self._reader_buffer = target
+        self._filled = 0
+        while self._unread and self._filled < len(target):
+            first = self._unread.popleft()
             size = min(len(first), len(target) - self._filled)
             target[self._filled : self._filled + size] = first[:size]
             self._filled += size
-            self._unreturned += size
+            self._read_since_grant += size
             if size < len(first):
-                self._arrived.appendleft(first[size:])
+                self._unread.appendleft(first[size:])
         return self._filled == len(target) or self.ended
 
     @property
     def filled(self) -> bool:
         """Whether the buffer passed to `offer` is full, or the stream has ended."""
-        return self._target is None or self._filled == len(self._target) or self.ended
+        return self._reader_buffer is None or self._filled == len(self._reader_buffer) or self.ended
 
     @property
     def filled_bytes(self) -> int:
@@ -206,21 +221,23 @@ class ReceiveStream:
 
     def withdraw(self) -> int:
         """Stop filling the buffer passed to `offer`, and return the number of bytes in it."""
-        self._target = None
+        self._reader_buffer = None
         return self._filled
 
     def limit_window(self, window: int) -> None:
         """Limit unread data to `window` bytes. The sender must set the same limit before it sends data."""
         self.credit = min(self.credit, window)
         self._granted = min(self._granted, window)
-        self._window = Window(self._granted, self._granted, 0.0)
+        self._window = Window(smallest=self._granted, largest=self._granted, recent_s=0.0)
 
     def widen_window(self, window: int) -> None:
         """Allow at least `window` bytes of unread data from now on."""
-        if (more := window - self._window.smallest) > 0:
+        increase = window - self._window.smallest
+        if increase > 0:
             self._window.smallest = window
-            self._granted += more
-            self._unreturned += more  # `credit_due` grants it like bytes that were read
+            # Count the increase as bytes that were granted and read, so that `credit_due` returns it as credit.
+            self._granted += increase
+            self._read_since_grant += increase
 
     def narrow_window(self, window: int) -> None:
         """Let the window shrink to `window` bytes. Credit that was already granted stays valid."""
@@ -229,19 +246,20 @@ class ReceiveStream:
     def credit_due(self, now: float = 0.0) -> int:
         """Return the flow control credit to grant to the sender now, and count it as granted.
 
-        Returns 0 if at most half of the smallest window was read since the last grant, or if the stream is ending.
+        The credit fills the window again. To save CREDIT frames, it is 0 until more than half of the smallest window
+        has been read since the last grant. It is also 0 if the stream is ending.
         """
-        if self.ending or self._unreturned <= self._window.smallest // 2:
+        if self.ending or self._read_since_grant <= self._window.smallest // 2:
             return 0
-        self._window.delivered(self._unreturned, now)
-        self._granted -= self._unreturned
-        self._unreturned = 0
+        self._window.delivered(self._read_since_grant, now)
+        self._granted -= self._read_since_grant
+        self._read_since_grant = 0
         due = max(0, self._window.size - self._granted)
         self._granted += due
         self.credit += due
         return due
 
-    # -- interim messages, which use the credit of the stream
+    # -- interim messages, such as progress events. They use the stream's credit, so that they cannot pile up either.
 
     def message_received(self, size: int) -> None:
         """Charge an interim message of `size` bytes to the stream's credit.
@@ -256,12 +274,12 @@ class ReceiveStream:
 
     def message_read(self, size: int) -> None:
         """Record that an interim message of `size` bytes was read, so that its credit can be granted again."""
-        self._unreturned += size
+        self._read_since_grant += size
 
 
 # A larger buffer means more copying (a chunk's first bytes arrive with its header); a smaller one, more system calls.
 BUFFER_BYTES = 64 * 1024
-_SMALL_BYTES_MAX = BUFFER_BYTES - HEADER_BYTES
+_SMALL_BYTES_MAX = BUFFER_BYTES - HEADER_BYTES  # a message with a larger payload gets a buffer of its own
 
 
 class FrameSink(Protocol):
@@ -275,10 +293,10 @@ class FrameSink(Protocol):
         """Handle a complete frame of any kind except DATA. The payload is valid only during the call."""
         ...
 
-    def on_data(self, header: Header, *, whole: bool, moved: bool) -> None:
+    def on_data(self, header: Header, *, is_complete: bool, wakes_reader: bool) -> None:
         """Handle the arrival of some or all of a DATA frame's payload.
 
-        `whole` is true if the frame is now complete. `moved` is true if a reader waiting on the stream can continue.
+        `is_complete` is true if the whole frame has arrived, and `wakes_reader` if the stream's reader can continue.
         """
         ...
 
@@ -293,9 +311,9 @@ class Inbox:
 
     def __init__(self, sink: FrameSink) -> None:
         self._sink = sink
-        self._view = memoryview(bytearray(BUFFER_BYTES))
-        self._start = self._end = 0
-        self._header: Header | None = None
+        self._fixed_buffer = memoryview(bytearray(BUFFER_BYTES))
+        self._start = self._end = 0  # the range of the fixed buffer that has not been parsed yet
+        self._header: Header | None = None  # of the frame whose payload is being received
         self._stream: ReceiveStream | None = None  # receives the current DATA frame; None if the frame is discarded
         self._message: memoryview | None = None  # the large message being received
         self._remaining = 0  # missing bytes of the current payload, if it is not received into the fixed buffer
@@ -314,62 +332,67 @@ class Inbox:
                 return self._stream.receive_buffer(self._remaining)
             if self._message is not None:
                 return self._message[-self._remaining :]
-        return self._view[self._end :]
+        return self._fixed_buffer[self._end :]
 
     def received(self, size: int) -> None:
         """Parse `size` bytes that were received into `buffer()`, and deliver the frames to the sink."""
-        if self._header is not None and self._start == self._end and self._stream is not None:
-            self._on_stream_data(self._header, self._stream, size)
-        elif self._header is not None and self._start == self._end and self._message is not None:
+        # The three cases are the three buffers that `buffer` can return.
+        header = self._header if self._start == self._end else None
+        if header is not None and self._stream is not None:
+            self._on_stream_data(header, self._stream, size)
+        elif header is not None and self._message is not None:
             self._remaining -= size
             if self._remaining == 0:
-                self._complete_message(self._header, self._message)
+                self._complete_message(header, self._message)
         else:
             self._end += size
-        while self._step():
+        while self._parse_next():
             pass
-        waiting = self._end - self._start
-        if self._start:
-            self._view[:waiting] = self._view[self._start : self._end]
-            self._start, self._end = 0, waiting
+        if self._start:  # move the unparsed bytes to the front, to make room for the rest of their frame
+            unparsed_bytes = self._end - self._start
+            self._fixed_buffer[:unparsed_bytes] = self._fixed_buffer[self._start : self._end]
+            self._start = 0
+            self._end = unparsed_bytes
 
     def stop(self) -> None:
         """Stop delivering frames, including those that have already arrived."""
         self._stopped = True
 
-    def _step(self) -> bool:
+    def _parse_next(self) -> bool:
         """Process the next header or piece of payload in the buffer. Returns False if more bytes are needed."""
         available = self._end - self._start
         header = self._header
         if header is None:
             if available < HEADER_BYTES or self._stopped:
                 return False
-            header = parse_header(self._view, self._start)
+            header = parse_header(self._fixed_buffer, self._start)
             self._start += HEADER_BYTES
-            self._begin(header)
+            self._begin_frame(header)
             return True
         if header.kind == Kind.DATA:
-            return self._step_data(header, available)
+            return self._copy_data(header, available)
         if self._message is not None:
-            return self._step_message(header, self._message, available)
-        if available < header.size:
+            return self._copy_message(header, self._message, available)
+        if available < header.size:  # a small payload stays in the fixed buffer until it is complete
             return False
-        payload = self._view[self._start : self._start + header.size]
+        payload = self._fixed_buffer[self._start : self._start + header.size]
         self._start += header.size
         self._header = None
         self.frames_count += 1
         self._sink.on_frame(header, payload)
         return True
 
-    def _begin(self, header: Header) -> None:
+    def _begin_frame(self, header: Header) -> None:
         self._stream = self._sink.on_header(header)
-        self._header, self._remaining = header, header.size
+        self._header = header
+        self._remaining = header.size
         if header.kind == Kind.DATA and header.size == 0:
-            self._complete_data(header, moved=False)
+            self._complete_data(header, wakes_reader=False)
         elif header.kind != Kind.DATA and header.size > _SMALL_BYTES_MAX:
             self._message = memoryview(bytearray(header.size))
 
-    def _step_data(self, header: Header, available: int) -> bool:
+    def _copy_data(self, header: Header, available: int) -> bool:
+        """Move DATA payload from the fixed buffer to its stream, or discard it. Returns False if none is available."""
         if available == 0:
             return False
         size = min(available, self._remaining)
@@ -377,36 +400,38 @@ class Inbox:
             self._start += size
             self._remaining -= size
             if self._remaining == 0:
-                self._complete_data(header, moved=False)
+                self._complete_data(header, wakes_reader=False)
             return True
         target = self._stream.receive_buffer(self._remaining)
         size = min(size, len(target))
-        target[:size] = self._view[self._start : self._start + size]
+        target[:size] = self._fixed_buffer[self._start : self._start + size]
         self._start += size
         self._on_stream_data(header, self._stream, size)
         return True
 
     def _on_stream_data(self, header: Header, stream: ReceiveStream, size: int) -> None:
-        moved = stream.received(size)
+        wakes_reader = stream.received(size)
         self._remaining -= size
         if self._remaining == 0:
-            self._complete_data(header, moved=moved)
+            self._complete_data(header, wakes_reader=wakes_reader)
         else:
-            self._sink.on_data(header, whole=False, moved=moved)
+            self._sink.on_data(header, is_complete=False, wakes_reader=wakes_reader)
 
-    def _complete_data(self, header: Header, *, moved: bool) -> None:
+    def _complete_data(self, header: Header, *, wakes_reader: bool) -> None:
         if self._stream is not None:
-            moved = self._stream.end_frame() or moved
+            has_ended = self._stream.end_frame()
+            wakes_reader = wakes_reader or has_ended
         self._header = self._stream = None
         self.frames_count += 1
-        self._sink.on_data(header, whole=True, moved=moved)
+        self._sink.on_data(header, is_complete=True, wakes_reader=wakes_reader)
 
-    def _step_message(self, header: Header, message: memoryview, available: int) -> bool:
+    def _copy_message(self, header: Header, message: memoryview, available: int) -> bool:
+        """Move payload from the fixed buffer to the large `message`. Returns False if none is available."""
         if available == 0:
             return False
         size = min(available, self._remaining)
         begin = len(message) - self._remaining
-        message[begin : begin + size] = self._view[self._start : self._start + size]
+        message[begin : begin + size] = self._fixed_buffer[self._start : self._start + size]
         self._start += size
         self._remaining -= size
         if self._remaining == 0:

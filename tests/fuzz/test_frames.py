@@ -95,8 +95,8 @@ def test_mangled_frames_give_the_same_result_whole_and_byte_by_byte(seed):
     (error, events), (error_bytewise, events_bytewise) = outcomes
     assert error == error_bytewise
     # A reader is told once a frame or several times, depending on the pieces; all else is the same.
-    assert [name for name in events if name != "StreamMoved"] == [
-        name for name in events_bytewise if name != "StreamMoved"
+    assert [name for name in events if name != "StreamReadable"] == [
+        name for name in events_bytewise if name != "StreamReadable"
     ]
 
 
