@@ -11,7 +11,7 @@ each direction (`streams.py`). The exchange ends with a REPLY that has the flag 
 RESET from either side. Later frames for an ended exchange are ignored; frames for one that never existed are an error.
 
 The file defines the states and the events, then three parts: `Exchanges` (the open requests), `Outbox` (the frames to
-send) and `Deadlines` (timeouts and pings). The last class is the state machine itself, which combines these parts.
+send) and `Deadlines` (timeouts and pings). `LinkStateMachine`, at the end, combines these parts.
 
 Frames are sent by priority: first CREDIT, PING and PONG, then messages in order, then one DATA frame from each stream
 in turn. A heartbeat therefore waits for at most one DATA frame, and no stream starves another.

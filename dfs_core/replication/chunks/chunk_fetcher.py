@@ -1,11 +1,18 @@
 """Fetch chunks from the local chunk store or from other nodes: the read path.
 
-`fetch` reads the local copy if there is one, and otherwise tries the holders, nearest first. If a copy is damaged or
-missing, it moves on to the next holder and has the first one check its copy. It returns correct data or raises. If a
-holder or the local disk is slow, the next holder is queried as well. A node that should hold the chunk keeps what it
-has fetched (`arrivals.py`).
+`fetch` returns one chunk or raises. `_read_order` lists the nodes to try: this node, the holders from near to distant,
+and then all others. `_hedged_requests` asks them in that order, and `_try_each_node` takes the first good copy. A node
+whose copy was damaged or missing is told to check it. If this node should hold the chunk but lacks it, it stores the
+copy that it has fetched (`arrivals.py`).
 
-A call of the local chunk store does not end when it is cancelled. A read must not wait for one that it has given up.
+`fetch_many` and `fetch_small` get many small chunks with one request per holder. They leave out what they cannot get,
+and the caller uses `fetch` for those chunks.
+
+Reads are *hedged*: if a holder or the local disk is slow to respond, the next holder is asked as well, and the first
+response wins. A node that has lost such a race is tried last for a while.
+
+Cancelling a call of the local chunk store does not interrupt the disk. A read therefore never waits for a request that
+it has cancelled, since the disk may hang.
 """
 
 from __future__ import annotations
@@ -59,15 +66,26 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.base import Buffer, ChunkStore, intact
 
 # Hedged reads: how long to wait for a holder before requesting the chunk from the next holder as well.
-HEDGE_NEAR_S = 1.0  # if both have low latency
-
-HEDGE_NEAR_TO_FAR_S = 5.0  # if only the next one has high latency: a busy node nearby still beats a slow network link
-
-HEDGE_FAR_S = 10.0  # if the first one has high latency: a slow network link should not carry a chunk twice
+HEDGE_NEAR_S = 1.0  # if both holders are nearby
+HEDGE_NEAR_TO_FAR_S = 5.0  # if only the next holder is distant: a busy node nearby still beats a slow network link
+HEDGE_FAR_S = 10.0  # if the first holder is distant: a slow network link should not carry a chunk twice
 
 AVOID_SLOW_HOLDER_S = 60.0  # for this long, a holder that lost a hedged read is tried after the other holders
 
 Batch = dict[Address, bytes | memoryview]
+
+
+def _fetch_error(address: Address, corrupt: Sequence[NodeId], unreachable: Mapping[NodeId, str]) -> DfsError:
+    """Return the error for a chunk that no node has delivered. `unreachable` has the reason for each such node."""
+    if corrupt:
+        names = ", ".join(node.short for node in corrupt)
+        return ChunkCorrupt(str(address), f"every reachable node that holds it ({names})")
+    if unreachable:
+        names = "; ".join(f"{node.short} {why}" for node, why in unreachable.items())
+        absent = f"is on no reachable node ({names})"
+        reason = Explanation(f"chunk {address.short} {absent}", summary=f"some data {absent}")
+        return PeerError(str(next(iter(unreachable))), reason)
+    return ChunkNotFound(str(address))
 
 
 class ChunkFetcher:
@@ -85,14 +103,27 @@ class ChunkFetcher:
         on_damaged: DamagedCallback,
         on_missing: Callable[[Address, NodeId], None],
     ) -> None:
-        """`distance` is that of `ChunkManager`, which also describes the callbacks."""
-        self._node, self._peers, self._members = context.node, context.peers, context.members
-        self._usable, self._distance = context.usable_nodes, distance
-        self._store, self._target_copies = store, target_copies
-        self._arrivals, self._read_copies = arrivals, read_copies
-        self._on_damaged, self._on_missing = on_damaged, on_missing
+        """Create the fetcher of a node.
+
+        - `arrivals` tracks the chunks that are on their way to this node. Each such transfer holds a *claim* on its
+          chunk, so that the chunk is transferred only once.
+        - `read_copies` stores the fetched chunks that this node should hold.
+        - `distance(node)` returns 0 for a nearby node, and more for a *distant* one, which has high latency.
+        - `on_damaged(node, address, text)` and `on_missing(address, node)` report the copies that need repair.
+        """
+        self._node = context.node
+        self._peers = context.peers
+        self._members = context.members
+        self._usable_nodes = context.usable_nodes
+        self._distance = distance
+        self._store = store
+        self._target_copies = target_copies
+        self._arrivals = arrivals
+        self._read_copies = read_copies
+        self._on_damaged = on_damaged
+        self._on_missing = on_missing
         self._background = BackgroundTasks()
-        self._overtaken_reads: set[asyncio.Task[Any]] = set()  # of the local disk, which have still not ended
+        self._hanging_local_reads: set[asyncio.Task[Any]] = set()  # they lost a hedged read, and have not ended yet
         self._slow_until: dict[NodeId, float] = {}  # holders that lost a hedged read, and until when to avoid them
 
     async def fetch(self, address: Address, *, remote_only: bool = False, verify: bool = True) -> bytes | bytearray:
@@ -108,11 +139,11 @@ class ChunkFetcher:
         """
         reconnect = ReconnectWait(self._peers)
         while True:
-            lost: set[NodeId] = set()
+            disconnected: set[NodeId] = set()
             try:
-                return await self._fetch(address, remote_only, verify, lost)
+                return await self._try_each_node(address, disconnected, verify=verify, remote_only=remote_only)
             except (PeerError, ChunkCorrupt):  # a holder that is about to reconnect may have a good copy
-                if not await reconnect.wait_for_any(frozenset(lost)):
+                if not await reconnect.wait_for_any(frozenset(disconnected)):
                     raise
 
     async def fetch_many(self, sizes: Mapping[Address, int]) -> Batch:
@@ -122,82 +153,110 @@ class ChunkFetcher:
         fetched this way are left out of the result; call `fetch` for those, which tries all nodes and raises a specific
         error.
         """
-        if self._avoids_own_disk() or self._node not in self._usable():
-            return await self._fetch_batches(sizes, frozenset())
-        reading = asyncio.create_task(self._get_many_here(list(sizes)))
-        if (from_others := await self._hedge_batch(self._node, reading, sizes, frozenset())) is not None:
-            return from_others
-        found, absent = reading.result()
+        if self._avoids_own_disk() or self._node not in self._usable_nodes():
+            return await self._fetch_from_peers(sizes)
+        local_read = asyncio.create_task(self._read_local_batch(list(sizes)))
+        from_peers = await self._hedge_batch(self._node, local_read, sizes)
+        if from_peers is not None:  # the peers were faster than the local disk
+            return from_peers
+        found, absent = local_read.result()
         if not absent:
             return found
-        copies, layout = await self._target_copies.for_chunks(absent), self._members.layout
-        absent = [address for address in absent if self._arrivals.get(address) is None]  # `fetch` waits for the others
-        missing = [each for each in absent if self._node in holders(each.digest, layout, copies.get(each, 0))]
-        with self._arrivals.claimed(missing) as claims:
-            fetched = await self._request_batches(self._group_by_nearest(absent, copies), sizes, frozenset())
-            self._read_copies.keep(fetched, claims)
-        return found | fetched
+        return found | await self._fetch_absent(absent, sizes)
 
-    async def _get_many_here(self, addresses: Sequence[Address]) -> tuple[Batch, list[Address]]:
-        """Return the small chunks that the local chunk store has, and the addresses of which it has no copy."""
+    async def _read_local_batch(self, addresses: Sequence[Address]) -> tuple[Batch, list[Address]]:
+        """Return the small chunks that the local chunk store has, and the addresses of which it has no copy.
+
+        A chunk is in neither result if the store has a copy but cannot read it as part of a batch.
+        """
         try:
-            own = await self._store.get_many(addresses)
-            found: Batch = {address: data for address, data in zip(addresses, own, strict=True) if data is not None}
+            local = await self._store.get_many(addresses)
+            found: Batch = {address: data for address, data in zip(addresses, local, strict=True) if data is not None}
             rest = [address for address in addresses if address not in found]
-            here = await self._store.which(rest) if rest else []
+            present = await self._store.which(rest) if rest else []
         except DfsError:  # a local disk error; `fetch` will try the other nodes
             return {}, []
-        return found, [address for address, is_here in zip(rest, here, strict=True) if not is_here]
+        return found, [address for address, is_present in zip(rest, present, strict=True) if not is_present]
 
-    async def _fetch_batches(self, sizes: Mapping[Address, int], slow: frozenset[NodeId]) -> Batch:
-        """Fetch small chunks from the nearest peers other than the `slow` ones, which are still being waited for."""
+    async def _fetch_absent(self, absent: Sequence[Address], sizes: Mapping[Address, int]) -> Batch:
+        """Fetch small chunks that the local chunk store lacks from peers, and store those that it should hold."""
+        copies = await self._target_copies.for_chunks(absent)
+        layout = self._members.layout
+        # A chunk that is already on its way to this node is left to `fetch`, which waits for it.
+        wanted = [address for address in absent if self._arrivals.get(address) is None]
+        own = [address for address in wanted if self._node in holders(address.digest, layout, copies.get(address, 0))]
+        with self._arrivals.claimed(own) as claims:
+            fetched = await self._request_batches(self._group_by_nearest(wanted, copies), sizes)
+            self._read_copies.keep(fetched, claims)
+        return fetched
+
+    async def _fetch_from_peers(
+        self, sizes: Mapping[Address, int], slow_nodes: frozenset[NodeId] = frozenset()
+    ) -> Batch:
+        """Fetch small chunks from the nearest peers, except from `slow_nodes`, whose replies are overdue."""
         addresses = list(sizes)
-        by_holder = self._group_by_nearest(addresses, await self._target_copies.for_chunks(addresses), slow)
-        if slow and any(map(self._distance, by_holder)):
+        copies = await self._target_copies.for_chunks(addresses)
+        by_holder = self._group_by_nearest(addresses, copies, slow_nodes)
+        if slow_nodes and self._any_distant(by_holder):
+            # The slow nodes have had HEDGE_NEAR_S so far. They get longer before a distant holder is asked.
             await asyncio.sleep(HEDGE_NEAR_TO_FAR_S - HEDGE_NEAR_S)
-        return await self._request_batches(by_holder, sizes, slow)
+        return await self._request_batches(by_holder, sizes, slow_nodes)
 
     async def _request_batches(
-        self, by_holder: Mapping[NodeId, Sequence[Address]], sizes: Mapping[Address, int], slow: frozenset[NodeId]
+        self,
+        by_holder: Mapping[NodeId, Sequence[Address]],
+        sizes: Mapping[Address, int],
+        slow_nodes: frozenset[NodeId] = frozenset(),
     ) -> Batch:
+        """Request its chunks from each holder in parallel, and hedge the requests to nearby holders."""
+
         async def request(node: NodeId, part: Mapping[Address, int]) -> Mapping[Address, bytes | memoryview]:
-            fetching = self._get_many(node, list(part), sum(part.values()))
+            response = self._get_many(node, list(part), sum(part.values()))
             if self._distance(node):  # a batch may take long on a slow network link, which should not carry it twice
-                return await fetching
-            from_others = await self._hedge_batch(node, task := asyncio.create_task(fetching), part, slow)
+                return await response
+            task = asyncio.create_task(response)
+            from_others = await self._hedge_batch(node, task, part, slow_nodes)
             return task.result() if from_others is None else from_others
 
-        responses = await asyncio.gather(
-            *(
-                request(node, {address: sizes[address] for address in part})
-                for node, addresses in by_holder.items()
-                for part in message_batches(addresses, sizes.__getitem__)
-            )
-        )
+        requests = [
+            request(node, {address: sizes[address] for address in part})
+            for node, addresses in by_holder.items()
+            for part in message_batches(addresses, sizes.__getitem__)
+        ]
+        responses = await asyncio.gather(*requests)
         return {address: data for response in responses for address, data in response.items()}
 
     async def _hedge_batch(
-        self, node: NodeId, request: asyncio.Task[Any], sizes: Mapping[Address, int], slow: frozenset[NodeId]
+        self,
+        node: NodeId,
+        request: asyncio.Task[Any],
+        sizes: Mapping[Address, int],
+        slow_nodes: frozenset[NodeId] = frozenset(),
     ) -> Batch | None:
-        """Wait for a `request` for small chunks to the nearby `node`, and query other holders too if it is slow.
+        """Wait for a `request` for small chunks to the nearby `node`, and ask other holders too if `node` is slow.
 
-        Returns None if the request has ended, and otherwise the chunks that the other holders have delivered.
+        Returns the chunks from the other holders if they were faster. Returns None if `request` has ended, in which
+        case the caller uses its result. `slow_nodes` were asked earlier, and are not asked again.
         """
-        hedge = None
+        tasks = [request]
         try:
             await asyncio.wait([request], timeout=HEDGE_NEAR_S)
-            if not request.done():
-                hedge = asyncio.create_task(self._fetch_batches(sizes, slow | {node}))
-                await asyncio.wait([request, hedge], return_when=asyncio.FIRST_COMPLETED)
-                if not request.done() and len(hedge.result()) < len(sizes):  # single requests would be slower still
-                    await asyncio.wait([request], timeout=HEDGE_NEAR_TO_FAR_S)
-                if not request.done():
-                    winners = self._group_by_nearest(list(hedge.result()), {}, slow | {node})
-                    self._avoid(node, request, winners)
-                    return hedge.result()
-            return None
+            if request.done():
+                return None
+            slow_nodes = slow_nodes | {node}
+            hedge = asyncio.create_task(self._fetch_from_peers(sizes, slow_nodes))
+            tasks.append(hedge)
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            if not request.done() and len(hedge.result()) < len(sizes):
+                # The other holders lack some chunks, and fetching those one by one would be slower than waiting.
+                await asyncio.wait([request], timeout=HEDGE_NEAR_TO_FAR_S)
+            if request.done():
+                return None
+            winners = self._group_by_nearest(list(hedge.result()), target_copies={}, excluded=slow_nodes)
+            self._avoid(node, request, winners)
+            return hedge.result()
         finally:
-            self._give_up([request, hedge] if hedge else [request])
+            self._cancel_without_waiting(tasks)
 
     async def fetch_small(self, addresses: Sequence[Address], size_max: int) -> dict[Address, Buffer]:
         """Fetch and verify small chunks of unknown size from other nodes, with one request per holder.
@@ -213,8 +272,8 @@ class ChunkFetcher:
             )
         )
         found = {address: data for response in responses for address, data in response.items()}
-        parts = await asyncio.to_thread(intact, list(found), list(found.values()))
-        return {address: part for address, part in zip(found, parts, strict=True) if part}
+        verified = await asyncio.to_thread(intact, list(found), list(found.values()))
+        return {address: data for address, data in zip(found, verified, strict=True) if data}
 
     def _group_by_nearest(
         self, addresses: Sequence[Address], target_copies: Mapping[Address, int], excluded: Collection[NodeId] = ()
@@ -233,6 +292,7 @@ class ChunkFetcher:
         return by_holder
 
     async def _get_many(self, node: NodeId, addresses: Sequence[Address], size: int) -> dict[Address, memoryview]:
+        """Request chunks of at most `size` bytes in total from a peer. The result is empty if the request fails."""
         request = FetchChunks(b"".join(address.digest for address in addresses), size)
         try:
             reply, data = await self._peers.fetch_bytes(node, request, size_max=size, timeout_s=FETCH_TIMEOUT_S)
@@ -241,74 +301,90 @@ class ChunkFetcher:
                 self._mark_slow(node)
             return {}
         assert isinstance(reply, ChunksFollow)
-        whole, ends = memoryview(data), accumulate(reply.sizes)
+        # The chunks are concatenated in the order of the request. One that the peer did not send has the length 0.
+        concatenated = memoryview(data)
+        ends = accumulate(reply.sizes)
         return {
-            address: whole[end - length : end]
+            address: concatenated[end - length : end]
             for address, length, end in zip(addresses, reply.sizes, ends, strict=False)
             if length
         }
 
-    async def _fetch_missing(self, address: Address, copies: int, verify: bool, lost: set[NodeId]) -> bytes | bytearray:
-        """Return a chunk that this node should hold but lacks, from a transfer in progress or from a new one.
+    async def _fetch_own_missing_copy(
+        self, address: Address, copies: int, disconnected: set[NodeId], *, verify: bool
+    ) -> bytes | bytearray:
+        """Return a chunk that this node should hold but lacks.
 
-        The chunk of a new transfer is kept.
+        If the chunk is already on its way to this node, wait for that transfer. Otherwise fetch the chunk and store it.
         """
-        waited_for = None
-        while (claim := self._arrivals.get(address)) not in (None, waited_for):
-            assert claim is not None
-            waited_for = claim
-            if not await self._wait_for_arrival(address, copies, claim):
-                break
+        claim = self._arrivals.get(address)
+        while claim is not None and await self._wait_for_arrival(address, copies, claim):
             data = claim.data
             if data is not None and (not verify or await asyncio.to_thread(Address.of, data) == address):
                 return bytes(data)
+            # That transfer has left no usable data in memory, but another one may have begun.
+            next_claim = self._arrivals.get(address)
+            claim = None if next_claim is claim else next_claim
         with self._arrivals.claimed([address]) as claims:
-            with suppress(DfsError):  # it may have arrived since the first attempt
+            with suppress(DfsError):  # the chunk may have been stored since the first attempt
                 return await self._store.get(address, verify=verify)
-            fetched = await self._fetch(address, False, verify, lost, missing_here=True)
-            self._read_copies.keep({address: fetched}, claims or {address: Claim(None, 0.0)})
+            fetched = await self._try_each_node(address, disconnected, verify=verify, missing_here=True)
+            # `keep` stores only claimed chunks. If a stalled transfer still holds the claim, pass a substitute.
+            self._read_copies.keep({address: fetched}, claims or {address: Claim(sender=None, since=0.0)})
             return fetched
 
     async def _wait_for_arrival(self, address: Address, copies: int, claim: Claim) -> bool:
-        """Wait for a transfer as long as a hedged read would. If it takes longer, avoid its source and return False."""
+        """Wait for the transfer of `claim` as long as a hedged read would, and return whether the wait has succeeded.
+
+        If the transfer takes longer, its source is marked as slow.
+        """
         alive = self._peers.alive()
         sources = [node for node in self._read_order(address, copies) if node in alive]
         if not sources:
             return claim.ready.is_set()
         source = claim.sender or sources[0]
-        other = next((node for node in sources if node != source), None)
-        if await self._arrivals.wait(claim, self._hedge_delay_s([source], other or source)):
+        alternative = next((node for node in sources if node != source), source)
+        if await self._arrivals.wait(claim, self._hedge_delay_s([source], alternative)):
             return True
         self._mark_slow(source)
         return False
 
-    async def _fetch(
-        self, address: Address, remote_only: bool, verify: bool, lost: set[NodeId], *, missing_here: bool = False
+    async def _try_each_node(
+        self,
+        address: Address,
+        disconnected: set[NodeId],
+        *,
+        verify: bool,
+        remote_only: bool = False,
+        missing_here: bool = False,
     ) -> bytes | bytearray:
-        """Try each reachable node once for the chunk, on behalf of `fetch`. Adds the unreachable nodes to `lost`.
+        """Try each reachable node once for the chunk, with the result and the errors of `fetch`.
 
-        `missing_here` means that this node is already known to lack its copy.
+        Nodes without a connection are added to `disconnected`, so that `fetch` can wait for them. `missing_here` means
+        that this node is already known to lack its copy.
         """
-        unreachable: dict[NodeId, str] = {}
-        lacking = [self._node] if missing_here else []
-        corrupt: list[NodeId] = []
+        unreachable: dict[NodeId, str] = {}  # the nodes that gave no answer, with the reason
+        lacking = [self._node] if missing_here else []  # the holders that have no copy
+        corrupt: list[NodeId] = []  # the nodes whose copy is damaged
         copies = (await self._target_copies.for_chunks([address])).get(address, 0)
-        order, reachable = self._read_order(address, copies), self._peers.alive() | {self._node}
+        order = self._read_order(address, copies)
+        reachable = self._peers.alive() | {self._node}
+        skips_own_store = remote_only or missing_here
+        to_try = []
         for node in order:
             if node not in reachable:
                 unreachable[node] = self._peers.why_down(node)
-                lost.add(node)
-        to_try = [
-            node for node in order if node in reachable and not ((remote_only or missing_here) and node == self._node)
-        ]
-        async with aclosing(self._hedged_requests(to_try, address, verify, is_patient=remote_only)) as responses:
+                disconnected.add(node)
+            elif node != self._node or not skips_own_store:
+                to_try.append(node)
+        async with aclosing(self._hedged_requests(to_try, address, verify, is_repair=remote_only)) as responses:
             async for node, response in responses:
                 try:
                     data = await response
                 except ChunkNotFound:
                     if not remote_only and node in holders(address.digest, self._members.layout, copies):
                         if node == self._node:
-                            return await self._fetch_missing(address, copies, verify, lost)
+                            return await self._fetch_own_missing_copy(address, copies, disconnected, verify=verify)
                         lacking.append(node)
                 except ChunkCorrupt as error:
                     corrupt.append(node)
@@ -318,61 +394,74 @@ class ChunkFetcher:
                 except DfsError as error:
                     unreachable[node] = error.reason if isinstance(error, PeerError) else str(error)
                     if isinstance(error, PeerUnreachable):
-                        lost.add(node)
+                        disconnected.add(node)
                 else:
                     self._request_checks(lacking, address)
                     return data
         # A chunk that no node has was usually garbage collected. It is not queued for repair, because each failed
         # repair attempt would queue it again, forever.
         self._request_checks(lacking, address, repair=bool(corrupt or unreachable))
-        if corrupt:
-            names = ", ".join(node.short for node in corrupt)
-            raise ChunkCorrupt(str(address), f"every reachable node that holds it ({names})")
-        if unreachable:
-            names = "; ".join(f"{node.short} {why}" for node, why in unreachable.items())
-            absent = f"is on no reachable node ({names})"
-            reason = Explanation(f"chunk {address.short} {absent}", summary=f"some data {absent}")
-            raise PeerError(str(next(iter(unreachable))), reason)
-        raise ChunkNotFound(str(address))
+        raise _fetch_error(address, corrupt, unreachable)
 
     async def _hedged_requests(
-        self, order: Sequence[NodeId], address: Address, verify: bool, *, is_patient: bool
+        self, order: Sequence[NodeId], address: Address, verify: bool, *, is_repair: bool
     ) -> AsyncGenerator[tuple[NodeId, Awaitable[bytes | bytearray]], None]:
-        """Request the chunk from the nodes in `order`, one after another, and yield each node with its awaitable
-        response.
+        """Request the chunk from the nodes in `order`, and yield each node with its request once the request has ended.
 
-        Requests are hedged: if a node is slow to respond, the next one is queried as well. If that one responds first,
-        the slow node is avoided for a while. Repair `is_patient`: its requests wait for each other at this node's own
-        port, where a second one would only add to the delay. On a slow link, they may take any time.
+        The next node is asked when a request fails or is slow. Closing the generator cancels the remaining requests.
         """
-        left, pending = deque(order), dict[asyncio.Task[bytes | bytearray], NodeId]()
-        is_overdue = False
+        untried = deque(order)
+        pending: dict[asyncio.Task[bytes | bytearray], NodeId] = {}  # oldest first
+        has_timed_out = False
         try:
-            while left or pending:
-                if left and (len(pending) < 2 or is_overdue):
-                    node = left.popleft()
+            while untried or pending:
+                if untried and (len(pending) < 2 or has_timed_out):  # a third request starts only after a timeout
+                    node = untried.popleft()
                     pending[asyncio.create_task(self._get(node, address, verify))] = node
-                delay_s = self._hedge_delay_s(pending.values(), left[0]) if left else None
-                if left and len(pending) > 1:  # two disks rarely hang together, and a slow link gains nothing
-                    delay_s = None if any(map(self._distance, pending.values())) else HEDGE_NEAR_TO_FAR_S
-                if is_patient and delay_s is not None:
-                    delay_s = None if any(map(self._distance, pending.values())) else HEDGE_FAR_S
+                delay_s = self._next_request_delay_s(pending.values(), untried[0], is_repair) if untried else None
                 done, _ = await asyncio.wait(pending, timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
-                is_overdue = not done
-                for response in [each for each in pending if each in done]:
-                    if response.exception() is None:
-                        for earlier in list(pending)[: list(pending).index(response)]:
-                            self._avoid(pending[earlier], earlier, [pending[response]])
-                    yield pending.pop(response), response
+                has_timed_out = not done
+                ended = [request for request in pending if request in done]  # in the order in which they began
+                for request in ended:
+                    if request.exception() is None:
+                        self._avoid_overtaken_nodes(pending, winner=request)
+                    yield pending.pop(request), request
         finally:
-            self._give_up(pending)
+            self._cancel_without_waiting(pending)
 
-    def _avoid(self, node: NodeId, request: asyncio.Task[Any], faster: Iterable[NodeId]) -> None:
-        """Prefer other holders to `node` for a while, because the `faster` ones have overtaken its `request`."""
+    def _next_request_delay_s(self, pending: Collection[NodeId], next_node: NodeId, is_repair: bool) -> float | None:
+        """Return how long to wait for the `pending` nodes before asking `next_node` too, or None for no limit."""
+        if not is_repair and len(pending) == 1:
+            return self._hedge_delay_s(pending, next_node)
+        # A further request rarely helps. Two disks seldom hang together, and the many requests of repair already use
+        # all of this node's bandwidth. On a slow network link, it would only delay the others.
+        if self._any_distant(pending):
+            return None
+        return HEDGE_FAR_S if is_repair else HEDGE_NEAR_TO_FAR_S
+
+    def _hedge_delay_s(self, pending: Iterable[NodeId], next_node: NodeId) -> float:
+        """Return the delay of a hedged read for the distances of the `pending` nodes and of `next_node`."""
+        if self._any_distant(pending):
+            return HEDGE_FAR_S
+        return HEDGE_NEAR_TO_FAR_S if self._distance(next_node) else HEDGE_NEAR_S
+
+    def _any_distant(self, nodes: Iterable[NodeId]) -> bool:
+        return any(map(self._distance, nodes))
+
+    def _avoid_overtaken_nodes(self, pending: Mapping[asyncio.Task[Any], NodeId], winner: asyncio.Task[Any]) -> None:
+        """Avoid the nodes whose requests began before `winner` and are still pending."""
+        for request, node in pending.items():
+            if request is winner:
+                return
+            self._avoid(node, request, [pending[winner]])
+
+    def _avoid(self, node: NodeId, request: asyncio.Task[Any], winners: Iterable[NodeId]) -> None:
+        """Prefer other holders to `node` for a while, because the `winners` have overtaken its `request`."""
         if node == self._node:
-            self._overtaken_reads.add(request)
-            request.add_done_callback(self._overtaken_reads.discard)
-            if all(map(self._distance, faster)):  # a disk that was only asleep should not cost a minute of traffic
+            self._hanging_local_reads.add(request)
+            request.add_done_callback(self._hanging_local_reads.discard)
+            # The disk may only have been asleep. If the alternatives are distant, avoid it only until this read ends.
+            if all(map(self._distance, winners)):
                 return
         self._mark_slow(node)
 
@@ -380,35 +469,44 @@ class ChunkFetcher:
         self._slow_until[node] = asyncio.get_running_loop().time() + AVOID_SLOW_HOLDER_S
 
     def _avoids_own_disk(self) -> bool:
-        return bool(self._overtaken_reads) or self._slow_until.get(self._node, 0.0) > asyncio.get_running_loop().time()
+        if self._hanging_local_reads:
+            return True
+        return self._slow_until.get(self._node, 0.0) > asyncio.get_running_loop().time()
 
-    def _give_up(self, requests: Iterable[asyncio.Task[Any]]) -> None:
+    def _cancel_without_waiting(self, requests: Iterable[asyncio.Task[Any]]) -> None:
         for request in requests:
-            self._background.add(request).cancel()
-
-    def _hedge_delay_s(self, pending: Iterable[NodeId], next_node: NodeId) -> float:
-        """Return how many seconds to wait for the `pending` nodes before also requesting the chunk from `next_node`."""
-        if any(map(self._distance, pending)):
-            return HEDGE_FAR_S
-        return HEDGE_NEAR_TO_FAR_S if self._distance(next_node) else HEDGE_NEAR_S
+            self._background.add(request)
+            request.cancel()
 
     def _read_order(self, address: Address, copies: int) -> list[NodeId]:
         """Return the nodes from which to try reading a chunk, best first.
 
-        This node comes first, unless its disk is slow. Then come the chunk's holders, nearest first and recently slow
-        ones last; the nodes that substitute for unreachable holders, in placement order; and all other nodes that may
-        have a copy. A node whose storage has failed is tried last. Of equally near holders, one that is uploading comes
-        last, because its port limits the upload.
+        1. This node. While its disk is slow, it comes after the holders instead.
+        2. The chunk's holders: recently slow ones last, and otherwise nearest first. Among equally near holders, one
+           that is uploading comes last, because its upload needs its bandwidth.
+        3. The nodes that substitute for unreachable holders, in placement order.
+        4. All other nodes that may have a copy.
+
+        Nodes whose storage has failed move to the very end.
         """
-        layout, now = self._members.layout, asyncio.get_running_loop().time()
-        order, count = ranked(address.digest, layout, copies), layout.target_copies(copies)
-        idle_first = sorted(order[:count], key=self._arrivals.is_uploading)
-        near_first = sorted(idle_first, key=lambda node: (self._slow_until.get(node, now) > now, self._distance(node)))
+        layout = self._members.layout
+        now = asyncio.get_running_loop().time()
+        placement_order = ranked(address.digest, layout, copies)
+        holder_count = layout.target_copies(copies)
+
+        def preference(node: NodeId) -> tuple[bool, int, bool]:
+            is_slow = self._slow_until.get(node, now) > now
+            return is_slow, self._distance(node), self._arrivals.is_uploading(node)
+
+        best_holders = sorted(placement_order[:holder_count], key=preference)
+        substitutes = placement_order[holder_count:]
         others = sorted(self._peers.alive() | layout.possible_holders)
-        nodes = [node for node in dict.fromkeys((*near_first, *order[count:], *others)) if node != self._node]
-        nodes.insert(count if self._avoids_own_disk() else 0, self._node)
-        failed = (self._peers.alive() | {self._node}) - self._usable()
-        return sorted(nodes, key=failed.__contains__)
+        distinct = dict.fromkeys((*best_holders, *substitutes, *others))
+        nodes = [node for node in distinct if node != self._node]
+        own_position = holder_count if self._avoids_own_disk() else 0
+        nodes.insert(own_position, self._node)
+        failed = (self._peers.alive() | {self._node}) - self._usable_nodes()
+        return sorted(nodes, key=failed.__contains__)  # the sort is stable, so only the failed nodes move
 
     async def _get(self, node: NodeId, address: Address, verify: bool) -> bytes | bytearray:
         if node == self._node:
@@ -421,9 +519,7 @@ class ChunkFetcher:
         return data
 
     def _request_checks(self, nodes: Sequence[NodeId], address: Address, *, repair: bool = True) -> None:
-        """Have `nodes` check their copy of the chunk in the background. With `repair`, queue a repair for each that has
-        none.
-        """
+        """Have `nodes` check their copies of the chunk in the background. With `repair`, report the missing copies."""
         for node in nodes:
             if node != self._node:
                 checking = self._request_check(node, address, repair)
@@ -443,6 +539,6 @@ class ChunkFetcher:
             self._on_missing(address, node)
 
     async def close(self) -> None:
-        """Finish writing kept chunks, and cancel the requests that continue in the background."""
+        """Finish storing the fetched chunks, and cancel the requests that continue in the background."""
         await self._read_copies.close()
         await self._background.close()

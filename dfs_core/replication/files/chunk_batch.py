@@ -2,13 +2,21 @@
 
 The chunks of every upload take this path, whatever the size of the file. A large file is a sequence of batches
 (`writer.py`), while many small files share one batch (`batch_writer.py`).
+
+Each chunk has a future that resolves to its `ChunkPlacement`, the record of its copies, once it has its write quorum.
+A chunk gets there in one of three ways: this batch sends it, another batch of the same file is already sending it, or
+it is *reused* from the file's previous version and needs no sending.
+
+Until the log references a chunk, nothing else shows that it is in use. The batch therefore *pins* its chunks, which
+protects them from deletion (`chunks/pins.py`).
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from dfs_core.errors import DfsError
@@ -39,9 +47,18 @@ class _ChunkProgress:
 
     address: Address
     length: int  # without padding
-    progress: Progress
+    progress: Progress  # the callback of the chunk's file
     holders: frozenset[NodeId] = frozenset()
     fully_replicated: bool = False
+
+
+@dataclass(slots=True)
+class _ProgressChange:
+    """The arguments of one call of a `Progress` callback."""
+
+    durable_bytes: int = 0
+    holders: list[NodeId] = field(default_factory=list)
+    replicated_bytes: int = 0
 
 
 @dataclass(slots=True)
@@ -51,18 +68,19 @@ class SendStats:
     chunks: int = 0
     new_chunks: int = 0
     sent_bytes: int = 0
-    copies: int = 10**6
+    copies: int = 10**6  # more than any real number, until the first chunk is added
 
-    def add(self, chunks: int, placed: Iterable[ChunkPlacement]) -> None:
-        """Count `chunks` more chunks, and add the bytes sent and the copies made for the chunks in `placed`.
+    def add(self, chunks: int, placements: Iterable[ChunkPlacement]) -> None:
+        """Count `chunks` more chunks, and add the bytes sent and the copies made according to `placements`.
 
-        `placed` must leave out duplicate chunks, so that their bytes are counted only once.
+        `placements` must leave out duplicate chunks, so that their bytes are counted only once.
         """
         self.chunks += chunks
-        for each in placed:
-            self.new_chunks += each.sent_bytes > 0
-            self.sent_bytes += each.sent_bytes
-            self.copies = min(self.copies, len(each.holders))
+        for placement in placements:
+            if placement.sent_bytes > 0:
+                self.new_chunks += 1
+            self.sent_bytes += placement.sent_bytes
+            self.copies = min(self.copies, len(placement.holders))
 
 
 class ChunkBatch:
@@ -87,22 +105,24 @@ class ChunkBatch:
 
         - `size_bytes` is the size of the buffer: the sum of `sealed_size` over all chunks.
         - `needed` is the write quorum.
-        - `on_freed()` is called when the buffer has been freed, or only holders that are behind still use it.
+        - `on_freed()` is called when the batch gives up its buffer. Only sends to lagging holders may still use it.
         - `in_flight` maps each chunk that is being sent to its batch. All batches of a file share it, so that a chunk
           that occurs twice is not sent twice concurrently.
         - `copies` is the target number of copies, or 0 for the cluster's setting.
         """
-        self._writer, self.needed, self._copies = writer, needed, copies
+        self._writer = writer
+        self.needed = needed
+        self._copies = copies
         self._in_flight = {} if in_flight is None else in_flight
         self._on_freed: Callable[[], None] | None = on_freed
-        self._buffer = recycled_buffer(size_bytes)  # only the first `_used` bytes may be sent
-        self._used = 0
+        self._buffer = recycled_buffer(size_bytes)  # only the first `_used_bytes` bytes may be sent
+        self._used_bytes = 0
         self._reused: dict[Address, ChunkPlacement] = {}  # existing chunks that the batch depends on
         self._data: dict[Address, memoryview] = {}  # the distinct chunks, in their order in the buffer
-        self._reported: list[_ChunkProgress] = []
+        self._reported: list[_ChunkProgress] = []  # one for each call of `seal`
         self._placements: dict[Address, asyncio.Future[ChunkPlacement]] = {}
         self._followers: list[ChunkBatch] = []  # other batches that wait for a chunk that this batch sends
-        self._sending: set[asyncio.Task[None]] = set()
+        self._send_tasks: set[asyncio.Task[None]] = set()
         self._is_released = False
         self.refs: list[ChunkRef] = []  # one for each call of `seal`, in order
         self.own_addresses: list[Address] = []  # the chunks that this batch sends itself; set by `send`
@@ -110,8 +130,8 @@ class ChunkBatch:
     def reuse(self, placements: Sequence[ChunkPlacement]) -> None:
         """Pin existing chunks whose copies were already counted, and treat them as durable chunks of this batch."""
         if placements:
-            self._reused.update((placed.address, placed) for placed in placements)
-            self._writer.chunks.pins.pin(self, (placed.address for placed in placements))
+            self._reused.update((placement.address, placement) for placement in placements)
+            self._writer.chunks.pins.pin(self, (placement.address for placement in placements))
 
     def seal(
         self, buffer: bytearray | memoryview, length: int, epoch: int, progress: Progress, encoding: Encoding = PLAIN
@@ -120,10 +140,10 @@ class ChunkBatch:
 
         Padding may overwrite the bytes of `buffer` after `length`. This is CPU-bound, so call it in a thread.
         """
-        ref = encoding.unchanged
+        ref = encoding.unchanged  # the previous version's chunk, if it has the same content
         if ref is None:
-            ref, sealed = encode_chunk(self._writer, buffer, length, epoch, encoding, self._buffer[self._used :])
-            self._used += len(sealed.data)
+            ref, sealed = encode_chunk(self._writer, buffer, length, epoch, encoding, self._buffer[self._used_bytes :])
+            self._used_bytes += len(sealed.data)
             self._data.setdefault(sealed.address, memoryview(sealed.data))
         self._reported.append(_ChunkProgress(Address(ref.address), length, progress))
         self.refs.append(ref)
@@ -139,10 +159,10 @@ class ChunkBatch:
             else:
                 self._placements[address] = sender._placements[address]
                 sender._followers.append(self)
-        for address, placed in self._reused.items():
+        for address, placement in self._reused.items():
             if address not in self._placements:
                 self._placements[address] = asyncio.get_running_loop().create_future()
-                self._placements[address].set_result(placed)
+                self._placements[address].set_result(placement)
         all_settled = asyncio.gather(*self._placements.values(), return_exceptions=True)
         all_settled.add_done_callback(lambda _: self._report_progress())
         return self._start_sending(self.own_addresses)
@@ -157,16 +177,19 @@ class ChunkBatch:
 
     def errors(self) -> dict[Address, DfsError]:
         """Return, by address, the errors of the chunks that have failed to reach their write quorum so far."""
-        done = {
-            address: future for address, future in self._placements.items() if future.done() and not future.cancelled()
-        }
-        errors = {address: future.exception() for address, future in done.items()}
-        return {address: error for address, error in errors.items() if isinstance(error, DfsError)}
+        errors = {}
+        for address, future in self._placements.items():
+            if future.done() and not future.cancelled():
+                error = future.exception()
+                if isinstance(error, DfsError):
+                    errors[address] = error
+        return errors
 
     async def wait_durable(self) -> None:
         """Wait until every chunk has reached its write quorum. Raises NotEnoughCopies if one cannot."""
-        for error in (await self.wait_settled()).values():
-            raise error
+        errors = await self.wait_settled()
+        if errors:
+            raise next(iter(errors.values()))
 
     async def resend(self, addresses: Collection[Address], counted: CountedCopies) -> int:
         """Send these chunks again, because garbage collection marked some of them for deletion before the commit.
@@ -175,17 +198,18 @@ class ChunkBatch:
         which the copies were confirmed. Raises NotEnoughCopies if a chunk cannot reach its quorum, and ChunksCondemned
         if a reused chunk has no copy left.
         """
-        confirmed = []
+        log_indexes = []
         if reused := [address for address in addresses if address not in self._data]:
-            confirmed.append(await counted.recount(reused))
+            log_indexes.append(await counted.recount(reused))
         # In the order of the buffer, because `_replicate` sends the buffer as it is if these are all its chunks.
         own = [address for address in self._data if address in addresses]
         for address in own:
             self._placements[address] = asyncio.get_running_loop().create_future()
-        self._start_sending(own, newest=True)
+        self._start_sending(own, is_resend=True)
         placements = [await self._placements[address] for address in own]
         counted.add(placements)
-        return min(confirmed + [placed.as_of for placed in placements])
+        log_indexes += [placement.as_of for placement in placements]
+        return min(log_indexes)
 
     def release(self) -> None:
         """Free the buffer as soon as all sends have ended. `resend` must not be called afterwards."""
@@ -210,44 +234,47 @@ class ChunkBatch:
         """The log index as of which the copies of this batch were confirmed; the lowest one, if its chunks differ.
 
         The commit is rejected if garbage collection marked one of the chunks for deletion after this index
-        (`gc_fence.py`).
+        (`chunks/gc_fence.py`).
         """
-        return min(
-            (placed.as_of for placed in self.placements(self._placements)), default=self._writer.chunks.fence.newest
-        )
+        placements = self.placements(self._placements.keys())
+        return min((placement.as_of for placement in placements), default=self._writer.chunks.fence.newest)
 
     def placements(self, addresses: Iterable[Address]) -> list[ChunkPlacement]:
         """Return the placement of each chunk in `addresses` that has reached its write quorum."""
         found = (_placement_if_durable(self._placements[address]) for address in addresses)
-        return [placed for placed in found if placed is not None]
+        return [placement for placement in found if placement is not None]
 
-    def _start_sending(self, addresses: Iterable[Address], *, newest: bool = False) -> asyncio.Task[None]:
+    def _start_sending(self, addresses: Iterable[Address], *, is_resend: bool = False) -> asyncio.Task[None]:
         outgoing = [OutgoingChunk(address, self._data[address], self._placements[address]) for address in addresses]
         self._writer.chunks.pins.pin(self, addresses)
-        sending = asyncio.create_task(self._replicate(outgoing, newest=newest), name="spread")
-        self._sending.add(sending)
-        sending.add_done_callback(lambda _: self._on_sent(sending, outgoing))
-        self._writer.finish_in_background(sending)
-        return sending
+        task = asyncio.create_task(self._replicate(outgoing, is_resend=is_resend), name="spread")
+        self._send_tasks.add(task)
+        task.add_done_callback(lambda _: self._on_sent(task, outgoing))
+        self._writer.finish_in_background(task)
+        return task
 
-    async def _replicate(self, outgoing: Sequence[OutgoingChunk], *, newest: bool) -> None:
+    async def _replicate(self, outgoing: Sequence[OutgoingChunk], *, is_resend: bool) -> None:
+        """Ask the holders which of the chunks they have, and send the others. Errors go to the chunks' futures."""
         if not outgoing:
             return
-        chunks, needed = self._writer.chunks, self.needed
-        addresses, size = [chunk.address for chunk in outgoing], sum(len(chunk.data) for chunk in outgoing)
+        manager = self._writer.chunks
+        addresses = [chunk.address for chunk in outgoing]
+        size = sum(len(chunk.data) for chunk in outgoing)
         try:
-            await chunks.pins.wait_for_deletion(addresses)
-            as_of = chunks.fence.newest if newest else await chunks.fence.as_of(addresses)
-            known = await chunks.held_by_targets(addresses, needed, as_of, size, copies=self._copies)
-            whole = self._buffer[:size] if size == self._used else None
-            await chunks.replicate(outgoing, known, needed, as_of, copies=self._copies, contiguous=whole)
+            await manager.pins.wait_for_deletion(addresses)  # a deletion that was approved before the pin goes first
+            # Holders carry out the deletions up to the log index `as_of` before they confirm a copy. A resend follows
+            # a commit that was rejected because of a deletion, so it has them carry out all known deletions.
+            as_of = manager.fence.newest if is_resend else await manager.fence.as_of(addresses)
+            existing = await manager.held_by_targets(addresses, self.needed, as_of, size, copies=self._copies)
+            contiguous = self._buffer[:size] if size == self._used_bytes else None
+            await manager.replicate(outgoing, existing, self.needed, as_of, copies=self._copies, contiguous=contiguous)
         except DfsError as error:
             for chunk in outgoing:
                 if not chunk.durable.done():
                     chunk.durable.set_exception(error)
 
-    def _on_sent(self, sending: asyncio.Task[None], outgoing: Iterable[OutgoingChunk]) -> None:
-        self._sending.discard(sending)
+    def _on_sent(self, task: asyncio.Task[None], outgoing: Iterable[OutgoingChunk]) -> None:
+        self._send_tasks.discard(task)
         for address, _, future in outgoing:
             future.cancel()  # has an effect only if the task ended before the chunk had a result
             if self._in_flight.get(address) is self:
@@ -257,30 +284,33 @@ class ChunkBatch:
         self._free_if_done()
 
     def _free_if_done(self) -> None:
-        if not self._is_released or self._sending:
+        if not self._is_released or self._send_tasks:
             return
         self._buffer = memoryview(b"")
         self._data.clear()
-        on_freed, self._on_freed = self._on_freed, None
+        on_freed = self._on_freed
+        self._on_freed = None  # so that it is called only once
         if on_freed is not None:
             on_freed()
 
     def _report_progress(self) -> None:
         """Call the progress callback of each file with what has changed since its last call."""
-        totals: dict[Progress, tuple[int, list[NodeId], int]] = {}
-        for chunk in self._reported:
-            placed = _placement_if_durable(self._placements[chunk.address])
-            if placed is None:
+        changes: defaultdict[Progress, _ProgressChange] = defaultdict(_ProgressChange)
+        for reported in self._reported:
+            placement = _placement_if_durable(self._placements[reported.address])
+            if placement is None:
                 continue
-            durable, holders, copied = totals.get(chunk.progress, (0, [], 0))
-            durable += 0 if chunk.holders else chunk.length
-            copied += chunk.length if placed.fully_replicated and not chunk.fully_replicated else 0
-            totals[chunk.progress] = durable, [*holders, *(placed.holders - chunk.holders)], copied
-            chunk.holders |= placed.holders
-            chunk.fully_replicated |= placed.fully_replicated
-        for progress, changes in totals.items():
-            if any(changes):
-                progress(*changes)
+            change = changes[reported.progress]
+            if not reported.holders:  # this is the chunk's first report
+                change.durable_bytes += reported.length
+            if placement.fully_replicated and not reported.fully_replicated:
+                change.replicated_bytes += reported.length
+                reported.fully_replicated = True
+            change.holders.extend(placement.holders - reported.holders)
+            reported.holders |= placement.holders
+        for progress, change in changes.items():
+            if change.durable_bytes or change.holders or change.replicated_bytes:
+                progress(change.durable_bytes, change.holders, change.replicated_bytes)
 
 
 def _placement_if_durable(future: asyncio.Future[ChunkPlacement]) -> ChunkPlacement | None:

@@ -1,7 +1,13 @@
 """The read path: look up a version, decrypt its manifest, and stream its chunks.
 
-Chunks are fetched in parallel and returned in order. Decryption authenticates each chunk, so a download returns exactly
-the stored data or fails. The client also verifies the whole file against the hash in the manifest's head.
+A version is described by its encrypted *manifest*. The manifest's *head* has the file's size, hash and attributes, and
+its *pages* list the chunks. A download calls `FileReader.find`, which decrypts the head, and then `FileReader.stream`,
+which decrypts one page after another, fetches the chunks in parallel, and returns them in order. A chunk may be a
+*delta*, which can be decompressed only with the content of other chunks, its *bases*.
+
+To *open* means to decrypt, and an `epoch` is the number of the cluster secret that encrypted the data. Decryption
+authenticates each chunk, so a download returns exactly the stored data or fails. The client also verifies the whole
+file against the hash in the head.
 
 A node that is still catching up may lack a file's cluster secret, or know a version that the others have deleted.
 Neither is damage, so neither may be reported as IntegrityError or ChunkNotFound.
@@ -57,10 +63,11 @@ class ChunkSource(Protocol):
         ...
 
 
-CACHED_HEADS_MAX, _CACHED_HEAD_BYTES_MAX = 2048, 2048  # the cache holds at most 4 MiB
+CACHED_HEADS_MAX = 2048
+_CACHED_HEAD_BYTES_MAX = 2048  # larger heads are not cached, so the cache holds at most 4 MiB
 
 FetchMany = Callable[[Mapping[Address, int]], Awaitable[Mapping[Address, bytes | memoryview]]]
-_ReadBase = Callable[[ChunkRef, int], Awaitable[memoryview]]
+_ReadBase = Callable[[ChunkRef, int], Awaitable[memoryview]]  # returns the content of a base, given its epoch
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +100,7 @@ class _ChunkRange(NamedTuple):
 
     @property
     def memory_bytes(self) -> int:
-        """The memory that reading the chunk takes."""
+        """The memory that reading the chunk takes: the size of its content and of its bases."""
         return sum(ref.length for ref in self.ref.needed)
 
 
@@ -105,7 +112,7 @@ class _RecentBases:
 
     def __init__(self, reader: FileReader) -> None:
         self._reader = reader
-        self._recent: dict[ChunkRef, asyncio.Task[memoryview]] = {}
+        self._recent: dict[ChunkRef, asyncio.Task[memoryview]] = {}  # the least recently used base comes first
         self._running: set[asyncio.Task[memoryview]] = set()
 
     def read(self, base: ChunkRef, epoch: int) -> Awaitable[memoryview]:
@@ -116,15 +123,17 @@ class _RecentBases:
             task.add_done_callback(self._on_read)
         self._recent[base] = task
         if len(self._recent) > CHUNK_BASES_MAX:
-            del self._recent[next(iter(self._recent))]
-        return shield(task)
+            oldest = next(iter(self._recent))
+            del self._recent[oldest]
+        return shield(task)  # several deltas may wait for the same task
 
     def _on_read(self, task: asyncio.Task[memoryview]) -> None:
         self._running.discard(task)
         if not task.cancelled():
             task.exception()  # asyncio would log the error if the download was cancelled just before it
 
-    async def close(self) -> None:
+    async def clear(self) -> None:
+        """Forget all bases, and cancel the reads in progress."""
         self._recent.clear()
         for task in self._running:
             task.cancel()
@@ -146,16 +155,23 @@ class FileReader:
         spool_directory: Path | None = None,
         fetch_secrets: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
-        """Create a reader. `fetch_many` is `ChunkFetcher.fetch_many`, or None if `chunks` cannot fetch in batches.
+        """Create a reader.
 
-        `fetch_secrets` is `RecoveryService.fetch_secrets`, or None if `secrets` never gets more.
+        - `fetch_many` is `ChunkFetcher.fetch_many`, or None if `chunks` cannot fetch in batches.
+        - `spool_directory` is where content waits for slow clients while memory is short.
+        - `fetch_secrets()` fetches the cluster secrets that this node lacks, and returns False if one may still arrive
+          later. It is None if there is nowhere to fetch them from.
         """
-        self.catalog, self.fetch_many, self._fetch_secrets = catalog, fetch_many, fetch_secrets
-        self._cluster, self.secrets, self._chunks = cluster, secrets, chunks
-        self._windows = windows or WindowSizes()
+        self._cluster = cluster
+        self.secrets = secrets
+        self._chunks = chunks
+        self.catalog = catalog
+        self.fetch_many = fetch_many
+        self._fetch_secrets = fetch_secrets
+        self._windows = windows or WindowSizes()  # limit the read-ahead: `download` of one download, `downloads` of all
         self.memory = ClientMemory(DOWNLOADS_HELD_BYTES, DOWNLOADS_WORKING_BYTES, spool_directory)
-        self.recent = RecentContent()
-        self.runner = InlineRunner()
+        self.recent = RecentContent()  # a cache of the chunks that were read only in part
+        self.runner = InlineRunner()  # runs short catalog queries on the event loop, or in a thread if they are slow
         self._heads: dict[bytes, Head] = {}  # a cache of small heads by version id; heads are immutable
 
     async def find(self, key: str, number: int, *, stale: bool) -> OpenVersion:
@@ -188,7 +204,11 @@ class FileReader:
         return await self.open(version, stale=stale)
 
     async def versions_with_contents(self, hashes: Sequence[bytes]) -> dict[bytes, Version]:
-        """Return by BLAKE3 hash a version with that content, if there is one. Prefers the newest cluster secret."""
+        """Map each of these BLAKE3 hashes to a version with that content, if one exists.
+
+        The catalog knows a content only by its token, a keyed hash that differs for each cluster secret. A version with
+        the newest secret is preferred.
+        """
         secrets = self.secrets()
         hash_by_token = {token: each for each in hashes for token in content_tokens(each, secrets)}
         if not hash_by_token:
@@ -201,9 +221,7 @@ class FileReader:
         return found
 
     async def open(self, version: Version, *, stale: bool = False) -> OpenVersion:
-        """Return `version` with its decrypted manifest head. Raises SealBroken or IntegrityError if the head is
-        damaged.
-        """
+        """Return `version` with its decrypted head. Raises SealBroken or IntegrityError if the head is damaged."""
         head = self._heads.get(version.version_id)
         if head is None:
             try:
@@ -217,13 +235,14 @@ class FileReader:
         return OpenVersion(version, head, stale)
 
     async def _head_with_fetched_secrets(self, version: Version) -> Head:
-        is_settled = self._fetch_secrets is None or await self._fetch_secrets()
+        """Fetch the missing cluster secrets and decrypt the head again, since a missing secret looks like damage."""
+        expects_more_secrets = self._fetch_secrets is not None and not await self._fetch_secrets()
         try:
             return self.head_of(version)
         except SealBroken as error:
-            if is_settled:
-                raise
-            raise not_caught_up(version.key, lacks_secret=True) from error
+            if expects_more_secrets:
+                raise not_caught_up(version.key, lacks_secret=True) from error
+            raise
 
     def head_of(self, version: Version) -> Head:
         """Decrypt and decode the manifest head of `version`, bypassing the cache.
@@ -251,35 +270,30 @@ class FileReader:
 
         Raises IntegrityError if the page is missing or damaged, and VersionNotFound if the version was just deleted.
         """
-        pages = await asyncio.to_thread(self.catalog.pages, opened.version.version_id, number, 1)
+        version = opened.version
+        pages = await asyncio.to_thread(self.catalog.pages, version.version_id, number, 1)
         if not pages or pages[0].number != number:
-            if await asyncio.to_thread(self.catalog.version, opened.version.key, opened.version.number) is None:
-                raise VersionNotFound(opened.version.key, opened.version.number)
-            raise IntegrityError(
-                f"the manifest of {opened.version.key!r} is incomplete: the catalog lacks its page {number}"
-            )
+            if await asyncio.to_thread(self.catalog.version, version.key, version.number) is None:
+                raise VersionNotFound(version.key, version.number)
+            raise IntegrityError(f"the manifest of {version.key!r} is incomplete: the catalog lacks its page {number}")
         return self.open_page(opened, pages[0]), pages[0]
 
-    def open_page(self, opened: OpenVersion, found: ManifestPage) -> Page:
-        """Decrypt and validate a manifest page that was read from the catalog. Raises IntegrityError if it is
-        damaged.
-        """
-        number = found.number
+    def open_page(self, opened: OpenVersion, stored: ManifestPage) -> Page:
+        """Decrypt and validate a manifest page from the catalog. Raises IntegrityError if the page is damaged."""
         try:
-            page = decode_page(
-                self.open_part(opened.version, found.encrypted, number), split_addresses(found.addresses)
-            )
-            check_lengths(opened.head, number - 1, page)
+            plain = self.open_part(opened.version, stored.encrypted, stored.number)
+            page = decode_page(plain, split_addresses(stored.addresses))
+            check_lengths(opened.head, stored.number - 1, page)
         except InvalidInput as error:
             raise IntegrityError(f"the manifest of {opened.version.key!r} is damaged: {error}") from error
         return page
 
     async def stream(self, opened: OpenVersion, start: int, end: int | None) -> AsyncGenerator[memoryview, None]:
-        """Yield the file's bytes from `start` to `end` (exclusive, or None for the end of the file), at most one chunk
-        at a time.
+        """Yield the file's bytes from `start` to `end` (exclusive, or None for the end), at most one chunk at a time.
 
         Later chunks are read ahead. Each chunk counts against the memory for downloads until the caller requests the
-        next one, so drop it before that, and use `contextlib.aclosing` if you may stop early.
+        next one. The caller must therefore drop the chunk before that, and use `contextlib.aclosing` if it may stop
+        early.
 
         Raises InvalidInput if the range is outside the file. An error from `ChunkSource.fetch` is raised when the
         stream reaches the affected chunk.
@@ -289,68 +303,78 @@ class FileReader:
             if end > start:
                 yield memoryview(opened.head.inline)[start:end]
             return
-        parts = self._chunk_ranges(opened, start, end)
-        next_part = await anext(parts, None)
-        ahead: deque[tuple[asyncio.Task[memoryview], int]] = deque()
-        held = 0  # bytes acquired from the window: the chunks in `ahead`, and the one that the caller has now
+        ranges = self._chunk_ranges(opened, start, end)
+        next_range = await anext(ranges, None)
+        reads: deque[asyncio.Task[memoryview]] = deque()  # the chunks that are being read ahead, in order
+        reservations: deque[int] = deque()  # the bytes reserved for each of them, and for the chunk that the caller has
+        reserved_bytes = 0  # the sum of `reservations`
         bases = _RecentBases(self)
         try:
-            while next_part is not None or ahead:
-                while next_part is not None and self._try_reserve(length := next_part.memory_bytes, held):
-                    held += length
-                    ahead.append((asyncio.create_task(self._read(next_part, bases.read)), length))
-                    next_part = await anext(parts, None)
-                if ahead:
-                    length = ahead[0][1]
-                    yield await ahead.popleft()[0]
-                    held -= length
-                    self.memory.held.release(length)
-                elif next_part is not None:
-                    await bases.close()
-                    async with aclosing(self._stream_under_pressure(next_part)) as pieces:
+            while next_range is not None or reads:
+                while next_range is not None:  # read ahead as far as memory allows
+                    size = next_range.memory_bytes
+                    if not self._try_reserve(size, reserved_bytes):
+                        break
+                    reserved_bytes += size
+                    reservations.append(size)
+                    reads.append(asyncio.create_task(self._read_range(next_range, bases.read)))
+                    next_range = await anext(ranges, None)
+                if reads:
+                    yield await reads.popleft()  # no variable keeps the chunk, so the caller's drop frees it
+                    size = reservations.popleft()
+                    reserved_bytes -= size
+                    self.memory.held.release(size)
+                elif next_range is not None:  # there is no memory for even one chunk
+                    await bases.clear()
+                    async with aclosing(self._stream_without_reservation(next_range)) as pieces:
                         async for piece in pieces:
                             yield piece
-                            del piece
-                    next_part = await anext(parts, None)
+                            del piece  # free it before the next piece is read
+                    next_range = await anext(ranges, None)
         except ChunkNotFound as error:
-            if opened.stale:  # the version may be deleted, or its chunks on nodes that have joined since
+            if opened.stale:  # the version may be deleted, or its chunks may be on nodes that have joined since
                 raise not_caught_up(opened.version.key) from error
             raise
         finally:
-            for task, _ in ahead:
+            for task in reads:
                 task.cancel()
-            self.memory.held.release(held)
-            await asyncio.gather(*(task for task, _ in ahead), bases.close(), return_exceptions=True)
+            self.memory.held.release(reserved_bytes)
+            await asyncio.gather(*reads, bases.clear(), return_exceptions=True)
 
-    def _try_reserve(self, length: int, held: int) -> bool:
-        """Try to reserve memory for a chunk of `length` bytes. `held` is what this download has reserved already."""
+    def _try_reserve(self, size: int, reserved_bytes: int) -> bool:
+        """Try to reserve `size` bytes for a chunk of a download that has already reserved `reserved_bytes`."""
         budget = self.memory.held
-        if held and (held >= self._windows.download or budget.used + length > self._windows.downloads):
-            return False
-        return budget.try_acquire(length)
+        if reserved_bytes:  # the windows limit only reading ahead, so that every download can get one chunk
+            if reserved_bytes >= self._windows.download:
+                return False
+            if budget.used + size > self._windows.downloads:
+                return False
+        return budget.try_acquire(size)
 
-    async def _stream_under_pressure(self, part: _ChunkRange) -> AsyncGenerator[memoryview, None]:
-        """Yield a range of a chunk for which no memory could be reserved."""
+    async def _stream_without_reservation(self, part: _ChunkRange) -> AsyncGenerator[memoryview, None]:
+        """Yield a range of a chunk for which no memory could be reserved.
+
+        The chunk is read with the `working` budget, which nothing may occupy while it waits for a client. The content
+        then waits on disk, unless memory has become free (`client_memory.py`).
+        """
         with closing(OutgoingContent(self.memory)) as outgoing:
             async with self.memory.working.holding(part.memory_bytes):
-                await outgoing.keep([await self._read(part, self.read_chunk)], part.memory_bytes)
+                await outgoing.keep([await self._read_range(part, self.read_chunk)], part.memory_bytes)
             async for piece in outgoing.parts():
                 yield piece
 
     async def _chunk_ranges(self, opened: OpenVersion, start: int, end: int) -> AsyncIterator[_ChunkRange]:
-        """Yield in order the chunk ranges that cover the bytes `start` to `end`, loading one manifest page at a
-        time.
-        """
+        """Yield the chunk ranges that cover the bytes `start` to `end`, loading one manifest page at a time."""
         page: Page | None = None
         page_number = 0
         for piece in opened.head.pieces(start, end):
             if page is None or piece.page + 1 != page_number:
-                page_number = piece.page + 1
+                page_number = piece.page + 1  # `piece.page` counts from 0
                 page, _ = await self.page(opened, page_number)
             yield _ChunkRange(page.refs[piece.place], page.epoch, piece.start, piece.end)
 
-    async def _read(self, part: _ChunkRange, read_base: _ReadBase) -> memoryview:
-        """Read a range of a chunk. Keep the chunk if the range ends within it, since the next request often goes on."""
+    async def _read_range(self, part: _ChunkRange, read_base: _ReadBase) -> memoryview:
+        """Read a range of a chunk. If the range ends early, cache the chunk, since the next request often continues."""
         is_whole = part.end - part.start == part.ref.length
         content = None if is_whole else self.recent.get(part.ref)
         if content is None:
@@ -370,24 +394,29 @@ class FileReader:
         if not ref.bases:
             return await self._fetch_and_decrypt(ref, epoch)
         reads = (self._fetch_and_decrypt(ref, epoch), *(read_base(base, epoch) for base in ref.bases))
-        parts = []
-        for part in await asyncio.gather(*reads, return_exceptions=True):
-            if isinstance(part, BaseException):
-                raise part
-            parts.append(part)
-        return memoryview(await asyncio.to_thread(decompress, parts[0], ref.length, parts[1:]))
+        contents = []
+        for result in await asyncio.gather(*reads, return_exceptions=True):  # even after an error, all reads end
+            if isinstance(result, BaseException):
+                raise result
+            contents.append(result)
+        delta, *bases = contents
+        return memoryview(await asyncio.to_thread(decompress, delta, ref.length, bases))
 
     async def _fetch_and_decrypt(self, ref: ChunkRef, epoch: int) -> memoryview:
         address = Address(ref.address)
         try:
+            # Decryption detects damage, so the first attempt saves checking the chunk against its address.
             return await asyncio.to_thread(self.decrypt, ref, epoch, await self._chunks.fetch(address, verify=False))
         except SealBroken:  # a damaged copy: a verifying fetch finds a good one and triggers a repair
             return await asyncio.to_thread(self.decrypt, ref, epoch, await self._chunks.fetch(address))
 
     def decrypt(self, ref: ChunkRef, epoch: int, sealed: bytes | bytearray | memoryview) -> memoryview:
-        """Decrypt and decompress a chunk, and return its content. For a delta, return the frame instead.
+        """Decrypt and decompress a chunk, and return its content. A delta stays compressed, since it needs its bases.
 
-        Raises SealBroken if this copy of the chunk is damaged, and IntegrityError if its frame is malformed.
+        Raises SealBroken if this copy of the chunk is damaged, and IntegrityError if the compressed data is malformed.
         """
         stored = open_chunk(sealed, secret=ref.secret, epoch=epoch, cluster_id=self._cluster, length=ref.stored_length)
-        return memoryview(decompress(stored, ref.length)) if ref.frame_length and not ref.bases else stored
+        is_compressed = ref.frame_length > 0
+        if is_compressed and not ref.bases:
+            return memoryview(decompress(stored, ref.length))
+        return stored

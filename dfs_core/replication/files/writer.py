@@ -1,9 +1,10 @@
 """The write path: split a file into chunks, encrypt and replicate them, and commit the new version.
 
-`FileWriter.store` is the entry point. An upload has three steps:
+A version is described by its encrypted *manifest*. The manifest's *head* has the file's size, hash and attributes, and
+its *pages* list the chunks, up to 1,024 each. `FileWriter.store` is the entry point, and an upload has three steps:
 
-1. `Upload` reads the stream, encrypts the chunks, and sends them to their holders in batches (`chunk_batch.py`). Chunks
-   that a holder already has are not sent.
+1. `Upload` reads the stream in *sections* of one or more chunks. It encrypts each section into a batch, and sends the
+   batch to the holders (`chunk_batch.py`). Chunks that a holder already has are not sent.
 2. When all chunks of a full manifest page are durable on a write quorum, a `Refer` command records the page in the log,
    which protects its chunks from garbage collection.
 3. A `Commit` command adds the last page and creates the version. The upload returns once this node has applied it.
@@ -11,12 +12,14 @@
 Chunks are compressed, or stored as deltas against the previous version, if the cluster allows it (`compression.py`).
 A very small file has no chunks: its content is stored inline, in the head of its manifest.
 
-Invariant: the log never references a chunk before the chunk has reached its write quorum. An upload that ends early
-leaves only unreferenced chunks, which are deleted later, and the references from its `Refer` commands, which `Abandon`
-drops. The quorum must also be on nodes that stay in the cluster (`counted_copies.py`).
+Invariant: the log never references a chunk before the chunk has reached its write quorum, on nodes that stay in the
+cluster (`chunks/counted_copies.py`). An upload that ends early leaves only chunks and `Refer` commands behind, which
+`Leftovers` cleans up later.
 
-The amount of data in flight is bounded. A holder that would slow uploads down falls behind (`lagging_holders.py`).
-All uploads wait for one window, so a batch takes its share only after the client has sent all of its content.
+The encrypted chunks in flight are limited by a memory budget, the *window*, which all uploads share. A batch takes its
+part of the window only after its content has arrived, so that a stalled client cannot block other uploads.
+
+An `epoch` is the number of the cluster secret that encrypts a version. To *seal* means to encrypt.
 """
 
 from __future__ import annotations
@@ -95,7 +98,8 @@ class BytesSource:
 
     async def read_into(self, buffer: memoryview) -> int:
         """Copy the next bytes into `buffer` and return how many were copied."""
-        part, self._rest = self._rest[: len(buffer)], self._rest[len(buffer) :]
+        part = self._rest[: len(buffer)]
+        self._rest = self._rest[len(buffer) :]
         buffer[: len(part)] = part
         return len(part)
 
@@ -104,7 +108,7 @@ Confirm = Callable[[bytes], Awaitable[None]]
 
 
 class SentSection(NamedTuple):
-    """The `length` bytes from `start` of an upload, which `batch` is sending. `hash` is their BLAKE3."""
+    """A section that `batch` has begun to send: `length` bytes from the offset `start`, with their BLAKE3 `hash`."""
 
     start: int
     length: int
@@ -121,15 +125,17 @@ class UploadRequest:
     - `min_copies` is the write quorum, or 0 for the cluster's default.
     - `confirm` is called with the content hash before the commit. If it raises, nothing is stored.
     - `expects` is the version number that the key must currently have: 0 if it must not exist, -1 for no condition.
-    - `attributes()` is called at the end of the stream. Attributes require the feature level LEVEL_S3.
+    - `attributes()` returns the version's attributes, such as S3 metadata. It is called at the end of the stream.
+      Attributes require the feature level LEVEL_S3.
     - `content_hash` is used only by `FileCopier.compose`, and is empty unless the client knows the hash.
-    - `lock` is the Object Lock of the new version.
-    - `source` is the version of which the new one is a copy with the same attributes.
-    - `moved_from` is the key that the same commit removes.
+    - `lock` is the S3 Object Lock of the new version.
+    - `source` is the original version, if the new version is a copy of it with the same attributes.
+    - `moved_from` is the old key of a file that is being moved. The same commit removes that key.
     - `is_from_older_client` says that the client's protocol is older than NODE_LOCKS_PROTOCOL.
-    - `committed` is called with the number of the new version, before the client gets it.
-    - `sent` is called for each batch of chunks, in order, when it starts on its way to the holders.
-    - `prefetch` must be given if the source waits for a client (`client_memory.py`).
+    - `committed` is called with the number of the new version, before the client gets the number.
+    - `sent` is called for each section, in order, when its batch starts on its way to the holders.
+    - `prefetch(size)` buffers the client's next bytes on disk while memory is short. It must be given if the content
+      comes from a client (`client_memory.py`).
     """
 
     key: str
@@ -151,6 +157,8 @@ class UploadRequest:
     moved_from: str = ""
 
 
+# Admission gives new versions their final attributes, modes and locks (`server/files/version_admission.py`). Its
+# context manager yields the adjusted requests, which the block then commits.
 Admitted = contextlib.AbstractAsyncContextManager[Sequence[UploadRequest]]
 Admit = Callable[[Sequence[UploadRequest]], Admitted]
 
@@ -159,19 +167,17 @@ class Leftovers(Protocol):
     """Receives the chunks that uploads have left behind, as a mapping from address to size, and deletes them later."""
 
     def failed(self, chunks: Mapping[bytes, int], error: BaseException, recorded: VersionId | None = None) -> None:
-        """Take the `chunks` that a failed upload has sent, and the id of the upload if it has pages in the log."""
+        """Take the `chunks` that a failed upload has sent. `recorded` is its id if it may have pages in the log."""
 
     async def released(self, chunks: Mapping[bytes, int]) -> None:
-        """Take the chunks of purged multipart parts, which need no grace period."""
+        """Take the chunks of deleted parts of an S3 multipart upload, which may be deleted without a delay."""
 
 
 ReferencingCommand = Refer | Commit | KeepSnapshot
 
 
 def check_size(request: UploadRequest, size: int) -> None:
-    """Raise FileChanged if `size`, the number of bytes read, exceeds the maximum file size or differs from the
-    announced size.
-    """
+    """Raise FileChanged if the `size` that was read exceeds the maximum file size or differs from the announced one."""
     if size > FILE_BYTES_MAX:
         raise FileChanged(f"{request.key!r} is larger than the maximum file size of {FILE_BYTES_MAX} bytes")
     if request.size not in (-1, size):
@@ -184,9 +190,9 @@ def check_size(request: UploadRequest, size: int) -> None:
 class Upload:
     """One upload in progress: encrypts a file's chunks, sends them, and lists them in the file's manifest.
 
-    Call `read_stream`, which fills and sends one `ChunkBatch` after another. The manifest is built in sections called
-    pages, and each full page is recorded in the log as soon as its chunks are durable. Then call `last_page` to wait
-    for the remaining chunks, commit the version, and call `finish`. After an error, call `abort` instead.
+    Call `read_stream`, which fills and sends one `ChunkBatch` after another, and records each full manifest page in the
+    log as soon as its chunks are durable. Then call `last_page` to wait for the remaining chunks, commit the version,
+    and call `finish`. After an error, call `abort` instead.
     """
 
     def __init__(
@@ -203,27 +209,35 @@ class Upload:
 
         Without an `encoder`, no chunk is compressed.
         """
+        self._writer = writer
+        self._request = request
+        self._epoch = epoch
+        self._chunk_bytes = chunk_bytes
+        self._progress = progress
+        self._copies = copies
         self._encoder = encoder
-        self._writer, self._request, self._epoch, self._progress = writer, request, epoch, progress
-        self._chunk_bytes, self._copies, self._needed = chunk_bytes, copies, writer.write_quorum(request, copies)
-        self._hash, self._batch_hash = blake3(), blake3()
-        self._memory = BudgetShare(writer.windows.upload, writer.window)  # limits the chunks that are still being sent
-        self._open_batch: ChunkBatch | None = None
-        self._page: list[ChunkBatch] = []
+        self._write_quorum = writer.write_quorum(request, copies)
+        self._file_hash = blake3()
+        self._section_hash = blake3()  # only needed for `request.sent`
+        self._window_share = BudgetShare(writer.windows.upload, writer.window)
+        self.size = 0  # the bytes of content that were encrypted so far
+        self.stats = SendStats()
+        self.counted = CountedCopies(writer, self._write_quorum, copies)  # on which holders the quorums rely
+
+        self._open_batch: ChunkBatch | None = None  # the batch that is being filled
         self._unreferenced: list[ChunkBatch] = []  # batches whose chunks the log does not reference yet
         self._uncounted: set[ChunkBatch] = set()  # batches that are not in `counted` yet
-        self._pages = 0
-        self._in_flight: dict[Address, ChunkBatch] = {}
-        self._sending: set[asyncio.Task[None]] = set()
-        self._referring: asyncio.Task[None] | None = None
-        self._failure: DfsError | None = None
-        self._referred = False
-        self.size = 0
-        self.stats = SendStats()
-        self.counted = CountedCopies(writer, self._needed, copies)
+        self._in_flight: dict[Address, ChunkBatch] = {}  # which batch is sending each chunk
+        self._send_tasks: set[asyncio.Task[None]] = set()
+        self._send_error: DfsError | None = None  # the first error of a batch
+
+        self._page_batches: list[ChunkBatch] = []  # the batches of the current manifest page
+        self._page_count = 0
+        self._refer_task: asyncio.Task[None] | None = None  # records the previous page in the log
+        self._has_proposed_refer = False
 
     def content_hash(self) -> bytes:
-        return self._hash.digest()
+        return self._file_hash.digest()
 
     async def read_stream(self, section: Section, source: ByteSource) -> None:
         """Read `source` to its end. Each section is encrypted as one batch, and sent, while the next one is read.
@@ -232,40 +246,46 @@ class Upload:
         if the stream does not have the announced size, and NotEnoughCopies if a chunk that was sent earlier has failed
         to reach its write quorum.
         """
-        adding: asyncio.Task[None] | None = None
-        previous = section
+        encrypt_task: asyncio.Task[None] | None = None
+        previous_section = section
         try:
+            # Every section except the last one has the full size.
             while section.length == self._writer.section_bytes(self._chunk_bytes, self.size):
                 next_bytes = self._writer.section_bytes(self._chunk_bytes, self.size + section.length)
-                adding = asyncio.create_task(self._add_section(await self._next_batch(section.length), section))
-                previous = section
+                encrypt_task = asyncio.create_task(self._send_section(await self._next_batch(section.length), section))
+                previous_section = section
                 section = await self._writer.memory.receive(
                     source, next_bytes, self._request.prefetch, step=self._chunk_bytes
                 )
-                await adding
+                await encrypt_task
+            # A buffer below the full size has one byte more than was announced (see `FileWriter.first_section`).
             if section.length == len(section.buffer):
                 raise FileChanged(f"{self._request.key!r} grew while it was read; nothing was stored, try again")
             check_size(self._request, self.size + section.length)
             if section.length:
-                await self._add_section(await self._next_batch(section.length), section)
+                await self._send_section(await self._next_batch(section.length), section)
         finally:
-            with previous, section:
-                if adding is not None:
-                    adding.cancel()  # its thread uses its section and the batch's memory until it finishes
-                    await finish_future(asyncio.gather(adding, return_exceptions=True))
+            # Leaving this block frees both sections. Wait for the task first, since its thread may still use one.
+            with previous_section, section:
+                if encrypt_task is not None:
+                    encrypt_task.cancel()
+                    await finish_future(asyncio.gather(encrypt_task, return_exceptions=True))
 
-    async def _add_section(self, batch: ChunkBatch, section: Section) -> None:
+    async def _send_section(self, batch: ChunkBatch, section: Section) -> None:
+        """Encrypt the chunks of `section` into `batch`, free the section, and start sending the batch."""
         try:
             with section:
-                for at in range(0, section.length, self._chunk_bytes):
-                    length = min(self._chunk_bytes, section.length - at)
-                    await self._add_chunk(batch, section.buffer[at:], length)
-            self._send()
+                for start in range(0, section.length, self._chunk_bytes):
+                    length = min(self._chunk_bytes, section.length - start)
+                    await self._add_chunk(batch, section.buffer[start:], length)
+            self._send_open_batch()
         finally:
-            self._drop_open_batch()  # now, because a stalled client would delay `abort`
+            # After an error, free the batch here. `abort` would do so too, but a stalled client can delay it.
+            self._drop_open_batch()
 
     def _drop_open_batch(self) -> None:
-        batch, self._open_batch = self._open_batch, None
+        batch = self._open_batch
+        self._open_batch = None
         if batch is not None:
             batch.unpin()
             batch.release()
@@ -276,9 +296,9 @@ class Upload:
         batch.reuse(encoding.reused)
 
         def seal_and_hash() -> None:
-            self._hash.update(content)
+            self._file_hash.update(content)
             if self._request.sent is not None:
-                self._batch_hash.update(content)
+                self._section_hash.update(content)
             batch.seal(buffer, length, self._epoch, self._progress, encoding)
 
         await finish_in_thread(seal_and_hash)
@@ -290,64 +310,70 @@ class Upload:
         It may have to wait for memory. This cannot deadlock: all earlier batches are already being sent, and they free
         their memory when they finish. Raises the error of an earlier batch if one has failed.
         """
-        if self._failure is not None:
-            raise self._failure
-        await self.counted.restore_quorum()  # now, while a draining node still runs
-        if sum(len(batch.refs) for batch in self._page) == PAGE_CHUNKS_MAX:
-            await self._refer()
-        starts = range(0, length, self._chunk_bytes)
-        batch_bytes = sum(sealed_size(min(self._chunk_bytes, length - at)) for at in starts)
-        with self._writer.chunks.lagging.waiting():
-            await self._memory.acquire(batch_bytes)
-        on_freed = partial(self._memory.release, batch_bytes)
+        if self._send_error is not None:
+            raise self._send_error
+        # If a holder of earlier chunks is leaving the cluster, replace its copies now, while it can still serve them.
+        await self.counted.restore_quorum()
+        chunks_in_page = sum(len(batch.refs) for batch in self._page_batches)
+        if chunks_in_page == PAGE_CHUNKS_MAX:
+            await self._start_refer()
+        chunk_lengths = (min(self._chunk_bytes, length - start) for start in range(0, length, self._chunk_bytes))
+        batch_bytes = sum(map(sealed_size, chunk_lengths))
+        with self._writer.chunks.lagging.waiting():  # uploads stop using a holder that causes too much of this waiting
+            await self._window_share.acquire(batch_bytes)
+        on_freed = partial(self._window_share.release, batch_bytes)
         self._open_batch = ChunkBatch(
-            self._writer, batch_bytes, self._needed, on_freed, self._in_flight, copies=self._copies
+            self._writer, batch_bytes, self._write_quorum, on_freed, self._in_flight, copies=self._copies
         )
         return self._open_batch
 
-    def _send(self) -> None:
-        batch, self._open_batch = self._open_batch, None
+    def _send_open_batch(self) -> None:
+        batch = self._open_batch
+        self._open_batch = None
         assert batch is not None
-        self._page.append(batch)
+        self._page_batches.append(batch)
         self._unreferenced.append(batch)
         self._uncounted.add(batch)
-        sending = batch.send()
-        self._sending.add(sending)
-        sending.add_done_callback(lambda _: self._on_sent(sending, batch))
+        task = batch.send()
+        self._send_tasks.add(task)
+        task.add_done_callback(lambda _: self._on_sent(task, batch))
         batch.release()
         if self._request.sent is not None:
             length = sum(ref.length for ref in batch.refs)
-            self._request.sent(SentSection(self.size - length, length, self._batch_hash.digest(), self._epoch, batch))
-            self._batch_hash.reset()
+            self._request.sent(SentSection(self.size - length, length, self._section_hash.digest(), self._epoch, batch))
+            self._section_hash.reset()
 
-    def _on_sent(self, sending: asyncio.Task[None], batch: ChunkBatch) -> None:
-        self._sending.discard(sending)
-        self._failure = self._failure or next(iter(batch.errors().values()), None)
-        self._count(batch)
+    def _on_sent(self, task: asyncio.Task[None], batch: ChunkBatch) -> None:
+        self._send_tasks.discard(task)
+        if self._send_error is None:
+            self._send_error = next(iter(batch.errors().values()), None)
+        self._record_holders(batch)
 
-    def _count(self, batch: ChunkBatch) -> None:
+    def _record_holders(self, batch: ChunkBatch) -> None:
         """Record the holders of a batch once: when its sends have ended, or earlier if its page is complete."""
         if batch in self._uncounted:
             self._uncounted.remove(batch)
             self.counted.add(batch.counted_placements())
 
-    async def _refer(self) -> None:
+    async def _start_refer(self) -> None:
         """Start a task that records the current, full manifest page in the log once its chunks are durable.
 
         Waits for the previous page first, so only one such task runs at a time.
         """
-        page, self._page = self._page, []
-        if self._referring is not None:
-            await self._referring
-        self._pages += 1
-        self._referring = asyncio.create_task(self._refer_page(page, self._pages), name=f"refer-{self._pages}")
+        batches = self._page_batches
+        self._page_batches = []
+        if self._refer_task is not None:
+            await self._refer_task
+        self._page_count += 1
+        number = self._page_count
+        self._refer_task = asyncio.create_task(self._refer_page(batches, number), name=f"refer-{number}")
 
     async def _refer_page(self, batches: Sequence[ChunkBatch], number: int) -> None:
         page = await self._durable_page(batches, number)
-        self._referred = True
-        id_ = self._request.version_id.digest
-        self._writer.chunks.pins.pin_upload(self, id_)
-        command = Refer(self._writer.command_id(), id_, page, _as_of(batches), self._copies)
+        self._has_proposed_refer = True
+        upload_id = self._request.version_id.digest
+        self._writer.chunks.pins.pin_upload(self, upload_id)  # shows that the upload's pages are still needed
+        command = Refer(self._writer.command_id(), upload_id, page, _as_of(batches), self._copies)
         await self._writer.commit_references(command, lambda: self._recount(batches))
         self._unpin(batches)
 
@@ -357,7 +383,7 @@ class Upload:
         self._unreferenced = [batch for batch in self._unreferenced if batch not in batches]
 
     def finish(self) -> None:
-        """Unpin the remaining chunks. Call this after the version has been committed."""
+        """End the upload's own protection of its chunks (their pins). Call this after the version was committed."""
         self._unpin(self._unreferenced)
         self._writer.chunks.pins.unpin(self)
         if self._encoder is not None:
@@ -368,37 +394,37 @@ class Upload:
 
         The page is never empty. Raises NotEnoughCopies if a chunk cannot reach its quorum.
         """
-        if self._referring is not None:
-            await self._referring
-        self._pages += 1
-        return await self._durable_page(self._page, self._pages)
+        if self._refer_task is not None:
+            await self._refer_task
+        self._page_count += 1
+        return await self._durable_page(self._page_batches, self._page_count)
 
     async def _durable_page(self, batches: Sequence[ChunkBatch], number: int) -> ManifestPage:
+        """Wait until the chunks of `batches` have their write quorum, and return the manifest page that lists them."""
         await asyncio.gather(*(batch.wait_durable() for batch in batches))
         for batch in batches:
             self.stats.add(len(batch.refs), batch.counted_placements())
-            self._count(batch)
+            self._record_holders(batch)
         refs = [ref for batch in batches for ref in batch.refs]
         return await asyncio.to_thread(self._writer.seal_page, refs, number, self._request, self._epoch)
 
     @property
     def as_of(self) -> int:
-        """The log index as of which the copies of the last manifest page's chunks were confirmed (see
-        `gc_fence.py`).
-        """
-        return _as_of(self._page)
+        """The log index as of which the copies of the last page's chunks were confirmed (`chunks/gc_fence.py`)."""
+        return _as_of(self._page_batches)
 
     async def recount_last_page(self) -> int:
         """Restore the write quorum of the last manifest page's chunks, after garbage collection interfered with them.
 
         Returns the log index as of which the copies were confirmed.
         """
-        return await self._recount(self._page)
+        return await self._recount(self._page_batches)
 
     async def _recount(self, batches: Sequence[ChunkBatch]) -> int:
-        refs = (needed for batch in batches for ref in batch.refs for needed in ref.needed)
-        addresses = list(dict.fromkeys(Address(ref.address) for ref in refs))
-        self.stats.copies = min(self.stats.copies, self._needed)  # the other copies may have been deleted
+        refs = (ref for batch in batches for ref in batch.refs)
+        refs_with_bases = (each for ref in refs for each in ref.needed)  # a delta is unreadable without its bases
+        addresses = list(dict.fromkeys(Address(ref.address) for ref in refs_with_bases))
+        self.stats.copies = min(self.stats.copies, self._write_quorum)  # the other copies may have been deleted
         return await self.counted.recount(addresses)
 
     async def abort(self, error: BaseException) -> None:
@@ -407,24 +433,25 @@ class Upload:
         Chunks that were already sent are deleted in the background, so that the caller can report the error
         immediately.
         """
-        tasks = [task for task in (*self._sending, self._referring) if task is not None]
+        tasks = [task for task in (*self._send_tasks, self._refer_task) if task is not None]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         self._drop_open_batch()
         chunks = {address: size for batch in self._unreferenced for address, size in batch.sizes().items()}
         self.finish()
-        self._writer.leftovers.failed(chunks, error, self._request.version_id if self._referred else None)
+        recorded = self._request.version_id if self._has_proposed_refer else None
+        self._writer.leftovers.failed(chunks, error, recorded)
 
 
 def _as_of(batches: Sequence[ChunkBatch]) -> int:
     return min(batch.as_of for batch in batches)
 
 
+# The largest chunk must fit into the window of one upload, and that window into the window of all uploads.
 assert SEALED_BYTES_MAX <= UPLOAD_WINDOW_BYTES <= UPLOADS_WINDOW_BYTES
 
-
-# Retries of a command that references chunks. Each one means that another log entry condemned one of the chunks.
+# How often a command is retried after garbage collection has marked one of its chunks for deletion ("condemned" it).
 REFERENCE_RETRIES_MAX = 3
 
 
@@ -459,13 +486,19 @@ class FileWriter:
         - `admit` decides the attributes, modes and locks of new versions.
         - `members_applied()` returns once the layout of `chunks` reflects every log entry that this node has applied.
         """
-        self._admit, self.members_applied = admit, members_applied
-        self.leftovers, self.compression = leftovers, compression
-        self._context, self._secrets, self._durable_copies = context, secrets, durable_copies
-        self.consensus, self.chunks, self.chunk_bytes = context.consensus, chunks, chunk_bytes
-        self.windows = windows or WindowSizes()
-        self.window = Budget(self.windows.uploads)  # memory for the chunks of all uploads together
-        self.memory = ClientMemory(UPLOADS_HELD_BYTES, UPLOADS_WORKING_BYTES, spool_directory)  # for their content
+        self._context = context
+        self._secrets = secrets
+        self._durable_copies = durable_copies
+        self._admit = admit
+        self.consensus = context.consensus
+        self.chunks = chunks
+        self.chunk_bytes = chunk_bytes
+        self.leftovers = leftovers
+        self.compression = compression
+        self.members_applied = members_applied
+        self.windows = windows or WindowSizes()  # the size limits: `upload` for one upload, `uploads` for all
+        self.window = Budget(self.windows.uploads)  # memory for the encrypted chunks of all uploads together
+        self.memory = ClientMemory(UPLOADS_HELD_BYTES, UPLOADS_WORKING_BYTES, spool_directory)  # for their sections
         self.background: set[asyncio.Task[None]] = set()
 
     async def store(self, request: UploadRequest, source: ByteSource, progress: Progress) -> FileStored:
@@ -488,27 +521,33 @@ class FileWriter:
         epoch = self.epoch
         with await self.first_section(request, source, chunk_bytes) as first:
             length = first.length
-            if length > INLINE_BYTES_MAX or length == len(first.buffer) or not self.may_inline(request, length):
+            is_whole_file = length < len(first.buffer)
+            is_inline = is_whole_file and length <= INLINE_BYTES_MAX and self.may_inline(request, length)
+            if not is_inline:
                 return await self._store_chunks(request, first, source, progress, epoch, chunk_bytes)
             content = bytes(first.buffer[:length])
         check_size(request, length)
-        progress(length, frozenset(), 0)
+        progress(length, frozenset(), 0)  # an inline file has no chunks, and therefore no holders to report
         async with self.admit([replace(request, size=length)]) as (admitted,):
             head = Head(chunk_bytes, length, blake3(content).digest(), content, admitted.attributes())
-            return await self._commit(admitted, epoch, head, [], 0, None)
+            return await self._commit(admitted, epoch, head, pages=[], page_count=0, upload=None)
 
     async def first_section(self, request: UploadRequest, source: ByteSource, chunk_bytes: int) -> Section:
-        """Read the first section of an upload. The buffer of a small file has one more byte, to show that it grew."""
+        """Read the first section of an upload.
+
+        A small file gets a buffer of its announced size plus one byte. If that byte is filled, the file has grown.
+        """
         size = self.section_bytes(chunk_bytes, 0)
         if request.size >= 0:
             size = min(size, request.size + 1)
         return await self.memory.receive(source, size, request.prefetch, step=chunk_bytes)
 
     def section_bytes(self, chunk_bytes: int, offset: int) -> int:
-        """Return how many bytes of a file, from `offset` on, make one batch. A batch ends with its manifest page."""
-        chunks = min(BATCH_BYTES, self.windows.upload // 3) // sealed_size(chunk_bytes)
-        left_in_page = PAGE_CHUNKS_MAX - offset // chunk_bytes % PAGE_CHUNKS_MAX
-        return chunk_bytes * max(1, min(chunks, left_in_page))
+        """Return the full size of the section that starts at `offset`. A section never spans two manifest pages."""
+        chunks_per_batch = min(BATCH_BYTES, self.windows.upload // 3) // sealed_size(chunk_bytes)
+        chunk_index = offset // chunk_bytes
+        chunks_left_in_page = PAGE_CHUNKS_MAX - chunk_index % PAGE_CHUNKS_MAX
+        return chunk_bytes * max(1, min(chunks_per_batch, chunks_left_in_page))
 
     async def _store_chunks(
         self,
@@ -519,6 +558,7 @@ class FileWriter:
         epoch: int,
         chunk_bytes: int,
     ) -> FileStored:
+        """Store a file that is not inline, of which the `first` section was already read."""
         copies = await self.chunks.target_copies.for_keys([request.key])
         encoder = None
         if self.compression is not None:
@@ -538,7 +578,7 @@ class FileWriter:
         return stored
 
     def admit(self, requests: Sequence[UploadRequest]) -> Admitted:
-        """Yield the requests that the block must commit. Call this with their real sizes, once they have arrived."""
+        """Return the `Admitted` context in which to commit `requests`. Call this once their real sizes are known."""
         return self._admit(requests) if self._admit else contextlib.nullcontext(requests)
 
     def chunk_size_for(self, size: int) -> int:
@@ -548,7 +588,9 @@ class FileWriter:
         This does not apply if the configured chunk size is below the default: the user then wants small chunks.
         """
         chunk_bytes = self.chunk_bytes()
-        return CHUNK_BYTES_MAX if CHUNK_BYTES_DEFAULT <= chunk_bytes < size <= CHUNK_BYTES_MAX else chunk_bytes
+        if chunk_bytes >= CHUNK_BYTES_DEFAULT and chunk_bytes < size <= CHUNK_BYTES_MAX:
+            return CHUNK_BYTES_MAX
+        return chunk_bytes
 
     def may_inline(self, request: UploadRequest, length: int) -> bool:
         """Return whether a small file of `length` bytes may be stored inline in the log instead of as a chunk.
@@ -559,9 +601,10 @@ class FileWriter:
         """
         if request.min_copies <= self.log_copies:
             return True
-        if not length:
-            self.chunks.check_enough_nodes(request.min_copies)
-        return not length
+        if length:
+            return False
+        self.chunks.check_enough_nodes(request.min_copies)
+        return True
 
     async def _commit(
         self,
@@ -572,6 +615,7 @@ class FileWriter:
         page_count: int,
         upload: Upload | None,
     ) -> FileStored:
+        """Commit the version. `pages` are those that are not in the log yet. `upload` is None for an inline file."""
         if request.confirm is not None:
             await request.confirm(head.content_hash)
         as_of = upload.as_of if upload else self.chunks.fence.newest
@@ -620,7 +664,8 @@ class FileWriter:
             wall_ms=int(self._context.clock.wall() * 1000),
             expects=request.expects,
         )
-        if (lock := request.lock) is None:
+        lock = request.lock
+        if lock is None:
             return commit
         fields = msgspec.structs.asdict(commit)
         return CommitLocked(**fields, lock_mode=lock.mode, until_ms=lock.until_ms, hold=lock.hold)
@@ -653,8 +698,10 @@ class FileWriter:
             except OutcomeUnknown:
                 raise
             except DfsError as error:
-                if isinstance(command, Commit | KeepSnapshot) and (outcome := await self._settle(command, error)):
-                    return outcome
+                if isinstance(command, Commit | KeepSnapshot):
+                    outcome = await self._settle(command, error)
+                    if outcome is not None:
+                        return outcome
                 raise error from refused
 
     async def _retry_commit(self, command: ReferencingCommand, recount: Callable[[], Awaitable[int]]) -> Outcome:
@@ -700,6 +747,7 @@ class FileWriter:
         if page.is_compressed:
             sizes = [sealed_size(ref.stored_length) for ref in (*refs, *page.bases)]
             return ManifestPage.with_sizes(number, addresses, sizes, encrypted)
+        # Without compression, all chunks except the last have the same size, so two sizes describe the page.
         return ManifestPage(number, addresses, sealed_size(refs[0].length), sealed_size(refs[-1].length), encrypted)
 
     def seal_part(self, plain: bytes, key: str, version_id: VersionId, part: int, epoch: int) -> bytes:
@@ -755,7 +803,9 @@ class FileWriter:
         This is `request.min_copies` if it is set, and otherwise the default quorum for a target of `copies` copies (0
         means the cluster's setting).
         """
-        return (request.min_copies if request is not None else 0) or self._durable_copies(copies)
+        if request is not None and request.min_copies:
+            return request.min_copies
+        return self._durable_copies(copies)
 
 
 def refusal_error(outcome: Outcome) -> Refused:
@@ -763,4 +813,6 @@ def refusal_error(outcome: Outcome) -> Refused:
     if outcome.reason in CONDEMNED_REASONS:
         addresses = [address.hex() for address in split_addresses(outcome.addresses)]
         return ChunksCondemned(outcome.reason, outcome.text, addresses)
-    return VersionChanged(outcome.text) if outcome.reason == "changed" else Refused(outcome.reason, outcome.text)
+    if outcome.reason == "changed":
+        return VersionChanged(outcome.text)
+    return Refused(outcome.reason, outcome.text)
