@@ -49,8 +49,8 @@ class ArrayPlacement:
     def __init__(self, made: Layout) -> None:
         candidates = _plan(made).candidates
         self.nodes = [candidate.node for candidate in candidates]
-        self._hashed = np.array([candidate.hashed for candidate in candidates], dtype=np.uint64)
-        self._rarity = np.array([candidate.rarity / 2**64 for candidate in candidates])
+        self._id_prefixes = np.array([candidate.id_prefix for candidate in candidates], dtype=np.uint64)
+        self._inverse_weights = np.array([candidate.inverse_weight / 2**64 for candidate in candidates])
 
     def holders(self, seeds: np.ndarray) -> np.ndarray:
         """Return one row per address with the indexes of its holders in `nodes`, unordered.
@@ -58,7 +58,7 @@ class ArrayPlacement:
         `seeds` has the group or the first 8 bytes of each address as an integer.
         """
         scores = np.empty((len(seeds), len(self.nodes)))
-        for place, (hashed, rarity) in enumerate(zip(self._hashed, self._rarity, strict=True)):
+        for place, (hashed, rarity) in enumerate(zip(self._id_prefixes, self._inverse_weights, strict=True)):
             mixed = seeds ^ hashed
             mixed = (mixed ^ (mixed >> _S33)) * _C1
             mixed = (mixed ^ (mixed >> _S33)) * _C2

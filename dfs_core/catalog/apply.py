@@ -5,6 +5,9 @@ log). A new command is either executed, or refused with a reason and without any
 its id. If that id already has an outcome, the outcome is returned and nothing is executed. A command that is proposed
 twice, by a retrying client or by two leaders, is therefore applied only once.
 
+`Applier.apply` splits the entries into transactions, `_apply_entry` decodes each entry, and `_execute` calls the
+function that `_HANDLERS` names for each command.
+
 **Determinism.** An outcome depends only on the rows and on the entry's index and log time: no clock, no randomness, no
 hash order, no floats, no locale, and nothing that differs between releases of Python or SQLite. An outcome must not
 depend on how entries are grouped into transactions either. docs/internals/catalog.md lists the rules.
@@ -43,8 +46,6 @@ from dfs_core.catalog import (
     head_migration,
     size_index,
 )
-from dfs_core.catalog import apply_cluster as apply_objects
-from dfs_core.catalog import apply_cluster as apply_recovery
 from dfs_core.catalog.apply_context import VOID, ApplyContext, ApplyResult, Change, KeyChanged, Outcomes
 from dfs_core.catalog.query import count_deleted_versions, counter
 from dfs_core.catalog.reference_changes import ReferenceJournal
@@ -127,15 +128,18 @@ from dfs_core.model.space.quotas import Quotas
 
 __all__ = ["Applier", "ApplyResult", "LogMoment"]
 
-ELAPSED_MS_MAX = 60_000
-CONDEMNED_REASONS = ("condemned", "stale")
+ELAPSED_MS_MAX = 60_000  # the most that one entry can advance log time
+CONDEMNED_REASONS = ("condemned", "stale")  # of refusals because garbage collection may have deleted a chunk
 COMPARED_EVERY = 1024  # nodes compare their digests at multiples of this log index
 SHORT_BYTES = 64 * 1024  # entries up to this total size are applied within a few milliseconds
-DIGESTS_KEPT = 256
+DIGESTS_KEPT = 256  # `digest_at` knows the digests after this many transactions
 CACHE_BYTES = 8 * MIB  # SQLite's page cache; eight times as much is not measurably faster
-_SLOW_TAGS = (b"set_quota", b"track_link")  # these commands may read a large folder; a false match only costs a thread
+_ONLY_ROW = 1  # the primary key in a table that has a single row
+# The commands that may read a large folder. `is_short` searches the encoded entries for these names, and a false match
+# only means that a thread applies the entries.
+_SLOW_TAGS = (b"set_quota", b"track_link")
 
-# For each reason of a refusal whose text may contain a key
+# The text of a refusal may contain a key. `forget_refused_keys` replaces it with one of these, chosen by the reason.
 _TEXTS_WITHOUT_KEY = {
     "missing": "it does not exist",
     "locked": "the version is locked",
@@ -158,20 +162,20 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     Expire: apply_files.expire,
     Condemn: apply_gc.condemn,
     Forget: apply_gc.forget,
-    SecretEpoch: apply_recovery.secret_epoch,
-    ConfirmSheet: apply_recovery.confirm_sheet,
-    KeepSnapshot: apply_recovery.keep_snapshot,
-    DropSnapshot: apply_recovery.drop_snapshot,
-    RecordReceipt: apply_recovery.record_receipt,
+    SecretEpoch: apply_cluster.secret_epoch,
+    ConfirmSheet: apply_cluster.confirm_sheet,
+    KeepSnapshot: apply_cluster.keep_snapshot,
+    DropSnapshot: apply_cluster.drop_snapshot,
+    RecordReceipt: apply_cluster.record_receipt,
     BeginGeneration: apply_gc.begin_generation,
     LiftHold: apply_gc.lift_hold,
     RaiseLevel: apply_cluster.raise_level,
     PlaceOnVaults: apply_cluster.place_on_vaults,
     PlaceGroups: apply_cluster.place_groups,
     SetPresence: apply_cluster.set_presence,
-    GrantAccess: apply_objects.grant_access,
-    RevokeAccess: apply_objects.revoke_access,
-    EndVersion: apply_objects.end_one_version,
+    GrantAccess: apply_cluster.grant_access,
+    RevokeAccess: apply_cluster.revoke_access,
+    EndVersion: apply_cluster.end_one_version,
     MarkRemoved: apply_object_lock.mark_removed,
     LockVersion: apply_object_lock.lock_version,
     SetCopies: folder_target_copies.set_copies,
@@ -218,32 +222,34 @@ class Applier:
     - `horizon`: the log index up to which deletion records have been dropped.
     - `chooses_copies`: whether any folder has its own number of copies.
     - `quotas`: the quota and the use of each folder that has one.
-    - `deleted_versions`: as in `CatalogReader`.
+    - `deleted_versions`: how many versions and tombstones have ever been purged or have expired.
 
-    These are the newest entries of their kind since the catalog was opened, and are set before the transaction commits:
+    These attributes name the newest log entry of a kind since the catalog was opened. They are set before the
+    transaction commits. The first two tell the node up to which entry its files may contain the names of purged files.
 
-    - `last_purge`: it has purged a file, or is the end of an installed snapshot that may have skipped a purge.
-    - `last_miss`: it was refused because the file that it names does not exist, which a purge may have caused.
-    - `last_revert`: the index of one that has made an earlier version current again, or else of the last one that this
-      applier has not applied itself.
+    - `last_purge`: an entry that has purged a file. The end of an installed snapshot counts if it may hide a purge.
+    - `last_miss`: an entry that was refused because its file does not exist, which a purge may have caused.
+    - `last_revert`: the index of an entry that has made an earlier version current again. Entries that were applied
+      before the catalog was opened, or that came in a snapshot, count too, because their effects are unknown.
     """
 
     def __init__(self, path: Path | str) -> None:
         """Open or create the catalog at `path`. Raises StoreError if it is unusable."""
         self._path = Path(path)
-        self._applying, self._touched_lock = threading.Lock(), threading.Lock()
-        self._touched: set[int] = set()
+        self._write_lock = threading.Lock()  # guards the connection
+        self._touched_lock = threading.Lock()
+        self._touched: set[int] = set()  # the partitions for `take_touched`
         self.reference_journal = ReferenceJournal()
         self._digests: dict[int, bytes] = {}
-        self._wal_pages = 0
+        self._wal_pages = 0  # the size of SQLite's write-ahead log
         self.last_purge = LogMoment()
         self.last_miss = LogMoment()
         self.keeps_wal_short = False  # set while the disk is nearly full
-        self._results: list[ApplyResult] = []  # not returned yet
+        self._results: list[ApplyResult] = []  # of committed transactions, until `apply` returns them
         self.last_compared = (0, b"")  # the newest (index, digest) at a multiple of COMPARED_EVERY
         connection = open_catalog_for_writing(self._path, durable=False)
         self._connection = ReconnectingWriter(connection, self._path, durable=False, configure=self._configure)
-        self.unused_space = UnusedSpace(self._connection, self._applying)
+        self.unused_space = UnusedSpace(self._connection, self._write_lock)
         self._reload()
         self.durable_index = self.applied_index  # opening the file has fsynced its content
         self.last_revert = self.applied_index
@@ -265,8 +271,9 @@ class Applier:
             self._outcomes = Outcomes(self._rows)
             self._unindexed = content_token_index.UnindexedVersions(self._rows)
             self.deleted_versions = count_deleted_versions(self._connection)
-        self._has_migrated = False  # not checked yet
-        self._cluster_exists = False  # not checked yet; once true, it stays true
+        # These two cache facts that stay true once they are true. False means that they must be checked again.
+        self._has_migrated = False
+        self._cluster_exists = False
         self._publish_state()
 
     def _open_sizes(self) -> size_index.SizeIndex | None:
@@ -276,16 +283,20 @@ class Applier:
         return size_index.SizeIndex(self._rows)
 
     def _publish_state(self) -> None:
+        """Copy the committed state to the attributes that other threads read."""
         # Set these before `applied_index`: a reader that sees the new index must also see its deletion records.
-        self.condemned_at, self.horizon = self._rows.counter("condemned_at"), self._rows.counter("horizon")
+        self.condemned_at = self._rows.counter("condemned_at")
+        self.horizon = self._rows.counter("horizon")
         self.chooses_copies = self._rows.counter("folder_copies") + self._rows.counter("chunk_copies") > 0
         self.quotas: Quotas = self._rows.quotas.copy()
-        self.applied_index, self.applied_term = self._rows.applied_index, self._rows.applied_term
+        self.applied_index = self._rows.applied_index
+        self.applied_term = self._rows.applied_term
         self.digest = self._rows.digest
         self._digests[self.applied_index] = self.digest
         while len(self._digests) > DIGESTS_KEPT:
-            del self._digests[next(iter(self._digests))]
-        if not self.applied_index % COMPARED_EVERY:
+            oldest_index = next(iter(self._digests))
+            del self._digests[oldest_index]
+        if self.applied_index % COMPARED_EVERY == 0:
             self.last_compared = (self.applied_index, self.digest)
         with self._touched_lock:
             self._touched |= self._references.touched
@@ -298,9 +309,10 @@ class Applier:
 
     @property
     def collected_ms(self) -> int:
-        """A log time such that no chunk which has lost its last reference later has been condemned.
+        """The log time that garbage collection has reached.
 
-        It advances before the transaction commits, so it is valid for anything that was read earlier.
+        A chunk that lost its last reference after this time has not been marked for deletion. The value advances
+        before the transaction commits, so it is never older than the rows that a reader has seen.
         """
         return self._references.collected_ms
 
@@ -309,8 +321,10 @@ class Applier:
 
         Returns None unless a recent transaction ended at exactly that entry.
         """
-        compared, digest = self.last_compared
-        return digest if compared == index and digest else self._digests.get(index)
+        compared_index, digest = self.last_compared
+        if compared_index == index and digest:
+            return digest
+        return self._digests.get(index)
 
     def take_touched(self) -> set[int]:
         """Return the partitions whose chunk references changed since the last call, or since the catalog was opened.
@@ -318,26 +332,28 @@ class Applier:
         Changes made before a restart are not included, so the caller must begin with all partitions.
         """
         with self._touched_lock:
-            touched, self._touched = self._touched, set()
+            touched = self._touched
+            self._touched = set()
         return touched
 
     def wait_for_transaction(self) -> None:
-        """Wait until the transaction in progress, if any, has ended and is in `reference_journal`."""
-        with self._applying:
+        """Wait until any transaction in progress has ended, and `reference_journal` has its changes of references."""
+        with self._write_lock:
             pass
 
-    def _on_wal_commit(self, _: object, __: str, pages: int) -> int:
+    def _on_wal_commit(self, _connection: object, _database: str, pages: int) -> int:
         self._wal_pages = pages
-        return 0
+        return apsw.SQLITE_OK
 
     def is_short(self, entries: Sequence[LogEntry]) -> bool:
         """Return whether applying `entries` will be quick.
 
-        It is quick if they are small, no other thread is applying entries, and no checkpoint or count is due.
+        It is quick if they are small, no other thread is applying entries, no checkpoint is due, and the index of
+        sizes (`size_index.py`) is up to date.
         """
         return (
             not self._is_checkpoint_due
-            and not self._applying.locked()
+            and not self._write_lock.locked()
             and not (self._sizes and self._sizes.is_behind)
             and sum(entry.size_bytes for entry in entries) <= SHORT_BYTES
             and not any(tag in entry.data for entry in entries for tag in _SLOW_TAGS)
@@ -349,7 +365,7 @@ class Applier:
 
     def checkpoint(self) -> None:
         """Copy the write-ahead log into the database file, as far as readers and the free disk space allow."""
-        with self._applying:
+        with self._write_lock:
             self._checkpoint()
 
     def _checkpoint(self) -> None:
@@ -363,8 +379,11 @@ class Applier:
         return not self._has_migrated and self._rows.counter("level") >= LEVEL_HEAD_ROWID
 
     def migrate_some(self) -> None:
-        """Take the next step of `head_migration`. Raises StoreError, and changes nothing, if it cannot be written."""
-        with self._applying, translate_errors(self._path):
+        """Move some rows to the new layout of the table `head` (`head_migration.py`).
+
+        Raises StoreError, and changes nothing, if the catalog cannot be written.
+        """
+        with self._write_lock, translate_errors(self._path):
             if not self.is_migrating:  # the caller may have seen the level of a transaction that was rolled back
                 return
             if not head_migration.is_running(self._connection):
@@ -377,7 +396,7 @@ class Applier:
 
     def forget_refused_keys(self, index: int) -> None:
         """Remove the keys from the texts of the refusals up to log entry `index`. The digest omits these texts."""
-        with self._applying, translate_errors(self._path), transaction(self._connection):
+        with self._write_lock, translate_errors(self._path), transaction(self._connection):
             for reason, text in _TEXTS_WITHOUT_KEY.items():
                 self._connection.execute(
                     "UPDATE outcome SET text = ? WHERE reason = ? AND revision <= ?", (text, reason, index)
@@ -385,7 +404,7 @@ class Applier:
 
     def page_usage(self) -> PageUsage:
         """Return how the catalog uses its pages."""
-        with self._applying, translate_errors(self._path), translate_os_errors(self._path):
+        with self._write_lock, translate_errors(self._path), translate_os_errors(self._path):
             return page_usage(self._connection, self._path)
 
     def apply(self, entries: Sequence[LogEntry]) -> list[ApplyResult]:
@@ -399,63 +418,74 @@ class Applier:
         transaction raises, the results of the earlier ones are returned by the next call.
         """
         while entries:
-            count = COMPARED_EVERY - (entries[0].index - 1) % COMPARED_EVERY
-            run, entries = (entries, ()) if len(entries) <= count else (entries[:count], entries[count:])
-            self._apply_in_owned_space(run)
-        results, self._results = self._results, []
+            # The run ends at the next multiple of COMPARED_EVERY, or with the last entry.
+            run_length = COMPARED_EVERY - (entries[0].index - 1) % COMPARED_EVERY
+            self._apply_even_if_disk_full(entries[:run_length])
+            entries = entries[run_length:]
+        results = self._results
+        self._results = []
         return results
 
-    def _apply_in_owned_space(self, entries: Sequence[LogEntry]) -> None:
-        """Apply `entries`. If the disk is full, overwrite the write-ahead log, with one entry at a time."""
+    def _apply_even_if_disk_full(self, entries: Sequence[LogEntry]) -> None:
+        """Apply `entries`. If the disk is full, apply them one by one, each reusing the write-ahead log's space."""
         try:
             self._results += self._apply_run(entries)
         except StoreFull:
             for entry in entries:
-                with self._applying:
+                with self._write_lock:
                     self.unused_space.restart_wal()
                 self._results += self._apply_run([entry])
 
     def _apply_run(self, entries: Sequence[LogEntry]) -> list[ApplyResult]:
+        """Apply `entries` in one transaction, and then publish the new state."""
         results: list[ApplyResult] = []
-        with self._applying:
+        with self._write_lock:
             if self._is_checkpoint_due:
                 self._checkpoint()
             self.reference_journal.begin(self._connection)
-            self._apply_in_run(entries, results)
+            self._commit_run(entries, results)
             self.reference_journal.commit(self._rows.applied_index)
         self._publish_state()
         return results
 
-    def _apply_in_run(self, entries: Sequence[LogEntry], results: list[ApplyResult]) -> None:
-        with self._run():
-            index, term = self.applied_index, self.applied_term
+    def _commit_run(self, entries: Sequence[LogEntry], results: list[ApplyResult]) -> None:
+        """Execute and commit the transaction of a run, and append the outcomes to `results`."""
+        with self._transaction():
+            index = self.applied_index
+            term = self.applied_term
             deleted = self.deleted_versions
             unused_numbers = self._unused_numbers()
             for entry in entries:
                 if entry.index <= index:
-                    self._check_known(entry)
+                    self._check_same_term(entry)
                     continue
                 if entry.index != index + 1:
                     raise ValueError(f"internal error: log entry {entry.index} does not follow entry {index}")
-                index, term = entry.index, entry.term
+                index = entry.index
+                term = entry.term
                 self._apply_entry(entry, results)
             if index != self.applied_index:
-                self._references.flush()
-                self._rows.finish(index, term)
-                self._sizes = self._sizes or self._open_sizes()
-                if self._sizes:
-                    self._sizes.finish()
-                self._unindexed.index_if_batch_full()
-            if self._unused_numbers() != unused_numbers:  # spares uploads the query
+                self._finish_run(index, term)
+            if self._unused_numbers() != unused_numbers:  # an upload does not change this, and so needs no query
                 deleted = count_deleted_versions(self._connection)
         self.deleted_versions = deleted
+
+    def _finish_run(self, index: int, term: int) -> None:
+        """Write the changes that the run has collected in memory, and the position of its last entry."""
+        self._references.flush()
+        self._rows.finish(index, term)
+        self._sizes = self._sizes or self._open_sizes()  # the run may have raised the feature level
+        if self._sizes:
+            self._sizes.finish()
+        self._unindexed.index_if_batch_full()
 
     def _unused_numbers(self) -> int:
         """Return how many version numbers were skipped, or belong to deleted versions."""
         return self._rows.counter("version") - self._rows.counter("versions")
 
     @contextmanager
-    def _run(self) -> Iterator[None]:
+    def _transaction(self) -> Iterator[None]:
+        """Run the block in a transaction. A rollback also discards the changes of the in-memory state."""
         try:
             with translate_errors(self._path), transaction(self._connection):
                 yield
@@ -463,7 +493,8 @@ class Applier:
             self._reload()
             raise
 
-    def _check_known(self, entry: LogEntry) -> None:
+    def _check_same_term(self, entry: LogEntry) -> None:
+        """Raise CatalogHalted if `entry` repeats the last applied entry, but with another term."""
         if entry.index == self.applied_index and entry.term != self.applied_term:
             raise CatalogHalted(
                 entry.index,
@@ -474,7 +505,7 @@ class Applier:
         if entry.kind == NOOP:
             return
         if entry.kind == CONFIGURATION:  # stored so that a snapshot contains the voters
-            self._rows.put(VOTING, (1, entry.data, entry.index))
+            self._rows.put(VOTING, (_ONLY_ROW, entry.data, entry.index))
             return
         if entry.kind != COMMAND:
             raise CatalogHalted(entry.index, f"unknown entry kind {entry.kind}")
@@ -483,7 +514,8 @@ class Applier:
             commands = [decode_command(data) for data in batch.commands]
         except RemoteProtocolError as error:
             raise CatalogHalted(entry.index, str(error)) from error
-        log_ms = self._rows.count("log_ms", min(max(batch.elapsed_ms, 0), ELAPSED_MS_MAX))
+        elapsed_ms = min(max(batch.elapsed_ms, 0), ELAPSED_MS_MAX)
+        log_ms = self._rows.count("log_ms", elapsed_ms)
         for command in commands:
             context = ApplyContext(self._rows, self._references, self._outcomes, entry.index, log_ms, [], self._sizes)
             outcome = self._outcomes.find(command.id)
@@ -510,26 +542,29 @@ class Applier:
         """
         if isinstance(command, Commit) and not outcome.reason:
             return command.id != command.version_id
-        return not (isinstance(command, Commit | Refer) and outcome.reason in CONDEMNED_REASONS)
+        will_be_retried = isinstance(command, Commit | Refer) and outcome.reason in CONDEMNED_REASONS
+        return not will_be_retried
 
     def _execute(self, context: ApplyContext, command: AnyCommand) -> Outcome:
+        """Execute a new command, and turn a refusal into its outcome."""
         if isinstance(command, Tick):
             return context.applied()
         if isinstance(command, Settle):
             return self._settle(context, command)
-        writes = self._rows.writes
+        writes_before = self._rows.writes
         try:
             if not self._cluster_exists and not isinstance(command, FoundCluster):
-                self._cluster_exists = self._rows.get(CLUSTER, 1) is not None
+                self._cluster_exists = self._rows.get(CLUSTER, _ONLY_ROW) is not None
                 if not self._cluster_exists:
                     raise Refused("unfounded", "the cluster has not been created yet")
             return _HANDLERS[type(command)](context, command)
         except Refused as refused:
-            assert self._rows.writes == writes and not context.changes, (
+            assert self._rows.writes == writes_before and not context.changes, (
                 "internal error: a refused command changed the catalog"
             )
-            addresses = refused.addresses if isinstance(refused, ChunksCondemned) else []
-            return Outcome(refused.reason, str(refused), 0, context.index, bytes.fromhex("".join(addresses)))
+            hex_addresses = refused.addresses if isinstance(refused, ChunksCondemned) else []
+            addresses = bytes.fromhex("".join(hex_addresses))
+            return Outcome(refused.reason, str(refused), revision=context.index, addresses=addresses)
 
     def _settle(self, context: ApplyContext, command: Settle) -> Outcome:
         """Return the outcome of the command whose id is `command.target`.
@@ -545,7 +580,7 @@ class Applier:
 
     def make_durable(self) -> int:
         """Fsync the applied state, and return the log index up to which it is durable. Does not wait for readers."""
-        with self._applying:
+        with self._write_lock:
             index = self.applied_index
         fsync_committed(self._path)  # without the lock, so that applying can continue
         self.durable_index = max(self.durable_index, index)
@@ -561,13 +596,13 @@ class Applier:
             (index,) = source.execute("SELECT log_index FROM applied").fetchone()
             deleted = count_deleted_versions(source)
             log_ms = counter(source, "log_ms")
-        with self._applying:
+        with self._write_lock:
             if index <= self.applied_index:
                 raise StoreError(
                     f"cannot install the snapshot {snapshot.name}: it ends at log entry {index}, but the catalog has"
                     f" already applied entry {self.applied_index}"
                 )
-            if deleted != self.deleted_versions:  # a snapshot does not tell why they were deleted
+            if deleted != self.deleted_versions:  # the snapshot does not say whether versions expired or were purged
                 self.last_purge = LogMoment(index, log_ms)
             self.last_revert = index
             replace_content(self._connection.connected(), snapshot)
@@ -581,23 +616,27 @@ class Applier:
 
     def configuration(self) -> tuple[int, Configuration]:
         """Return the log index and content of the newest applied Raft configuration, or 0 and an empty one."""
-        with self._applying, translate_errors(self._path):
-            row = self._rows.get(VOTING, 1)
-        return (row[2], Configuration.decode(row[1])) if row else (0, Configuration())
+        with self._write_lock, translate_errors(self._path):
+            row = self._rows.get(VOTING, _ONLY_ROW)
+        if row is None:
+            return 0, Configuration()
+        _, encoded, log_index = row
+        return log_index, Configuration.decode(encoded)
 
     def place(self) -> SnapshotPlace:
         """Return the index and term of the last applied entry, with the Raft configuration in force there.
 
         Until the configuration first changes, the node that created the cluster is the only voter.
         """
-        since, configuration = self.configuration()
-        with self._applying, translate_errors(self._path):
-            cluster = self._rows.get(CLUSTER, 1)
-        if not since and cluster is not None:
-            configuration = Configuration.of([cluster[2]])
-        return SnapshotPlace(self.applied_index, self.applied_term, configuration, since)
+        configuration_index, configuration = self.configuration()
+        with self._write_lock, translate_errors(self._path):
+            cluster = self._rows.get(CLUSTER, _ONLY_ROW)
+        if not configuration_index and cluster is not None:
+            _, _, founder, _ = cluster
+            configuration = Configuration.of([founder])
+        return SnapshotPlace(self.applied_index, self.applied_term, configuration, configuration_index)
 
     def close(self) -> None:
         """Wait for the current transaction, then close the file. Idempotent."""
-        with self._applying, translate_errors(self._path):
+        with self._write_lock, translate_errors(self._path):
             self._connection.close()

@@ -8,9 +8,13 @@ abandoned, the references in its pages are removed.
     upload ──Refer──▶ upload ──Commit──▶ version (current) ──Commit, Remove──▶ history ──purge, Expire──▶ deleted
        └──────────────Abandon──▶ deleted
 
-A key's newest row, which may be a tombstone, determines its state. The table `current` contains the keys whose newest
-row is not a tombstone, so that a listing needs to read nothing else. Purging and expiry act on a *file*, which
-includes its rows under earlier keys (`moves.py`).
+A key's newest row determines its state. That row is a version, or a *tombstone* that marks the key as removed. The
+table `current` contains the keys whose newest row is a version, so that a listing needs to read nothing else. Purging
+and expiry act on a *file*, which includes its rows under the keys that it had before it was renamed (`moves.py`).
+
+Each command makes all its checks before its first write, because a refused command must change nothing. The totals
+are kept in counters, which `rows.counter` reads and `rows.count` adds to. The counter "version" is the newest version
+number, and "versions" is the number of rows. "level" is the cluster's feature level.
 """
 
 from __future__ import annotations
@@ -68,12 +72,21 @@ from dfs_core.model.settings import SETTINGS
 
 ADDRESS_BYTES = 32
 PAGES_MAX = FILE_BYTES_MAX // (CHUNK_BYTES_MIN * PAGE_CHUNKS_MAX)
+# Positions in the rows of the tables `version` and `locked`
+_KEY = VERSION.names.index("key")
+_NUMBER = VERSION.names.index("number")
 _SIZE = VERSION.names.index("size")
 _VERSION_ID = VERSION.names.index("version_id")
-_INDEX = VERSION.names.index("log_index")
+_LOG_INDEX = VERSION.names.index("log_index")
 _REMOVED = VERSION.names.index("removed")
-_MODE, _ENDS_MS, _HOLD = (LOCKED.names.index(name) for name in ("mode", "ends_ms", "hold"))
-GOVERNANCE, COMPLIANCE = "governance", "compliance"  # the retention modes of S3 Object Lock
+_MODE = LOCKED.names.index("mode")
+_ENDS_MS = LOCKED.names.index("ends_ms")
+_HOLD = LOCKED.names.index("hold")
+# The retention modes of S3 Object Lock
+GOVERNANCE = "governance"
+COMPLIANCE = "compliance"
+
+NumberAndSize = tuple[int, int]  # of a key's current version
 
 
 def refer(context: ApplyContext, command: Refer) -> Outcome:
@@ -88,17 +101,16 @@ def refer(context: ApplyContext, command: Refer) -> Outcome:
         raise Refused("committed", "the upload with the given id has already been committed")
     copies = command.copies if rows.counter("level") >= LEVEL_FOLDER_COPIES else 0  # older releases ignore this field
     require(0 <= copies <= COPIES_MAX, f"the number of copies must be 0 to {COPIES_MAX}")
-    fresh = new_pages(context, command.upload, [command.page], command.as_of, copies)
-    chunks = store_pages(context, command.upload, fresh, copies)
-    before = rows.get(UPLOAD, command.upload)
-    if before is None:
-        rows.insert(UPLOAD, (command.upload, len(fresh), chunks, context.log_ms, context.log_ms))
+    unstored_pages = new_pages(context, command.upload, [command.page], command.as_of, copies)
+    added_chunks = store_pages(context, command.upload, unstored_pages, copies)
+    old_row = rows.get(UPLOAD, command.upload)
+    if old_row is None:
+        rows.insert(UPLOAD, (command.upload, len(unstored_pages), added_chunks, context.log_ms, context.log_ms))
         rows.count("uploads", 1)
     else:
-        _, pages, known_chunks, started_ms, _ = before
-        rows.replace(
-            UPLOAD, before, (command.upload, pages + len(fresh), known_chunks + chunks, started_ms, context.log_ms)
-        )
+        _, pages, chunks, started_ms, _ = old_row
+        new_row = (command.upload, pages + len(unstored_pages), chunks + added_chunks, started_ms, context.log_ms)
+        rows.replace(UPLOAD, old_row, new_row)
     return context.applied()
 
 
@@ -117,8 +129,9 @@ def abandon(context: ApplyContext, command: Abandon) -> Outcome:
 def commit(context: ApplyContext, command: Commit) -> Outcome:
     """Create a version and make it the current version of its key."""
     _check_commit(command, context.rows.counter("level"))
-    # If a version had the command's own id, it would have been found as its outcome, and this would not run.
-    if is_committed(context, command.version_id, as_version=command.version_id != command.id):
+    # Usually the command has the id of its version. The applier has then already looked for a version with that id.
+    must_check_versions = command.version_id != command.id
+    if is_committed(context, command.version_id, as_version=must_check_versions):
         raise Refused("committed", "the upload with the given id has already been committed")
     replaced = current_of(context, command.key)
     _check_expected(context, command, replaced)
@@ -130,27 +143,33 @@ def commit(context: ApplyContext, command: Commit) -> Outcome:
     apply_links.row_added(context.rows, command.key, number)
     context.changes.append(KeyChanged(command.key, number, removed=False))
     if command.moves:
-        _leave_source(context, command, number)
+        _remove_move_source(context, command, number)
     return context.applied(number)
 
 
-def _leave_source(context: ApplyContext, command: Commit, arrival: int) -> None:
-    """Remove the source key of a move, and link it to the version `arrival` of the target."""
-    key = command.source_key
-    source = current_of(context, key)
+def _remove_move_source(context: ApplyContext, command: Commit, target_number: int) -> None:
+    """Remove the source key of a move, and link its history to the new version `target_number` of the target key."""
+    source_key = command.source_key
+    target_key = command.key
+    source = current_of(context, source_key)
     assert source is not None, "internal error: the source of a move vanished after it was checked"
-    tombstone = add_tombstone(context, key, source, command.wall_ms)
-    # A move to a hidden key is a conditional deletion.
-    if context.rows.counter("level") >= LEVEL_MOVES and not is_hidden(key) and not is_hidden(command.key):
-        start, needs_tombstone = Moves.applying(context.rows).left_behind(key, command.key)
-        record_move(context.rows, Move(key, tombstone, source[0], command.key, arrival, start))
-        if needs_tombstone:
-            add_tombstone(context, key, None, command.wall_ms)
-        if context.rows.counter("recount") or effective_copies(context, key) != effective_copies(context, command.key):
-            recount_earlier_keys(context, command.key)
+    source_number, _ = source
+    tombstone = add_tombstone(context, source_key, source, command.wall_ms)
+    # A move to a hidden key only serves to delete the source if it is unchanged, so the histories are not linked.
+    if context.rows.counter("level") < LEVEL_MOVES or is_hidden(source_key) or is_hidden(target_key):
+        return
+    start, needs_tombstone = Moves.applying(context.rows).left_behind(source_key, target_key)
+    record_move(context.rows, Move(source_key, tombstone, source_number, target_key, target_number, start))
+    if needs_tombstone:  # the history of an earlier file stays under the source key, and must end as deleted
+        add_tombstone(context, source_key, None, command.wall_ms)
+    # The older versions of the file now need the number of copies that applies to the target key.
+    is_recounting = context.rows.counter("recount")
+    if is_recounting or effective_copies(context, source_key) != effective_copies(context, target_key):
+        recount_earlier_keys(context, target_key)
 
 
 def _store_version(context: ApplyContext, command: Commit, chunks: int) -> int:
+    """Insert the row and the manifest head of a new version, and return its number."""
     rows = context.rows
     number = rows.count("version", 1)
     row = (
@@ -162,7 +181,7 @@ def _store_version(context: ApplyContext, command: Commit, chunks: int) -> int:
         command.mode,
         command.wall_ms,
         chunks,
-        0,
+        0,  # not a tombstone
         command.page_count,
         command.content_token,
         command.stored_by,
@@ -176,25 +195,24 @@ def _store_version(context: ApplyContext, command: Commit, chunks: int) -> int:
     return number
 
 
-def set_current(context: ApplyContext, key: str, before: tuple[int, int] | None, after: tuple[int, int] | None) -> None:
-    """Change a key's current version from `before` to `after`, and update the totals.
-
-    Each is (number, size), or None if the key has no current version.
-    """
+def set_current(context: ApplyContext, key: str, before: NumberAndSize | None, after: NumberAndSize | None) -> None:
+    """Change a key's current version from `before` to `after`, and update the totals. None means no current version."""
     rows = context.rows
+    old_number, old_size = before or (0, 0)
+    new_number, new_size = after or (0, 0)
     if context.sizes and before is not None:
-        context.sizes.count_current(key, before[0], -1)
+        context.sizes.count_current(key, old_number, -1)
     if before is not None and after is not None:
-        rows.replace(CURRENT, (key, before[0]), (key, after[0]))
+        rows.replace(CURRENT, (key, old_number), (key, new_number))
     elif after is not None:
-        rows.insert(CURRENT, (key, after[0]))
+        rows.insert(CURRENT, (key, new_number))
         rows.count("keys", 1)
     elif before is not None:
-        rows.delete(CURRENT, (key, before[0]))
+        rows.delete(CURRENT, (key, old_number))
         rows.count("keys", -1)
     if context.sizes and after is not None:
-        context.sizes.count_current(key, after[0], 1)
-    added_bytes = (after[1] if after else 0) - (before[1] if before else 0)
+        context.sizes.count_current(key, new_number, 1)
+    added_bytes = new_size - old_size
     rows.count("bytes", added_bytes)
     if rows.quotas and added_bytes:
         count_use(rows, key, added_bytes)
@@ -213,16 +231,18 @@ def remove(context: ApplyContext, command: Remove) -> Outcome:
 
 
 def purge_planned(context: ApplyContext, command: PurgePlanned) -> Outcome:
-    """Permanently delete all versions of a key, unless one of them is newer than the plan of the purge."""
+    """Permanently delete all versions of a key, unless one was stored after the user saw what would be deleted."""
     require_level(context, LEVEL_PLANNED_PURGES)
     require_valid(lambda: check_key(command.key))
     return _purge(context, command.key, current_of(context, command.key), command.up_to)
 
 
-def add_tombstone(context: ApplyContext, key: str, current: tuple[int, int] | None, wall_ms: int) -> int:
+def add_tombstone(context: ApplyContext, key: str, current: NumberAndSize | None, wall_ms: int) -> int:
+    """Mark `key` as removed, and return the number of the tombstone."""
     rows = context.rows
     number = rows.count("version", 1)
-    rows.insert(VERSION, (key, number, b"", 0, 0, 0, wall_ms, 0, 1, 0, b"", b"", context.index, context.log_ms))
+    removed = 1  # the columns that describe content are empty
+    rows.insert(VERSION, (key, number, b"", 0, 0, 0, wall_ms, 0, removed, 0, b"", b"", context.index, context.log_ms))
     rows.count("versions", 1)
     set_current(context, key, current, None)
     apply_links.row_added(rows, key, number)
@@ -230,18 +250,20 @@ def add_tombstone(context: ApplyContext, key: str, current: tuple[int, int] | No
     return number
 
 
-def _purge(context: ApplyContext, key: str, current: tuple[int, int] | None, up_to: int = INTEGER_MAX) -> Outcome:
-    keys = _keys_by_number(Moves.applying(context.rows).file(key))
-    if not keys:
+def _purge(context: ApplyContext, key: str, current: NumberAndSize | None, up_to: int = INTEGER_MAX) -> Outcome:
+    """Delete the whole history of the file at `key`, unless a version is locked or has a number above `up_to`."""
+    keys_by_number = _keys_by_number(Moves.applying(context.rows).file(key))
+    if not keys_by_number:
         raise Refused("missing", f"no such key: '{key}'")
-    if any(is_locked(context, number) for number in keys):
+    if any(is_locked(context, number) for number in keys_by_number):
         raise Refused("locked", locked_text(key))
-    if max(keys) > up_to:
+    if max(keys_by_number) > up_to:
         raise Refused("changed", changed_text(key))
-    unreferenced = _end_versions(context, keys)
+    unreferenced = _end_versions(context, keys_by_number)
     if current is not None:
         set_current(context, key, current, None)
-    apply_links.rows_purged(context.rows, dict.fromkeys(keys.values()))
+    distinct_keys = dict.fromkeys(keys_by_number.values())  # unlike a set, this has the same order on every node
+    apply_links.rows_purged(context.rows, distinct_keys)
     report_unreferenced(context, unreferenced)
     context.changes.append(KeyChanged(key, 0, removed=True))
     return context.applied()
@@ -251,11 +273,11 @@ def _keys_by_number(file: FileHistory) -> dict[int, str]:
     return {row.number: stretch.key for stretch in file for row in stretch.rows}
 
 
-def _end_versions(context: ApplyContext, keys: dict[int, str]) -> list[bytes]:
+def _end_versions(context: ApplyContext, keys_by_number: dict[int, str]) -> list[bytes]:
     """Delete the versions with these numbers and keys, oldest first. Return the chunks that became unreferenced."""
     unreferenced: list[bytes] = []
-    for number in sorted(keys):
-        version = context.rows.get(VERSION, keys[number], number)
+    for number in sorted(keys_by_number):
+        version = context.rows.get(VERSION, keys_by_number[number], number)
         assert version is not None, "internal error: a version in the file's history has no row"
         unreferenced += end_version(context, version)
     return unreferenced
@@ -268,43 +290,45 @@ def end_version(context: ApplyContext, version: Row) -> list[bytes]:
     cannot be applied again.
     """
     rows = context.rows
+    number = version[_NUMBER]
     unreferenced: list[bytes] = []
     if not version[_REMOVED]:
-        context.outcomes.add_ended(version[_VERSION_ID], version[1], version[_INDEX], context.log_ms)
+        context.outcomes.add_ended(version[_VERSION_ID], number, version[_LOG_INDEX], context.log_ms)
         content_token_index.remove(rows, version)
         if context.sizes:
             context.sizes.remove(version)
         unreferenced = delete_pages(context, version[_VERSION_ID])
-        head = rows.get(HEAD, version[1])
+        head = rows.get(HEAD, number)
         assert head is not None, "internal error: a version has no manifest head"
         rows.delete(HEAD, head)
-    if rows.counter("locked") and (lock := rows.get(LOCKED, version[1])) is not None:
+    if rows.counter("locked") and (lock := rows.get(LOCKED, number)) is not None:
         rows.delete(LOCKED, lock)
         rows.count("locked", -1)
     rows.delete(VERSION, version)
     rows.count("versions", -1)
     rows.count("history_bytes", -version[_SIZE])
-    for dropped in update_links(rows, version[0], version[1]):
+    # If the record of a move is dropped, its versions belong to their old key again, and need that key's copies.
+    for dropped_move in update_links(rows, version[_KEY], number):
         if rows.counter(FOLDER_COPIES.name) or rows.counter(PAGE_COPIES.name):
-            schedule_recount(context, dropped.key)
-            recount_earlier_keys(context, Moves.applying(rows).current_key(dropped.key, dropped.number))
+            schedule_recount(context, dropped_move.key)
+            recount_earlier_keys(context, Moves.applying(rows).current_key(dropped_move.key, dropped_move.number))
     return unreferenced
 
 
 def end_version_of_key(context: ApplyContext, version: Row) -> None:
     """Delete one version or tombstone. The newest remaining one becomes the current state of its key."""
-    key = version[0]
+    key = version[_KEY]
     before = current_of(context, key)
     unreferenced = end_version(context, version)
-    number, size, removed = context.rows.execute(
-        "SELECT number, size, removed FROM version WHERE key = ? ORDER BY number DESC LIMIT 1", (key,)
-    ).fetchone() or (0, 0, 1)
+    query = "SELECT number, size, removed FROM version WHERE key = ? ORDER BY number DESC LIMIT 1"
+    newest_row = context.rows.execute(query, (key,)).fetchone()
+    number, size, removed = newest_row or (0, 0, True)  # a key without rows counts as removed
     after = None if removed else (number, size)
     if after != before:
         set_current(context, key, before, after)
         context.changes.append(KeyChanged(key, number, removed=after is None))
         if after is not None:
-            apply_links.rolled_back(context.rows, key, version[1])
+            apply_links.rolled_back(context.rows, key, version[_NUMBER])
     apply_links.rows_purged(context.rows, [key])
     report_unreferenced(context, unreferenced)
 
@@ -316,7 +340,10 @@ def is_locked(context: ApplyContext, number: int, *, bypass: bool = False) -> bo
     row = context.rows.get(LOCKED, number)
     if row is None:
         return False
-    return row[_HOLD] == 1 or (row[_ENDS_MS] > context.log_ms and not (bypass and row[_MODE] == GOVERNANCE))
+    if row[_HOLD] == 1:  # a legal hold has no end, and cannot be bypassed
+        return True
+    is_bypassed = bypass and row[_MODE] == GOVERNANCE
+    return row[_ENDS_MS] > context.log_ms and not is_bypassed
 
 
 def report_unreferenced(context: ApplyContext, addresses: list[bytes]) -> None:
@@ -333,16 +360,17 @@ def _end_upload(context: ApplyContext, upload: bytes, *, committed: bool) -> Non
     context.changes.append(UploadEnded(upload, committed))
 
 
-def current_of(context: ApplyContext, key: str) -> tuple[int, int] | None:
+def current_of(context: ApplyContext, key: str) -> NumberAndSize | None:
     """Return the number and size of a key's current version, or None if it has none."""
-    found: tuple[int, int] | None = context.rows.execute(
+    found: NumberAndSize | None = context.rows.execute(
         "SELECT number, size FROM current JOIN version USING (key, number) WHERE key = ?", (key,)
     ).fetchone()
     return found
 
 
-def _check_expected(context: ApplyContext, command: Commit, current: tuple[int, int] | None) -> None:
-    number = current[0] if current is not None else 0
+def _check_expected(context: ApplyContext, command: Commit, current: NumberAndSize | None) -> None:
+    """Refuse a commit if its key, or the source of its copy or move, is no longer as the client expects."""
+    number, _ = current or (0, 0)
     if command.expects >= 0 and command.expects != number:
         raise Refused(
             "changed", f"the key was changed in the meantime: its current version is {number}, not {command.expects}"
@@ -353,8 +381,8 @@ def _check_expected(context: ApplyContext, command: Commit, current: tuple[int, 
     if source is None or source[_REMOVED]:
         raise Refused("source", f"'{command.source_key}' has no version {command.source_version} any more")
     if command.moves:
-        source_current = current_of(context, command.source_key)
-        if source_current is None or source_current[0] != command.source_version:
+        source_number, _ = current_of(context, command.source_key) or (0, 0)
+        if source_number != command.source_version:
             raise Refused("moved", f"'{command.source_key}' was changed or removed in the meantime")
 
 
@@ -399,7 +427,7 @@ def _check_commit(command: Commit, level: int) -> None:
 def expire(context: ApplyContext, command: Expire) -> Outcome:
     """Delete the listed versions, except those that are locked or kept by the retention policy.
 
-    The versions are those of the key itself, or those that its file has under earlier keys.
+    A listed version may be stored under the command's key, or under a key that the file had before a rename.
     Raises Refused("kept") if none can be deleted.
     """
     check_gc_not_paused(context)
@@ -410,23 +438,36 @@ def expire(context: ApplyContext, command: Expire) -> Outcome:
         f"malformed command: the list of versions to expire must have 1 to {EXPIRE_VERSIONS_MAX} entries",
     )
     require(all(0 < number <= INTEGER_MAX for number in numbers), "a version number must be at least 1")
-    moves, policy = Moves.applying(context.rows), _policy(context)
-    ending: dict[int, str] = {}
-    own = [number for number in numbers if moves.exist and context.rows.get(VERSION, command.key, number)]
-    for key in sorted({command.key, *(moves.current_key(command.key, number) for number in own)}):
-        file = moves.file(key)
-        expirable = expired(file, policy, context.log_ms).intersection(numbers) if file else set()
-        for stretch in file:
-            gone = [
-                row.number for row in stretch.rows if row.number in expirable and not is_locked(context, row.number)
-            ]
-            if stretch.move and len(gone) < len(stretch.rows):  # the tombstone links the other rows to the file
-                gone = [number for number in gone if number != stretch.move.number]
-            ending |= dict.fromkeys(gone, stretch.key)
-    if not ending:
+    moves = Moves.applying(context.rows)
+    policy = _policy(context)
+    # A version under the command's key may belong to a file that has since been renamed.
+    numbers_under_key = [number for number in numbers if moves.exist and context.rows.get(VERSION, command.key, number)]
+    current_keys = {command.key, *(moves.current_key(command.key, number) for number in numbers_under_key)}
+    keys_by_number: dict[int, str] = {}
+    for key in sorted(current_keys):
+        keys_by_number |= _expirable_versions(context, moves.file(key), policy, numbers)
+    if not keys_by_number:
         raise Refused("kept", "no old version was deleted: the listed versions must still be kept, or are gone")
-    report_unreferenced(context, _end_versions(context, ending))
+    report_unreferenced(context, _end_versions(context, keys_by_number))
     return context.applied()
+
+
+def _expirable_versions(
+    context: ApplyContext, file: FileHistory, policy: Policy, numbers: Sequence[int]
+) -> dict[int, str]:
+    """Return the key of each version of `file` that is among `numbers` and may be deleted, by number."""
+    if not file:
+        return {}
+    expired_numbers = expired(file, policy, context.log_ms).intersection(numbers)
+    keys_by_number: dict[int, str] = {}
+    for stretch in file:  # the rows that the file has under one of its keys
+        candidates = [row.number for row in stretch.rows if row.number in expired_numbers]
+        deletable = [number for number in candidates if not is_locked(context, number)]
+        if stretch.move and len(deletable) < len(stretch.rows):
+            # The tombstone of a move stays, since it links the remaining rows to the file.
+            deletable = [number for number in deletable if number != stretch.move.number]
+        keys_by_number |= dict.fromkeys(deletable, stretch.key)
+    return keys_by_number
 
 
 def _policy(context: ApplyContext) -> Policy:
@@ -442,8 +483,12 @@ def _policy(context: ApplyContext) -> Policy:
 
 
 def is_committed(context: ApplyContext, version_id: bytes, *, as_version: bool = True) -> bool:
-    """Return whether `version_id` belongs to a catalog snapshot or, if `as_version` is set, to a version."""
-    execute, values = context.rows.execute, (version_id,)
+    """Return whether the upload `version_id` has become a version or a catalog snapshot, which has pages too.
+
+    If `as_version` is false, only the snapshots are searched.
+    """
+    execute = context.rows.execute
+    values = (version_id,)
     if as_version and execute("SELECT 1 FROM version WHERE version_id = ? AND removed = 0", values).fetchone():
         return True
     if not context.rows.counter("snapshot"):
@@ -455,7 +500,8 @@ def check_page(page: ManifestPage, level: int = 0) -> None:
     """Refuse the command if the manifest page is invalid at the feature level `level`."""
     require(0 < page.number <= PAGES_MAX, f"malformed command: a manifest page's number must be 1 to {PAGES_MAX}")
     count, rest = divmod(len(page.addresses), ADDRESS_BYTES)
-    if level >= LEVEL_COMPRESSION and page.chunk_bytes == page.tail_bytes == 0:
+    lists_each_size = page.chunk_bytes == page.tail_bytes == 0  # compressed chunks have no common size
+    if level >= LEVEL_COMPRESSION and lists_each_size:
         require(
             rest == 0
             and 0 < count <= PAGE_CHUNKS_MAX + PAGE_BASES_MAX
@@ -485,21 +531,21 @@ def new_pages(
 
     Raises Refused if a page is already stored with different content, or if one of its chunks may have been deleted.
     """
-    fresh: list[ManifestPage] = []
+    unstored_pages: list[ManifestPage] = []
     for page in pages:
         stored = context.rows.get(PAGE, version_id, page.number)
         if stored is None:
-            fresh.append(page)
-        elif stored != _row(version_id, page):
+            unstored_pages.append(page)
+        elif stored != _page_row(version_id, page):
             raise Refused(
                 "page_differs", f"manifest page {page.number} of this upload already exists with different content"
             )
-    if fresh:
-        _check_as_of(context, fresh, as_of, copies)
-    return fresh
+    if unstored_pages:
+        _check_chunks_not_collected(context, unstored_pages, as_of, copies)
+    return unstored_pages
 
 
-def _check_as_of(context: ApplyContext, pages: Sequence[ManifestPage], as_of: int, copies: int) -> None:
+def _check_chunks_not_collected(context: ApplyContext, pages: Sequence[ManifestPage], as_of: int, copies: int) -> None:
     """Refuse manifest pages whose chunks may have been deleted since the uploader checked that they exist.
 
     The nodes that confirmed the chunks had applied the log up to index `as_of`. The pages are refused in three cases:
@@ -513,7 +559,7 @@ def _check_as_of(context: ApplyContext, pages: Sequence[ManifestPage], as_of: in
         0 <= as_of < context.index,
         "malformed command: the log index at which the upload checked its chunks (as_of) is not in the past",
     )
-    if as_of < context.rows.counter("horizon"):
+    if as_of < context.rows.counter("horizon"):  # the deletion records up to this index were dropped
         raise ChunksCondemned(
             "stale",
             "the upload's chunks may have been garbage-collected since the uploader checked them; it must check again",
@@ -526,9 +572,8 @@ def _check_as_of(context: ApplyContext, pages: Sequence[ManifestPage], as_of: in
         )
     if not context.rows.counter("condemned"):
         return
-    condemned = [
-        row[0] for page in pages for row in deletion_records(context, split_addresses(page.addresses)) if row[1] > as_of
-    ]
+    records = (record for page in pages for record in deletion_records(context, split_addresses(page.addresses)))
+    condemned = [address for address, log_index, _ in records if log_index > as_of]
     if condemned:
         text = f"{len(condemned)} chunks were garbage-collected during the upload; send them again"
         raise ChunksCondemned("condemned", text, [address.hex() for address in condemned])
@@ -542,28 +587,27 @@ def adopt_pages(
     as_of: int,
     copies: int = 0,
 ) -> int:
-    """Complete the manifest of an upload by storing its last `pages`. Return the number of chunks in the whole
-    manifest.
+    """Complete the manifest of an upload by storing its last `pages`. Return the total number of its chunks.
 
     `copies` is the target number of copies for the chunks in `pages`; 0 means the cluster setting. Raises Refused
     unless `pages` and the pages stored earlier add up to exactly `page_count`.
     """
     rows = context.rows
-    fresh = new_pages(context, version_id, pages, as_of, copies)
+    unstored_pages = new_pages(context, version_id, pages, as_of, copies)
     upload = rows.get(UPLOAD, version_id) if rows.counter("uploads") else None
-    known_pages, known_chunks = (upload[1], upload[2]) if upload is not None else (0, 0)
-    highest = max((page.number for page in pages), default=0)
-    if upload is not None:
-        (stored_highest,) = rows.execute("SELECT max(number) FROM page WHERE version_id = ?", (version_id,)).fetchone()
-        highest = max(highest, stored_highest)
+    earlier_pages = earlier_chunks = 0
+    highest_number = max((page.number for page in pages), default=0)
+    if upload is not None:  # `Refer` has stored pages
+        _, earlier_pages, earlier_chunks, _, _ = upload
+        (highest_stored,) = rows.execute("SELECT max(number) FROM page WHERE version_id = ?", (version_id,)).fetchone()
+        highest_number = max(highest_number, highest_stored)
+    received = earlier_pages + len(unstored_pages)
     # Page numbers are distinct and start at 1: if their count equals the highest number, none is missing.
-    if known_pages + len(fresh) != page_count or highest != page_count:
+    if received != page_count or highest_number != page_count:
         raise Refused(
-            "pages",
-            f"cannot complete the upload: its manifest has {page_count} pages, but {known_pages + len(fresh)}"
-            " were received",
+            "pages", f"cannot complete the upload: its manifest has {page_count} pages, but {received} were received"
         )
-    chunks = known_chunks + store_pages(context, version_id, fresh, copies)
+    chunks = earlier_chunks + store_pages(context, version_id, unstored_pages, copies)
     if upload is not None:
         _end_upload(context, version_id, committed=True)
     return chunks
@@ -575,7 +619,7 @@ def store_pages(context: ApplyContext, version_id: bytes, pages: Sequence[Manife
     for page in pages:
         addresses = split_addresses(page.addresses)
         clear_deletion_records(context, addresses)
-        context.rows.insert(PAGE, _row(version_id, page))
+        context.rows.insert(PAGE, _page_row(version_id, page))
         context.references.add(addresses, page.sizes())
         count_page(context, version_id, page.number, addresses, copies)
         chunks += len(addresses)
@@ -592,11 +636,12 @@ def delete_pages(context: ApplyContext, version_id: bytes) -> list[bytes]:
         ).fetchone()
         if row is None:
             return unreferenced
-        number, addresses = row[1], split_addresses(row[2])
-        count_page(context, version_id, number, addresses, 0)
+        _, number, joined_addresses, *_ = row
+        addresses = split_addresses(joined_addresses)
+        count_page(context, version_id, number, addresses, 0)  # the page no longer asks for its own number of copies
         unreferenced += context.references.drop(addresses, context.log_ms)
         context.rows.delete(PAGE, row)
 
 
-def _row(version_id: bytes, page: ManifestPage) -> tuple[bytes, int, bytes, int, int, bytes]:
+def _page_row(version_id: bytes, page: ManifestPage) -> tuple[bytes, int, bytes, int, int, bytes]:
     return (version_id, page.number, page.addresses, page.chunk_bytes, page.tail_bytes, page.sealed)

@@ -1,9 +1,11 @@
 """Encode and decode manifests, which describe a file as an ordered list of chunks.
 
-A manifest has one head (manifest part 0) and pages (manifest parts 1, 2, …) of up to PAGE_CHUNKS_MAX chunks. The log
-contains the chunk addresses unencrypted, so that references can be counted; this module encodes the rest, which is then
-encrypted. A page can be written while the file is still being read. The head is written last, since it contains the
-file's size and hash.
+A manifest has one *head*, with the properties of the whole file, and *pages* that each list up to PAGE_CHUNKS_MAX
+chunks. The log contains the chunk addresses unencrypted, so that references can be counted. This module encodes the
+rest, and `crypto/seal.py` then encrypts the head and each page separately. A page can be written while the file is
+still being read. The head is written last, since it contains the file's size and hash.
+
+In these layouts, a number after a field is its size in bytes:
 
     head   "dfsM1" | kind u8 = 0 | chunk_bytes u32 | size u64 | content_hash 32 | inlined u8 | size bytes if inlined
     head   "dfsM2" | the same | attributes | parts           only if there are any
@@ -15,8 +17,8 @@ file's size and hash.
     attributes   count u16 | count × (bytes u16 | name | bytes u16 | value), ascending by name
     parts        count u16 | count × (repeats u16 | size u64 | chunk_bytes u32)
 
-A version that was composed of other versions, as in a multipart upload, has file parts (`Part`). Each keeps its chunks,
-so it begins with a new chunk and a new manifest page. Consecutive equal parts are run-length encoded, since most
+A version that was composed of other versions, as in a multipart upload, has *parts* (`Part`). Each part keeps its
+chunks, so it begins with a new chunk and a new page. Consecutive equal parts are run-length encoded, since most
 multipart uploads use one part size.
 
 A compressed chunk contains a zstd frame (`compression.py`). If the frame is a delta, it needs the contents of up to
@@ -33,7 +35,7 @@ import struct
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate, groupby
+from itertools import accumulate, groupby, pairwise
 from typing import NamedTuple
 
 from dfs_core.errors import InvalidInput
@@ -49,9 +51,28 @@ from dfs_core.limits import (
 )
 from dfs_core.model.content.chunking import check_chunk_bytes, check_range, chunk_count, chunk_length, chunk_spans
 
+MARKER = b"dfsM1"
+MARKER_2 = b"dfsM2"  # a head with attributes or parts
+MARKER_3 = b"dfsM3"  # a page with compressed chunks
+SECRET_BYTES = 32
+FINGERPRINT_BYTES = 16
+ADDRESS_BYTES = 32
+HASH_BYTES = 32
+EPOCH_MAX = 2**32 - 1
+_KIND_HEAD = 0
+_KIND_PAGE = 1
+_HEAD = struct.Struct(">5sBIQ32sB")
+_PAGE = struct.Struct(">5sBIH")
+_REF = struct.Struct(">32sI")
+_COMPRESSED_REF = struct.Struct(f">32sII16sI{CHUNK_BASES_MAX}H")
+_BASE = struct.Struct(">32sII")
 _COUNT = struct.Struct(">H")
-_RUN = struct.Struct(">HQI")
-Attributes = tuple[tuple[str, str], ...]
+_RUN = struct.Struct(">HQI")  # consecutive equal parts
+
+Attributes = tuple[tuple[str, str], ...]  # (name, value) pairs, such as the metadata of an S3 object
+
+
+# -- Parts and attributes
 
 
 class Part(NamedTuple):
@@ -84,15 +105,17 @@ class PartMap:
     @classmethod
     def of(cls, parts: tuple[Part, ...]) -> PartMap:
         """Build the map for these consecutive parts."""
-        pages = (-(-chunk_count(*part) // PAGE_CHUNKS_MAX) for part in parts)
-        return cls(parts, (0, *accumulate(part.size for part in parts)), (0, *accumulate(pages)))
+        sizes = (part.size for part in parts)
+        page_counts = ((chunk_count(*part) + PAGE_CHUNKS_MAX - 1) // PAGE_CHUNKS_MAX for part in parts)
+        return cls(parts, offsets=(0, *accumulate(sizes)), pages=(0, *accumulate(page_counts)))
 
     def pieces(self, start: int, end: int | None) -> Iterator[Piece]:
         """Yield the chunk ranges that cover bytes `start` to `end`. Raises InvalidInput if the range is invalid."""
         start, stop = check_range(start, end, self.offsets[-1])
         index = bisect_right(self.offsets, start) - 1
         while start < stop:
-            part, offset = self.parts[index], self.offsets[index]
+            part = self.parts[index]
+            offset = self.offsets[index]
             for span in chunk_spans(*part, start - offset, stop - offset):
                 page, place = divmod(span.chunk, PAGE_CHUNKS_MAX)
                 yield Piece(self.pages[index] + page, place, span.start, span.end)
@@ -106,8 +129,8 @@ class PartMap:
         index = bisect_right(self.pages, page) - 1
         part = self.parts[index]
         first = (page - self.pages[index]) * PAGE_CHUNKS_MAX
-        last = min(first + PAGE_CHUNKS_MAX, chunk_count(*part))
-        return [chunk_length(chunk, *part) for chunk in range(first, last)]
+        end = min(first + PAGE_CHUNKS_MAX, chunk_count(*part))
+        return [chunk_length(chunk, *part) for chunk in range(first, end)]
 
 
 def check_parts(parts: tuple[Part, ...], size: int, chunk_bytes: int) -> None:
@@ -131,81 +154,84 @@ def attributes_of(given: Mapping[str, str]) -> Attributes:
     """
     if not given:  # the common case
         return ()
-    found = tuple(sorted(given.items(), key=lambda pair: pair[0].encode("utf-8", "surrogatepass")))
-    check_attributes(found)
-    return found
+    # "surrogatepass" lets an invalid name be sorted, so that `check_attributes` reports it.
+    attributes = tuple(sorted(given.items(), key=lambda pair: pair[0].encode("utf-8", "surrogatepass")))
+    check_attributes(attributes)
+    return attributes
 
 
 def check_attributes(attributes: Attributes) -> None:
     """Raise InvalidInput unless the attributes are valid UTF-8, fit the size limit and have unique, sorted names."""
-    size, last, sorted_ = 0, b"", True
+    size = 0
+    previous_name = b""
+    is_sorted = True
     try:
-        for name, value in attributes:  # fast path for listings: one pass, and ASCII values are not encoded
-            encoded = name.encode()
-            sorted_ = sorted_ and last < encoded
-            last = encoded
-            size += len(encoded) + (len(value) if value.isascii() else len(value.encode()))
+        for name, value in attributes:  # listings run this for every file: one pass, and ASCII values are not encoded
+            encoded_name = name.encode()
+            if encoded_name <= previous_name:
+                is_sorted = False
+            previous_name = encoded_name
+            size += len(encoded_name)
+            size += len(value) if value.isascii() else len(value.encode())
     except UnicodeEncodeError:
         raise InvalidInput("the names and values of a file's attributes must be valid UTF-8") from None
     if size > ATTRIBUTES_BYTES_MAX:
         raise InvalidInput(f"the file's attributes have {size} bytes in total; the limit is {ATTRIBUTES_BYTES_MAX}")
-    if not sorted_:
+    if not is_sorted:
         raise InvalidInput("the names of a file's attributes must be non-empty, unique and sorted")
 
 
-def encode_additions(attributes: Attributes, parts: tuple[Part, ...]) -> bytes:
+def _encode_attributes_and_parts(attributes: Attributes, parts: tuple[Part, ...]) -> bytes:
     """Encode the attributes and parts that follow the fixed fields in a "dfsM2" head."""
-    written = [_COUNT.pack(len(attributes))]
-    for text in (text.encode() for pair in attributes for text in pair):
-        written += _COUNT.pack(len(text)), text
-    runs = [(len(list(run)), part) for part, run in groupby(parts)]
-    written += _COUNT.pack(len(runs)), *(_RUN.pack(repeats, *part) for repeats, part in runs)
-    return b"".join(written)
+    fields = [_COUNT.pack(len(attributes))]
+    for name_and_value in attributes:
+        for text in name_and_value:
+            encoded = text.encode()
+            fields += [_COUNT.pack(len(encoded)), encoded]
+    runs = [_RUN.pack(len(list(equal_parts)), *part) for part, equal_parts in groupby(parts)]
+    fields.append(_COUNT.pack(len(runs)))
+    return b"".join(fields + runs)
 
 
-def decode_additions(data: bytes | memoryview) -> tuple[Attributes, tuple[Part, ...]]:
+def _decode_attributes_and_parts(data: bytes | memoryview) -> tuple[Attributes, tuple[Part, ...]]:
     """Decode the attributes and parts of a "dfsM2" head. Raises InvalidInput if `data` is not canonical."""
     data = bytes(data)
     try:
-        texts: list[str] = []
-        at = 2
-        for _ in range(2 * (data[0] << 8 | data[1])):
-            begin = at + 2
-            at = begin + (data[at] << 8 | data[at + 1])
-            if at > len(data):
+        # Listings run this loop for every file, so it reads each u16 with a shift and not with `struct`.
+        attribute_count = data[0] << 8 | data[1]
+        offset = _COUNT.size
+        texts: list[str] = []  # names and values in turn
+        for _ in range(2 * attribute_count):
+            length = data[offset] << 8 | data[offset + 1]
+            start = offset + 2
+            offset = start + length
+            if offset > len(data):
                 raise InvalidInput("malformed manifest: the head ends in the middle of an attribute")
-            texts.append(data[begin:at].decode())
-        (count,) = _COUNT.unpack_from(data, at)
-        rest = data[at + _COUNT.size :]
-        if len(rest) != count * _RUN.size:
-            raise InvalidInput(f"malformed manifest: {len(rest)} bytes is the wrong size for {count} groups of parts")
+            texts.append(data[start:offset].decode())
+        (run_count,) = _COUNT.unpack_from(data, offset)
+        rest = data[offset + _COUNT.size :]
+        if len(rest) != run_count * _RUN.size:
+            raise InvalidInput(
+                f"malformed manifest: {len(rest)} bytes is the wrong size for {run_count} groups of parts"
+            )
     except (IndexError, struct.error, UnicodeDecodeError) as error:
         raise InvalidInput(f"malformed manifest: its attributes are damaged: {error}") from None
     attributes = tuple(zip(texts[::2], texts[1::2], strict=True))
-    if not count:  # the common case
-        return attributes, ()
-    runs = [(repeats, Part(size, chunk_bytes)) for repeats, size, chunk_bytes in _RUN.iter_unpack(rest)]
+    return attributes, _decode_parts(rest) if run_count else ()
+
+
+def _decode_parts(data: bytes) -> tuple[Part, ...]:
+    runs = [(repeats, Part(size, chunk_bytes)) for repeats, size, chunk_bytes in _RUN.iter_unpack(data)]
     if sum(repeats for repeats, _ in runs) > PARTS_MAX:
         raise InvalidInput(f"malformed manifest: it lists more than {PARTS_MAX} file parts")
-    if any(not repeats for repeats, _ in runs) or len(runs) != sum(1 for _ in groupby(part for _, part in runs)):
+    has_empty_run = any(repeats == 0 for repeats, _ in runs)
+    has_split_run = any(part == next_part for (_, part), (_, next_part) in pairwise(runs))
+    if has_empty_run or has_split_run:
         raise InvalidInput("malformed manifest: its list of file parts is not in canonical form")
-    return attributes, tuple(part for repeats, part in runs for _ in range(repeats))
+    return tuple(part for repeats, part in runs for _ in range(repeats))
 
 
-MARKER = b"dfsM1"
-MARKER_2 = b"dfsM2"
-MARKER_3 = b"dfsM3"
-SECRET_BYTES = 32
-FINGERPRINT_BYTES = 16
-ADDRESS_BYTES = 32
-HASH_BYTES = 32
-EPOCH_MAX = 2**32 - 1
-_KIND_HEAD, _KIND_PAGE = 0, 1
-_HEAD = struct.Struct(">5sBIQ32sB")
-_PAGE = struct.Struct(">5sBIH")
-_REF = struct.Struct(">32sI")
-_COMPRESSED_REF = struct.Struct(f">32sII16sI{CHUNK_BASES_MAX}H")
-_BASE = struct.Struct(">32sII")
+# -- Heads and pages
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,7 +239,7 @@ class ChunkRef:
     """One chunk of a file: its address, the secret that decrypts it, and the length of its content.
 
     - `frame_length` is the length of the zstd frame that the chunk contains, or 0 if it contains the content itself.
-    - `frame_fingerprint` is the `fingerprint` of a chunk with a frame. A manifest does not record it for a base.
+    - `frame_fingerprint` stores the `fingerprint` of a compressed chunk. A manifest does not record it for a base.
     - `bases` are the chunks against which the frame is a delta. They have no bases themselves.
     - `delta_cost` is the total size of this delta and of those that earlier versions made against the same bases.
     """
@@ -245,7 +271,7 @@ class ChunkRef:
 
     @property
     def fingerprint(self) -> bytes:
-        """A keyed hash of the content, which does not depend on its compression (`content_fingerprint`)."""
+        """A keyed hash of the uncompressed content. The secret of an uncompressed chunk already is such a hash."""
         return self.frame_fingerprint if self.frame_length else self.secret[:FINGERPRINT_BYTES]
 
     @property
@@ -309,7 +335,7 @@ class Head:
     inline: bytes | None = None
     attributes: Attributes = ()
     parts: tuple[Part, ...] = ()
-    _known_map: PartMap | None = field(default=None, init=False, repr=False, compare=False)
+    _cached_part_map: PartMap | None = field(default=None, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         check_chunk_bytes(self.chunk_bytes)
@@ -336,42 +362,48 @@ class Head:
         return f"Head(size={self.size}, chunk_bytes={self.chunk_bytes}{inlined})"
 
     @property
-    def _map(self) -> PartMap:
-        """The index of where each part of the file begins. It is built on first use, because listings do not need
-        it.
-        """
-        if self._known_map is None:
-            chunked = self.parts or ((Part(self.size, self.chunk_bytes),) if self.inline is None else ())
-            object.__setattr__(self, "_known_map", PartMap.of(chunked))
-            assert self._known_map is not None
-        return self._known_map
+    def _part_map(self) -> PartMap:
+        """The index of where each part begins. It is built on first use, because listings do not need it."""
+        if self._cached_part_map is None:
+            parts = self.parts
+            if not parts and self.inline is None:  # an ordinary file is a single part
+                parts = (Part(self.size, self.chunk_bytes),)
+            object.__setattr__(self, "_cached_part_map", PartMap.of(parts))  # the class is frozen
+            assert self._cached_part_map is not None
+        return self._cached_part_map
 
     @property
     def pages(self) -> int:
         """The number of manifest pages."""
-        return self._map.pages[-1]
+        return self._part_map.pages[-1]
 
     def pieces(self, start: int = 0, end: int | None = None) -> Iterator[Piece]:
         """Yield the chunk ranges that cover bytes `start` to `end` (exclusive) of the file.
 
         Raises InvalidInput if the range starts outside the file or ends before it starts.
         """
-        return self._map.pieces(start, end)
+        return self._part_map.pieces(start, end)
 
     def lengths(self, page: int) -> list[int]:
         """Return the lengths of the chunks that manifest page number `page` lists. Pages are counted from 0 here."""
         if page == 0 and self.size <= self.chunk_bytes and self.inline is None and not self.parts:
-            return [self.size]  # most files, for which the index would take longer than decrypting the page
-        return self._map.lengths(page)
+            return [self.size]  # most files have one chunk, and building the index takes longer than decrypting a page
+        return self._part_map.lengths(page)
+
+
+# -- Encoding and decoding
 
 
 def encode_head(head: Head) -> bytes:
-    """Encode `head`. The caller encrypts the result as manifest part 0."""
+    """Encode `head`. The caller encrypts the result."""
     inlined = head.inline is not None
-    more = encode_additions(head.attributes, head.parts) if head.attributes or head.parts else b""
-    marker = MARKER_2 if more else MARKER
+    marker = MARKER
+    trailer = b""
+    if head.attributes or head.parts:
+        marker = MARKER_2
+        trailer = _encode_attributes_and_parts(head.attributes, head.parts)
     fixed = _HEAD.pack(marker, _KIND_HEAD, head.chunk_bytes, head.size, head.content_hash, inlined)
-    return fixed + (head.inline or b"") + more
+    return fixed + (head.inline or b"") + trailer
 
 
 def decode_head(plain: bytes | bytearray | memoryview) -> Head:
@@ -380,17 +412,20 @@ def decode_head(plain: bytes | bytearray | memoryview) -> Head:
     if len(view) < _HEAD.size:
         raise InvalidInput(f"malformed manifest: the head must have at least {_HEAD.size} bytes, not {len(view)}")
     marker, kind, chunk_bytes, size, content_hash, inlined = _HEAD.unpack_from(view)
-    _check_marker(MARKER if marker == MARKER_2 else marker, kind, _KIND_HEAD)
+    _check_header(marker, (MARKER, MARKER_2), kind, _KIND_HEAD)
     rest = view[_HEAD.size :]
     if inlined not in (0, 1):
         raise InvalidInput("malformed manifest: the head has an invalid 'inlined' flag")
-    content = size if inlined else 0
-    if len(rest) < content or (marker == MARKER and len(rest) > content):
-        raise InvalidInput(f"malformed manifest: {len(rest)} bytes follow the head instead of {content}")
-    attributes, parts = decode_additions(rest[content:]) if marker == MARKER_2 else ((), ())
-    if marker == MARKER_2 and not attributes and not parts:
+    inline_size = size if inlined else 0
+    if len(rest) < inline_size or (marker == MARKER and len(rest) > inline_size):
+        raise InvalidInput(f"malformed manifest: {len(rest)} bytes follow the head instead of {inline_size}")
+    inline = bytes(rest[:inline_size]) if inlined else None
+    if marker == MARKER:
+        return Head(chunk_bytes, size, content_hash, inline)
+    attributes, parts = _decode_attributes_and_parts(rest[inline_size:])
+    if not attributes and not parts:
         raise InvalidInput("malformed manifest: a head without attributes or parts must use the format dfsM1")
-    return Head(chunk_bytes, size, content_hash, bytes(rest[:content]) if inlined else None, attributes, parts)
+    return Head(chunk_bytes, size, content_hash, inline, attributes, parts)
 
 
 def encode_page(page: Page) -> bytes:
@@ -407,25 +442,28 @@ def _encode_compressed_page(page: Page) -> bytes:
         raise InvalidInput(f"invalid manifest: a page can have at most {PAGE_BASES_MAX} bases, not {len(numbers)}")
     encoded = [_PAGE.pack(MARKER_3, _KIND_PAGE, page.epoch, len(page.refs))]
     for ref in page.refs:
-        bases = [numbers[base] for base in ref.bases] + [0] * (CHUNK_BASES_MAX - len(ref.bases))
-        fields = (ref.secret, ref.length, ref.frame_length, ref.fingerprint, ref.delta_cost if ref.bases else 0)
-        encoded.append(_COMPRESSED_REF.pack(*fields, *bases))
+        base_numbers = [numbers[base] for base in ref.bases]
+        base_numbers += [0] * (CHUNK_BASES_MAX - len(ref.bases))
+        delta_cost = ref.delta_cost if ref.bases else 0
+        fields = (ref.secret, ref.length, ref.frame_length, ref.fingerprint, delta_cost)
+        encoded.append(_COMPRESSED_REF.pack(*fields, *base_numbers))
     encoded += (_BASE.pack(base.secret, base.length, base.frame_length) for base in numbers)
     return b"".join(encoded)
 
 
 def _decode_compressed_page(view: memoryview, epoch: int, count: int, addresses: Sequence[bytes]) -> Page:
-    base_count, bases_at = len(addresses) - count, _PAGE.size + count * _COMPRESSED_REF.size
+    base_count = len(addresses) - count
+    bases_offset = _PAGE.size + count * _COMPRESSED_REF.size
     if count > PAGE_CHUNKS_MAX or not 0 <= base_count <= PAGE_BASES_MAX:
         raise InvalidInput(f"malformed manifest: a page lists {count} chunks but has {len(addresses)} chunk addresses")
-    if len(view) != bases_at + base_count * _BASE.size:
+    if len(view) != bases_offset + base_count * _BASE.size:
         raise InvalidInput(
             f"malformed manifest: {len(view)} bytes is the wrong size for {count} chunks and {base_count} bases"
         )
-    base_fields = zip(addresses[count:], _BASE.iter_unpack(view[bases_at:]), strict=True)
+    base_fields = zip(addresses[count:], _BASE.iter_unpack(view[bases_offset:]), strict=True)
     bases = [ChunkRef(bytes(address), *fields) for address, fields in base_fields]
     refs = []
-    for address, fields in zip(addresses, _COMPRESSED_REF.iter_unpack(view[_PAGE.size : bases_at]), strict=False):
+    for address, fields in zip(addresses, _COMPRESSED_REF.iter_unpack(view[_PAGE.size : bases_offset]), strict=False):
         secret, length, frame_length, fingerprint, delta_cost, *numbers = fields
         if max(numbers) > base_count:
             raise InvalidInput("malformed manifest: a delta refers to a base that its page does not list")
@@ -447,7 +485,7 @@ def decode_page(plain: bytes | bytearray | memoryview, addresses: Sequence[bytes
     if len(view) < _PAGE.size:
         raise InvalidInput(f"malformed manifest: a page must have at least {_PAGE.size} bytes, not {len(view)}")
     marker, kind, epoch, count = _PAGE.unpack_from(view)
-    _check_marker(MARKER if marker == MARKER_3 else marker, kind, _KIND_PAGE)
+    _check_header(marker, (MARKER, MARKER_3), kind, _KIND_PAGE)
     if marker == MARKER_3:
         return _decode_compressed_page(view, epoch, count, addresses)
     rest = view[_PAGE.size :]
@@ -469,10 +507,12 @@ def check_lengths(head: Head, page_number: int, page: Page) -> None:
         )
 
 
-def _check_marker(marker: bytes, kind: int, wanted: int) -> None:
-    if marker != MARKER:
+def _check_header(marker: bytes, allowed_markers: tuple[bytes, ...], kind: int, wanted_kind: int) -> None:
+    if marker not in allowed_markers:
         raise InvalidInput(
             f"a manifest must start with {MARKER.decode()}, not {marker!r}; a newer dfs may have written it"
         )
-    if kind != wanted:
-        raise InvalidInput(f"malformed manifest: a section is of kind {kind} instead of {wanted} (0: head, 1: page)")
+    if kind != wanted_kind:
+        raise InvalidInput(
+            f"malformed manifest: a section is of kind {kind} instead of {wanted_kind} (0: head, 1: page)"
+        )

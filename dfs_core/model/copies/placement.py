@@ -1,34 +1,40 @@
 """Chunk placement: choose the nodes that hold a chunk by weighted rendezvous hashing, in distinct zones.
 
+`ranked` orders the nodes for a chunk, and `holders` returns the first R of them, where R is the number of copies. Both
+depend only on the address and the *layout* (the members with their zones and capacities), so all nodes agree without
+communicating. A *zone* is a group of nodes that can fail together. `_plan` computes the weights once for each layout,
+`_scored` scores the nodes for one chunk, and `_default_order` then spreads them over the zones.
+
 Each node gets a score for each chunk, and the lowest scores win. With u uniform in (0, 1], computed from the address
 and the node id, the score is −log2(u) / weight. This is an exponential variable with a rate proportional to the weight,
 so a node is first with a probability proportional to its weight. Scores of different nodes are independent. As long as
 the weights do not change, a node that joins or leaves therefore moves only its own copies, at most one of each chunk.
 
-**Weights** are chosen so that a node's probability of being among the first R is its achievable share (see below).
+**Weights** are chosen so that a node's probability of being among the first R is its *share* of all chunks. The share
+is proportional to the node's capacity, but at most 1, since a node holds only one copy of a chunk.
 Equal capacities give equal weights. With unequal capacities, a layout change shifts all weights slightly and moves a
 few more copies than necessary (docs/internals/decisions/0010-placement.md).
 
 **Zones.** Nodes are ranked by score within their zone and ordered by (rank, score): first the best node of each zone,
 then the second best of each. The first R nodes are thus in as many zones as possible. A node without a zone is its own
 zone. Taking the best node of each zone first is a weighted draw among zones, since the lowest of several exponential
-variables is exponential with the sum of their rates. With at least R zones, each zone gets its achievable share and
+variables is exponential with the sum of their rates. With at least R zones, each zone gets its share and
 divides it among its nodes by capacity. With fewer zones, each has R ÷ zones copies of each chunk, rounded up or down,
 and its nodes get their shares of these.
 
-**Vaults and full nodes.** If `Layout.vault_copies` is set, each kind of node gets a fixed number of copies of every
-chunk (`Layout.copies_by_kind`), with separately computed shares. The vaults together then hold everything. The kind
-with fewer zones to spare chooses first, and the other kind avoids these zones. Up to three copies thus always lie in as
-many zones as these numbers allow, and more copies nearly always do.
+**Vaults and full nodes** are the two *kinds* of storing nodes; a vault stores chunks that it cannot decrypt. If
+`Layout.vault_copies` is set, each kind gets a fixed number of copies of every chunk, with separately computed shares.
+The vaults together then hold everything. The kind with fewer zones to spare chooses first, and the other kind avoids
+these zones. Up to three copies thus always lie in as many zones as possible, and more copies nearly always do.
 
-**Copies per folder.** A folder may be set to more or fewer copies than the setting R. For every number, the holders are
-a prefix of the same order (`_prefix_order`), so the holders of fewer copies are among the holders of more. Two nodes
-that assume different numbers therefore never both delete a copy because the other has it. The first R nodes of this
-order are the holders described above, so that nothing moves in folders without their own number. Among them, nodes are
-ordered by zone and capacity; if there are vaults, a vault comes first and a full node second.
+**Copies per folder.** A folder may be set to more or fewer copies than the cluster's setting R. For every number, the
+holders are a prefix of the same order (`_prefix_order`), so the holders of fewer copies are among the holders of more.
+Two nodes that assume different numbers therefore never both delete a copy because the other has it. The first R nodes
+of this order are the holders described above, so that nothing moves in folders without their own number. Among them,
+nodes are ordered by zone and capacity; if there are vaults, a vault comes first and a full node second.
 
-**Intermittent nodes** hold the share that they would hold as ordinary nodes. The other nodes hold R copies without
-them.
+**Intermittent nodes**, such as laptops, may be offline for days, so their copies are additional. They hold the chunks
+that they would hold as ordinary nodes, and the other nodes hold R copies without them.
 
 **Placement groups.** If `Layout.placement_groups` is set, only the first two bytes of the address seed the draw. The
 chunks that share them form a group and have the same order. A partition then has 16 groups however many nodes there
@@ -45,6 +51,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import cache, lru_cache
+from itertools import product
 from typing import NamedTuple
 
 from dfs_core.limits import MIB
@@ -61,8 +68,10 @@ _MASK = 2**64 - 1
 
 
 class _CandidateNode(NamedTuple):
-    hashed: int  # first 8 bytes of the node id
-    rarity: int  # 2^128 ÷ weight: a higher value gives higher scores
+    """A node that can hold chunks."""
+
+    id_prefix: int  # the first 8 bytes of the node id
+    inverse_weight: int  # 2^128 ÷ weight, so that scoring needs no division
     node: NodeId
     zone: int
 
@@ -70,16 +79,29 @@ class _CandidateNode(NamedTuple):
 _Scored = tuple[int, NodeId, int]  # score, node and the number of its zone
 
 
+class _Kind(NamedTuple):
+    """The vaults or the full nodes, and how many copies of each chunk they hold."""
+
+    members: list[Member]
+    copies: int
+
+    @property
+    def spare_zones(self) -> int:
+        return len({member.failure_domain for member in self.members}) - self.copies
+
+
 class _PreparedLayout(NamedTuple):
     """The values that placement precomputes once for each layout."""
 
     candidates: tuple[_CandidateNode, ...]
-    zones: int
-    # The kind of nodes (vaults or full nodes) that chooses first; empty if kinds do not matter
-    first: frozenset[NodeId]
-    quotas: tuple[int, int]  # the number of copies for that kind, and for the other
-    vaults: frozenset[NodeId]
-    sizes: Mapping[NodeId, tuple[int, int]]  # each node's rarity, and its rarity by capacity alone
+    zone_count: int
+    inverse_weights: Mapping[NodeId, int]
+    inverse_capacities: Mapping[NodeId, int]
+    # The remaining fields are set only if vaults and full nodes each get a fixed number of copies.
+    first_kind: frozenset[NodeId] = frozenset()  # the nodes of the kind that chooses first
+    first_kind_copies: int = 0
+    second_kind_copies: int = 0
+    vaults: frozenset[NodeId] = frozenset()
 
 
 def ranked(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ...]:
@@ -101,14 +123,18 @@ def _group_order(group: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...
 
 
 def _order(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
+    """Return the placement order, with the intermittent nodes at its end."""
     if not layout.intermittent:
-        return _ranked(address, layout, copies)
-    always_on = _ranked(address, layout.without_intermittent, copies)
-    return *always_on, *(node for node in _ranked(address, layout, copies) if node in layout.intermittent)
+        return _plain_order(address, layout, copies)
+    always_on = _plain_order(address, layout.without_intermittent, copies)
+    return *always_on, *(node for node in _plain_order(address, layout, copies) if node in layout.intermittent)
 
 
-def _ranked(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
-    return _prefix_order(address, layout) if copies not in (0, layout.copies) else _default_order(address, layout)
+def _plain_order(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
+    """Return the placement order in which intermittent nodes count as ordinary ones."""
+    if copies in (0, layout.copies):
+        return _default_order(address, layout)
+    return _prefix_order(address, layout)
 
 
 def _prefix_order(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
@@ -117,37 +143,54 @@ def _prefix_order(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
     If the chunk has n copies, the first n nodes hold them, whatever n is. The order begins with the nodes that would
     hold the chunk under the cluster's setting, rearranged by zone and capacity.
     """
-    plan, usual = _plan(layout), _default_order(address, layout)
-    placed = frozenset(usual[: layout.target_copies()])
-    drawn = []
-    for score, node, zone in _scored(address, plan):
-        if node in placed:
-            rarity, by_size = plan.sizes[node]
-            drawn.append((score // rarity * by_size, node, zone))
-    first = _spread(sorted(drawn), [0] * plan.zones)
-    order = [*(node for _, node, _ in first), *usual[len(first) :]]
-    zones = {node: zone for _, node, zone in first}
-    vaults = [node for node in order if node in plan.vaults and node in placed]
-    full = [node for node in order if node not in plan.vaults]
-    full = [node for node in full if node in placed] or full
-    if vaults and full:
-        pairs = ((vault, other) for vault in vaults for other in full)
-        pair = min(pairs, key=lambda pair: zones[pair[0]] == zones.get(pair[1], -1))
-        order = [*pair, *(node for node in order if node not in pair)]
-    return tuple(order)
+    plan = _plan(layout)
+    default_order = _default_order(address, layout)
+    default_holders = frozenset(default_order[: layout.target_copies()])
+    # The weights suit only the cluster's number of copies, so score the holders again by their capacity alone.
+    rescored = [
+        (score // plan.inverse_weights[node] * plan.inverse_capacities[node], node, zone)
+        for score, node, zone in _scored(address, plan)
+        if node in default_holders
+    ]
+    front = _spread(sorted(rescored), [0] * plan.zone_count)
+    holder_zones = {node: zone for _, node, zone in front}
+    order = [*holder_zones, *default_order[len(front) :]]
+    return _with_vault_and_full_node_first(order, holder_zones, plan)
+
+
+def _with_vault_and_full_node_first(
+    order: list[NodeId], holder_zones: Mapping[NodeId, int], plan: _PreparedLayout
+) -> tuple[NodeId, ...]:
+    """Move a vault and a full node to the front of `order`, from different zones if possible.
+
+    `holder_zones` has the zone of each default holder. The order is unchanged unless one of these holders is a vault.
+    """
+    vaults = [node for node in order if node in plan.vaults and node in holder_zones]
+    full_nodes = [node for node in order if node not in plan.vaults]
+    if not vaults or not full_nodes:
+        return tuple(order)
+    full_nodes = [node for node in full_nodes if node in holder_zones] or full_nodes
+    pair = (vaults[0], full_nodes[0])
+    for vault, full_node in product(vaults, full_nodes):
+        if holder_zones[vault] != holder_zones.get(full_node):
+            pair = (vault, full_node)
+            break
+    return *pair, *(node for node in order if node not in pair)
 
 
 def _default_order(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
+    """Return the placement order for a chunk that has the cluster's number of copies."""
     plan = _plan(layout)
     order = _scored(address, plan)
-    if plan.first:
-        chosen, used = _by_kind(order, plan)
-        rest = _spread([each for each in order if each[1] not in chosen], used)
-        # Prefer another vault as the stand-in for a vault whose disk is full
-        rest.sort(key=lambda each: each[1] not in plan.vaults)
-        return *chosen, *(node for _, node, _ in rest)
-    if plan.zones < len(order):
-        order = _spread(order, [0] * plan.zones)
+    if plan.first_kind:
+        chosen, zone_uses = _choose_by_kind(order, plan)
+        others = _spread([(score, node, zone) for score, node, zone in order if node not in chosen], zone_uses)
+        # Vaults come first, so that another vault stands in for a vault whose disk is full.
+        other_vaults = [node for _, node, _ in others if node in plan.vaults]
+        other_full_nodes = [node for _, node, _ in others if node not in plan.vaults]
+        return *chosen, *other_vaults, *other_full_nodes
+    if plan.zone_count < len(order):  # some nodes share a zone
+        order = _spread(order, [0] * plan.zone_count)
     return tuple(node for _, node, _ in order)
 
 
@@ -158,34 +201,41 @@ def holders(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ..
     beyond that number, since they hold additional copies.
     """
     if not layout.placement_groups:
-        return _with_intermittent(address, layout, copies)
+        return _compute_holders(address, layout, copies)
     group = address[:GROUP_BYTES]
-    known, number = _known_holders(layout.placement)[copies], int.from_bytes(group, "big")
-    found = known[number]
+    holders_by_group = _holder_cache(layout.placement)[copies]
+    group_number = int.from_bytes(group, "big")
+    found = holders_by_group[group_number]
     if found is None:
-        found = known[number] = _with_intermittent(group, layout, copies)
+        found = holders_by_group[group_number] = _compute_holders(group, layout, copies)
     return found
 
 
 @lru_cache(maxsize=4)
-def _known_holders(placement: str) -> Mapping[int, list[tuple[NodeId, ...] | None]]:
-    """Return the table in which `holders` keeps its results, by number of copies and group: 5 MB for each number."""
+def _holder_cache(placement: str) -> Mapping[int, list[tuple[NodeId, ...] | None]]:
+    """Return the table in which `holders` keeps its results, by number of copies and group: 5 MB for each number.
+
+    `placement` is only the key of the cache. Layouts that place all chunks alike have the same one.
+    """
     return defaultdict(lambda: [None] * GROUP_COUNT)
 
 
-def _with_intermittent(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
-    usual = _holders(address, layout, copies)
+def _compute_holders(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
+    """Return the holders among the nodes that are always on, followed by the intermittent holders."""
+    plain_holders = _plain_holders(address, layout, copies)
     if not layout.intermittent:
-        return usual
-    always_on = _holders(address, layout.without_intermittent, copies)
-    return *always_on, *(node for node in usual if node in layout.intermittent)
+        return plain_holders
+    always_on = _plain_holders(address, layout.without_intermittent, copies)
+    return *always_on, *(node for node in plain_holders if node in layout.intermittent)
 
 
-def _holders(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
+def _plain_holders(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
+    """Return the first nodes of `_plain_order`, one for each copy."""
     plan = _plan(layout)
-    if plan.first and copies in (0, layout.copies):
-        return tuple(_by_kind(_scored(address, plan), plan)[0])
-    return _ranked(address, layout, copies)[: layout.target_copies(copies)]
+    if plan.first_kind and copies in (0, layout.copies):  # the same result, without ordering the other nodes
+        chosen, _ = _choose_by_kind(_scored(address, plan), plan)
+        return tuple(chosen)
+    return _plain_order(address, layout, copies)[: layout.target_copies(copies)]
 
 
 def _scored(address: bytes, plan: _PreparedLayout) -> list[_Scored]:
@@ -196,53 +246,60 @@ def _scored(address: bytes, plan: _PreparedLayout) -> list[_Scored]:
     seed = int.from_bytes(address[:8], "big")
     table = log2_table()
     scored = []
-    for hashed, rarity, node, zone in plan.candidates:
-        # The finaliser of MurmurHash3. Both inputs are uniform already; it only decorrelates them.
-        mixed = seed ^ hashed
-        mixed = ((mixed ^ mixed >> 33) * 0xFF51AFD7ED558CCD) & _MASK
-        mixed = ((mixed ^ mixed >> 33) * 0xC4CEB9FE1A85EC53) & _MASK
-        draw = (mixed ^ mixed >> 33) + 1  # 1 … 2^64
-        # −log2(draw / 2^64) with _LOG_BITS fractional bits.
-        digits = draw.bit_length()
-        normal = draw << (65 - digits)  # 2^64 … 2^65 − 1
-        step = normal >> 54 & 1023
+    for id_prefix, inverse_weight, node, zone in plan.candidates:
+        # Draw a number with the finaliser of MurmurHash3. Both inputs are uniform already; it only decorrelates them.
+        mixed = seed ^ id_prefix
+        mixed = ((mixed ^ (mixed >> 33)) * 0xFF51AFD7ED558CCD) & _MASK
+        mixed = ((mixed ^ (mixed >> 33)) * 0xC4CEB9FE1A85EC53) & _MASK
+        draw = (mixed ^ (mixed >> 33)) + 1  # u × 2^64, from 1 to 2^64
+        # Write u as m / 2^shift with 1 ≤ m < 2. Then −log2(u) = shift − log2(m).
+        shift = 65 - draw.bit_length()
+        mantissa = draw << shift  # m × 2^64
+        # The first 10 fractional bits of m select a step of the table, and the next 32 interpolate within that step.
+        step = (mantissa >> 54) & 1023
+        fraction = (mantissa >> 22) & 0xFFFFFFFF
         low = table[step]
-        log2 = low + ((table[step + 1] - low) * (normal >> 22 & 0xFFFFFFFF) >> 32)
-        scored.append(((((65 - digits) << _LOG_BITS) - log2) * rarity, node, zone))
+        log2_mantissa = low + (((table[step + 1] - low) * fraction) >> 32)
+        score = ((shift << _LOG_BITS) - log2_mantissa) * inverse_weight
+        scored.append((score, node, zone))
     scored.sort()
     return scored
 
 
-def _spread(order: Sequence[_Scored], used: list[int]) -> list[_Scored]:
-    """Reorder nodes so that the least used zones come first. Updates `used`, which counts the uses of each zone."""
-    rounds = []
-    for place, (_, _, zone) in enumerate(order):
-        rounds.append((used[zone], place))
-        used[zone] += 1
-    rounds.sort()
-    return [order[place] for _, place in rounds]
+def _spread(order: Sequence[_Scored], zone_uses: list[int]) -> list[_Scored]:
+    """Reorder nodes so that the least used zones come first. Updates `zone_uses`, the number of nodes in each zone."""
+    sort_keys = []
+    for position, (_, _, zone) in enumerate(order):
+        rank_in_zone = zone_uses[zone]
+        sort_keys.append((rank_in_zone, position))
+        zone_uses[zone] += 1
+    sort_keys.sort()
+    return [order[position] for _, position in sort_keys]
 
 
-def _by_kind(order: Sequence[_Scored], plan: _PreparedLayout) -> tuple[list[NodeId], list[int]]:
+def _choose_by_kind(order: Sequence[_Scored], plan: _PreparedLayout) -> tuple[list[NodeId], list[int]]:
     """Choose a chunk's holders when vaults and full nodes each get a fixed number of copies.
 
     Each holder is the best remaining node of its kind in the least used zones. Returns the holders, and how many of
     them are in each zone.
     """
-    used = [0] * plan.zones
+    zone_uses = [0] * plan.zone_count
     chosen: list[NodeId] = []
-    for quota, is_first in zip(plan.quotas, (True, False), strict=True):
-        for _ in range(quota):
-            best, least = None, len(order)
-            for _, node, zone in order:
-                if used[zone] < least and (node in plan.first) is is_first and node not in chosen:
-                    best, least = (node, zone), used[zone]
-                    if not least:
-                        break
-            assert best is not None, "internal error: too few vaults or full nodes for their copies"
-            chosen.append(best[0])
-            used[best[1]] += 1
-    return chosen, used
+    for number in range(plan.first_kind_copies + plan.second_kind_copies):
+        wants_first_kind = number < plan.first_kind_copies
+        best = None
+        fewest_uses = len(order)
+        for _, node, zone in order:
+            if zone_uses[zone] < fewest_uses and (node in plan.first_kind) == wants_first_kind and node not in chosen:
+                best = (node, zone)
+                fewest_uses = zone_uses[zone]
+                if fewest_uses == 0:  # no later node can be better
+                    break
+        assert best is not None, "internal error: too few vaults or full nodes for their copies"
+        best_node, best_zone = best
+        chosen.append(best_node)
+        zone_uses[best_zone] += 1
+    return chosen, zone_uses
 
 
 @lru_cache(maxsize=16)
@@ -252,37 +309,31 @@ def _plan(layout: Layout) -> _PreparedLayout:
     for member in members:
         zone_numbers.setdefault(member.failure_domain, len(zone_numbers))
     vaults = [member for member in members if member.role == "vault"]
-    if not layout.vault_copies or not vaults or len(vaults) == len(members):
+    full_nodes = [member for member in members if member.role != "vault"]
+    if not layout.vault_copies or not vaults or not full_nodes:
         candidates = _candidates(members, zone_numbers, layout.target_copies())
-        return _PreparedLayout(
-            candidates, len(zone_numbers), frozenset(), (0, 0), frozenset(), _sizes(members, candidates)
-        )
-    full = [member for member in members if member.role != "vault"]
-    on_vaults, on_full = layout.copies_by_kind()
+        return _plan_without_kinds(members, candidates, len(zone_numbers))
+    vault_copies, full_copies = layout.copies_by_kind()
     candidates = (
-        *_candidates(vaults, zone_numbers, max(1, on_vaults)),
-        *_candidates(full, zone_numbers, max(1, on_full)),
+        *_candidates(vaults, zone_numbers, max(1, vault_copies)),
+        *_candidates(full_nodes, zone_numbers, max(1, full_copies)),
     )
     # The kind with fewer zones to spare chooses first; otherwise the other kind might take the only zones it can use.
-    kinds = [
-        (len({each.failure_domain for each in kind}) - quota, quota, kind)
-        for kind, quota in ((vaults, on_vaults), (full, on_full))
-    ]
-    (_, quota, first), (_, other_quota, _) = sorted(kinds, key=lambda each: each[:2])
-    named = frozenset(member.node for member in first)
-    return _PreparedLayout(
-        candidates,
-        len(zone_numbers),
-        named,
-        (quota, other_quota),
-        frozenset(each.node for each in vaults),
-        _sizes(members, candidates),
+    first, second = sorted(
+        [_Kind(vaults, vault_copies), _Kind(full_nodes, full_copies)], key=lambda kind: (kind.spare_zones, kind.copies)
+    )
+    return _plan_without_kinds(members, candidates, len(zone_numbers))._replace(
+        first_kind=frozenset(member.node for member in first.members),
+        first_kind_copies=first.copies,
+        second_kind_copies=second.copies,
+        vaults=frozenset(member.node for member in vaults),
     )
 
 
-def _sizes(members: Sequence[Member], candidates: Sequence[_CandidateNode]) -> dict[NodeId, tuple[int, int]]:
-    rarities = {each.node: each.rarity for each in candidates}
-    return {member.node: (rarities[member.node], 2**64 // _size(member)) for member in members}
+def _plan_without_kinds(members: Sequence[Member], candidates: tuple[_CandidateNode, ...], zone_count: int) -> _PreparedLayout:
+    inverse_weights = {candidate.node: candidate.inverse_weight for candidate in candidates}
+    inverse_capacities = {member.node: 2**64 // _capacity_mib(member) for member in members}
+    return _PreparedLayout(candidates, zone_count, inverse_weights, inverse_capacities)
 
 
 def _candidates(
@@ -292,30 +343,33 @@ def _candidates(
     zones: dict[str | NodeId, list[Member]] = {}
     for member in members:
         zones.setdefault(member.failure_domain, []).append(member)
-    weights = _weights(list(zones.values()), copies)
-    return tuple(
-        _CandidateNode(int.from_bytes(member.node.digest[:8], "big"), 2**128 // weight, member.node, zone_numbers[zone])
-        for (zone, inside), of_zone in zip(zones.items(), weights, strict=True)
-        for member, weight in zip(inside, of_zone, strict=True)
-    )
+    weights_by_zone = _weights(list(zones.values()), copies)
+    candidates = []
+    for (zone, zone_members), weights in zip(zones.items(), weights_by_zone, strict=True):
+        for member, weight in zip(zone_members, weights, strict=True):
+            id_prefix = int.from_bytes(member.node.digest[:8], "big")
+            candidates.append(_CandidateNode(id_prefix, 2**128 // weight, member.node, zone_numbers[zone]))
+    return tuple(candidates)
 
 
 def _weights(zones: list[list[Member]], copies: int) -> list[list[int]]:
     """Return the placement weight (at least 1) of each member of each zone."""
-    if len(zones) >= copies:
-        of_zones = _draw([sum(map(_size, members)) for members in zones], copies)
-        return [
-            [max(1, weight * _size(member) // sum(map(_size, members))) for member in members]
-            for members, weight in zip(zones, of_zones, strict=True)
-        ]
-    each = -(-copies // max(1, len(zones)))  # rounded up: the most copies of a chunk that a zone may get
-    return [
-        [weight * sum(map(_size, members)) for weight in _draw([*map(_size, members)], min(each, len(members)))]
-        for members in zones  # copies left after an equal distribution go to zones by capacity
-    ]
+    sizes_by_zone = [[_capacity_mib(member) for member in members] for members in zones]
+    weights_by_zone = []
+    if len(zones) >= copies:  # each copy has a zone of its own, whose members divide its weight by capacity
+        zone_weights = _integer_weights([sum(sizes) for sizes in sizes_by_zone], copies)
+        for sizes, zone_weight in zip(sizes_by_zone, zone_weights, strict=True):
+            weights_by_zone.append([max(1, zone_weight * size // sum(sizes)) for size in sizes])
+        return weights_by_zone
+    for sizes in sizes_by_zone:
+        zone_copies_max = (copies + len(zones) - 1) // len(zones)  # rounded up
+        member_weights = _integer_weights(sizes, min(zone_copies_max, len(sizes)))
+        # If the copies do not divide equally among the zones, this factor makes larger zones get the remaining ones.
+        weights_by_zone.append([weight * sum(sizes) for weight in member_weights])
+    return weights_by_zone
 
 
-def _draw(sizes: list[int], draws: int) -> list[int]:
+def _integer_weights(sizes: list[int], draws: int) -> list[int]:
     """Return integer weights for drawing `draws` nodes or zones with these capacities.
 
     An item that must always be drawn gets 2^32 times the largest other weight.
@@ -324,7 +378,7 @@ def _draw(sizes: list[int], draws: int) -> list[int]:
     return [2**64 if weight is None else max(1, int(weight * 2**32)) for weight in weights]
 
 
-def _size(member: Member) -> int:
+def _capacity_mib(member: Member) -> int:
     """Return the member's capacity in whole MiB, so that tiny differences do not move chunks."""
     return max(1, member.capacity // MIB)
 
@@ -338,11 +392,12 @@ def log2_table() -> tuple[int, ...]:
     precision = 96
     table = []
     for i in range(_LOG_STEPS):
-        x, result = ((_LOG_STEPS + i) << precision) // _LOG_STEPS, 0
+        x = ((_LOG_STEPS + i) << precision) // _LOG_STEPS
+        result = 0
         for _ in range(_LOG_BITS):
-            x = x * x >> precision
+            x = (x * x) >> precision
             bit = x >> (precision + 1)
-            result = result << 1 | bit
+            result = (result << 1) | bit
             x >>= bit
         table.append(result)
     return (*table, 1 << _LOG_BITS)
@@ -357,10 +412,10 @@ def log2_table() -> tuple[int, ...]:
 # give large nodes too little, since a drawn node cannot be drawn again. The weights are therefore found by iteration:
 # each step multiplies a weight by target ÷ actual probability. The probabilities are integrated over the time at which
 # a node's turn comes (see Hájek, "Sampling from a finite population", 1981).
-_STEPS = 50  # at most; 20 were enough for the most unequal capacities tried
+_ITERATIONS_MAX = 50  # 20 were enough for the most unequal capacities tried
 _TOLERANCE = 1e-3  # relative tolerance; far below the sampling noise of any real number of chunks
-_POINTS = 48
-_HALVINGS = 10
+_POINTS = 48  # of the numerical integration
+_HALVINGS = 10  # the n of `_exp_minus`
 _NEGLIGIBLE = 60.0  # e^-60 is treated as 0
 
 
@@ -370,15 +425,16 @@ def achievable_shares(capacities: Sequence[int], copies: int) -> list[float]:
     The fractions add up to `copies`, or are all 1 if there are fewer nodes. `capacities` are positive, in any unit.
     """
     shares = [0.0] * len(capacities)
-    order = sorted(range(len(capacities)), key=lambda place: (-capacities[place], place))
-    left, copies_left = sum(capacities), min(copies, len(capacities))
-    for done, place in enumerate(order):
-        if capacities[place] * copies_left < left:  # this node and all smaller ones get a share below 1
-            for rest in order[done:]:
-                shares[rest] = capacities[rest] * copies_left / left
+    largest_first = sorted(range(len(capacities)), key=lambda node: (-capacities[node], node))
+    capacity_left = sum(capacities)
+    copies_left = min(copies, len(capacities))
+    for rank, node in enumerate(largest_first):
+        if capacities[node] * copies_left < capacity_left:  # this node and all smaller ones get a share below 1
+            for other in largest_first[rank:]:
+                shares[other] = capacities[other] * copies_left / capacity_left
             break
-        shares[place] = 1.0
-        left -= capacities[place]
+        shares[node] = 1.0
+        capacity_left -= capacities[node]
         copies_left -= 1
     return shares
 
@@ -388,19 +444,19 @@ def draw_weights(shares: Sequence[float], copies: int) -> list[float | None]:
 
     The weight is None for a node whose share is 1. `shares` must be the `achievable_shares` for the same `copies`.
     """
-    always = [share >= 1.0 for share in shares]
-    draws = copies - sum(always)
-    wanted = [share for share, certain in zip(shares, always, strict=True) if not certain]
-    weights = iter(_solve(wanted, draws))
-    return [None if certain else next(weights) for certain in always]
+    partial_shares = [share for share in shares if share < 1.0]
+    always_drawn = len(shares) - len(partial_shares)
+    weights = iter(_solve(partial_shares, copies - always_drawn))
+    return [next(weights) if share < 1.0 else None for share in shares]
 
 
 def _solve(wanted: Sequence[float], draws: int) -> list[float]:
+    """Find by iteration the weights with which each node is among the first `draws` with its `wanted` probability."""
     if not wanted or draws < 1:
         return [1.0] * len(wanted)
     weights = list(wanted)
-    if draws > 1 and max(wanted) > min(wanted):  # one draw, or equal shares: the shares are the weights
-        for _ in range(_STEPS):
+    if draws > 1 and max(wanted) > min(wanted):  # for one draw or equal shares, the shares already are the weights
+        for _ in range(_ITERATIONS_MAX):
             chances = _probabilities(weights, draws)
             if all(abs(chance - want) <= _TOLERANCE * want for chance, want in zip(chances, wanted, strict=True)):
                 break
@@ -421,17 +477,19 @@ def _probabilities(weights: Sequence[float], draws: int) -> list[float]:
     scale = draws / _add_in_order(weights)
     chances = [0.0] * len(weights)
     for point in range(_POINTS):
+        # The midpoint rule over u in (0, 1), which is mapped to t in (0, ∞). `width` is the step in t.
         u = (point + 0.5) / _POINTS
         t = scale * u / (1.0 - u)
         width = scale / ((1.0 - u) * (1.0 - u)) / _POINTS
-        waits = [_exp_minus(weight * t) for weight in weights]
+        waits = [_exp_minus(weight * t) for weight in weights]  # each node's probability of arriving after t
+        # How many have arrived by t, of the nodes before each node in the list and of those after it
         before = _arrivals_before(waits, draws)
-        after = list(reversed(_arrivals_before(list(reversed(waits)), draws)))
-        for place, weight in enumerate(weights):
-            few = 0.0  # probability that fewer than `draws` others have arrived by t
-            for count, chance in enumerate(before[place]):
-                few = few + chance * _add_in_order(after[place][: draws - count])
-            chances[place] = chances[place] + weight * waits[place] * few * width
+        after = _arrivals_before(waits[::-1], draws)[::-1]
+        for node, weight in enumerate(weights):
+            in_time = 0.0  # the probability that fewer than `draws` others have arrived by t
+            for count, chance in enumerate(before[node]):
+                in_time += chance * _add_in_order(after[node][: draws - count])
+            chances[node] += weight * waits[node] * in_time * width
     total = _add_in_order(chances)
     return [chance * draws / total for chance in chances]
 
@@ -453,8 +511,8 @@ def _arrivals_before(waits: Sequence[float], draws: int) -> list[list[float]]:
     rows = []
     for wait in waits:
         rows.append(counts)
-        came = 1.0 - wait
-        counts = [counts[0] * wait] + [counts[k] * wait + counts[k - 1] * came for k in range(1, draws)]
+        arrived = 1.0 - wait
+        counts = [counts[0] * wait] + [counts[k] * wait + counts[k - 1] * arrived for k in range(1, draws)]
     return rows
 
 

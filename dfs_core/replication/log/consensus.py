@@ -2,13 +2,17 @@
 
 It proposes commands, applies committed entries and serves linearizable reads (ReadIndex). Three tasks run concurrently:
 
-- The *driver* feeds clock ticks and messages to Raft, and sends the messages that do not depend on a disk write.
+- The *driver* feeds clock ticks to Raft and takes its output, which comes in numbered batches of work (`Ready`). It
+  sends the messages that do not depend on a disk write, and queues the rest for the other two tasks.
 - The *writer* saves all pending state and entries in one fsynced transaction, reports this to Raft, and only then sends
   the messages that depend on it.
 - The *applier* applies committed entries to the catalog.
 
-`Proposals` submits this node's commands to the leader, and `ReadBarrier` holds its reads. `voters.py` decides who
-votes, and `catalog.apply` defines what the commands do.
+`Proposals` submits this node's commands to the leader, and `ReadBarrier` delays its reads until it has caught up.
+`voters.py` decides who votes, and `catalog.apply` defines what the commands do.
+
+The leader also keeps *log time*, a clock on which all nodes agree: each entry records the time since the previous one.
+A *witness* is a node that votes and stores the log in encrypted form, but has no catalog.
 """
 
 from __future__ import annotations
@@ -97,6 +101,27 @@ from dfs_core.replication.log.read_index import ReadConfirmer
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.mesh import Mesh
 
+_log = logging.getLogger(__name__)
+
+TICK_S = 60.0  # the most that one entry can advance log time
+# An idle leader appends entries so that log time advances. The pause between them starts at TICK_S, and grows to half
+# of the time since the last command, but to at most six hours. Disks can thus spin down, and a deadline in log time is
+# late by at most half of the idle time.
+IDLE_DIVISOR = 2
+TICK_INTERVAL_S_MAX = 6 * 3600.0
+
+# A linked node that is silent for less than this time may only be busy. The time is shorter than a commit's timeout,
+# so a node that is cut off knows so when its first proposal times out.
+BUSY_S_MAX = COMMIT_TIMEOUT_S - 0.5
+
+BACKLOG_MAX = 4096  # how many Readys may queue for the writer; heartbeats take at least ten minutes to fill the queue
+
+ELECTION_S_MAX = 15.0  # several rounds of an election on a congested network
+
+_LATE_S = 0.05  # the usual lateness of a heartbeat
+
+Result = TypeVar("Result")
+
 
 def demotion_for_removal(commands: Sequence[bytes], current: Configuration) -> Configuration | None:
     """If `commands` remove a voter from the cluster, return a configuration in which that voter is a learner.
@@ -111,11 +136,13 @@ def demotion_for_removal(commands: Sequence[bytes], current: Configuration) -> C
     Voters change one at a time, so if several are removed, only the first is demoted. If that is the only voter, the
     result has no voters, and the caller must have a learner promoted first.
     """
-    suspects = [command for command in commands if b"removed" in command]  # decoding every command would be slow
+    candidates = [command for command in commands if b"removed" in command]  # decoding every command would be slow
     for voter in current.voters:
-        if any(_removes(command, voter) for command in suspects):
+        if any(_removes(command, voter) for command in candidates):
             remaining = [other for other in current.voters if other != voter]
-            return Configuration.of(remaining, [*current.learners, voter]) if remaining or current.learners else None
+            if not remaining and not current.learners:  # no node could take over
+                return None
+            return Configuration.of(remaining, [*current.learners, voter])
     return None
 
 
@@ -124,27 +151,6 @@ def _removes(command: bytes, node: bytes) -> bool:
         return False
     decoded = decode_command(command)
     return isinstance(decoded, SetMember) and decoded.node == node and decoded.state == "removed"
-
-
-_log = logging.getLogger(__name__)
-
-
-TICK_S = 60.0  # the most that one entry can advance log time
-# An idle leader appends entries so that log time advances: every minute at first, then at half of the time since
-# the last command, and at least every six hours. Disks can thus spin down, and a deadline in log time is late by at
-# most half of the idle time.
-IDLE_DIVISOR, TICK_INTERVAL_S_MAX = 2, 6 * 3600.0
-
-BUSY_S_MAX = COMMIT_TIMEOUT_S - 0.5  # the longest silence of a busy node; a cut-off node knows by its first timeout
-
-BACKLOG_MAX = 4096  # outputs of Raft that wait for a write: the heartbeats of at least ten minutes
-
-ELECTION_S_MAX = 15.0  # several rounds of an election on a congested network
-
-_LATE_S = 0.05  # the usual lateness of a heartbeat
-
-
-Result = TypeVar("Result")
 
 
 class Catalog(Protocol):
@@ -196,21 +202,31 @@ class Consensus:
     ) -> None:
         """Load the Raft state from `log`. Nothing happens until `run` is called.
 
-        `applied` is called in the event loop with the results of each batch of applied entries, in log order.
-        `on_disk_full` is called in a thread whenever a write fails because the disk is full, and returns whether it
-        has freed space. `loss_command` is passed to `Raft`.
-        `why_voters_wait(awaited, voters)` explains which nodes wait for others before they vote, and
-        `why_refused(voters)` which voters refuse this node. `admit(commands)` may delay or refuse a proposal.
-        `log_writes` watches how long the writes to the log take. `on_changed` is called when the leader or the log has
-        changed.
+        - `applied` is called in the event loop with the results of each batch of applied entries, in log order.
+        - `on_disk_full` is called in a thread whenever a write finds the disk full. It returns whether it freed space.
+        - `seals` encrypts the entries that are sent to a witness, and decrypts those that come from one.
+        - `loss_command()` returns the command with which a new leader begins if acknowledged entries may be lost.
+        - `why_voters_wait(awaited, voters)` explains which nodes wait for others before they vote.
+        - `why_refused(voters)` explains which voters refuse this node.
+        - `admit(commands)` may delay or refuse a proposal.
+        - `log_writes` measures how long the writes to the log take, to detect a disk that hangs.
+        - `on_changed` is called when the leader or the log has changed.
         """
         self._on_changed = on_changed
         self._idle_heartbeat_s = settings.idle_heartbeat_s
         self._log_writes = log_writes or Operations("")
         self._admit = admit
-        self._seals, self._why_voters_wait, self._why_refused = seals, why_voters_wait, why_refused
-        self._node, self._log, self._applier, self._peers = node, log, applier, peers
-        self._clock, self._on_applied, self._snapshots, self._on_disk_full = clock, applied, snapshots, on_disk_full
+        self._seals = seals
+        self._why_voters_wait = why_voters_wait
+        self._why_refused = why_refused
+        self._node = node
+        self._log = log
+        self._applier = applier
+        self._peers = peers
+        self._clock = clock
+        self._on_applied = applied
+        self._snapshots = snapshots
+        self._on_disk_full = on_disk_full
         self._forwarder = EntryForwarder(node, peers, seals, lambda: self.durable_index)
         loaded = log.load(applied=applier.applied_index)
         self._raft = Raft(
@@ -225,26 +241,35 @@ class Consensus:
             chain=lambda nodes: self._forwarder.chain(nodes, self.configuration.voters),
             loss_command=loss_command,
         )
-        self._wake, self._written, self._apply_wake = asyncio.Event(), asyncio.Event(), asyncio.Event()
-        self._to_write: deque[Ready] = deque()
-        self._to_apply: deque[Ready] = deque()
-        self._inline = InlineRunner()
-        self._is_writing = False  # the writer task is busy
-        self._installing_until = 0  # the number of the last Ready that waits for a snapshot to be installed, or 0
-        self._queued_until = 0  # the number of the last Ready that was queued for the applier
+        # The driver
+        self._wake = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
         self._outbox = RaftOutbox(self._send_now)
-        self._read_confirmer = ReadConfirmer(self._raft, peers, clock)
-        self._progress = asyncio.Condition()
-        self._proposals = Proposals(self, peers, clock)
-        self._reads: dict[int, asyncio.Future[int]] = {}
-        self._read_context = 0
         self._last_invalid_error = ""
         self._electable_since = clock.now()  # the last time at which a leader was known, or no majority was reachable
+        # The writer
+        self._write_wake = asyncio.Event()
+        self._to_write: deque[Ready] = deque()
+        self._is_writing = False
         self._waiting_for_space: set[Callable[[], object]] = set()  # the writes that found the disk full
+        # The applier
+        self._apply_wake = asyncio.Event()
+        self._to_apply: deque[Ready] = deque()
+        self._inline = InlineRunner()
+        self._installing_until = 0  # the number of the last Ready that waits for a snapshot to be installed, or 0
+        self._queued_until = 0  # the number of the last Ready that was queued for the applier
+        self._progress = asyncio.Condition()  # notified when the applied index may have grown
+        # Reads and proposals
+        self._read_confirmer = ReadConfirmer(self._raft, peers, clock)
+        self._proposals = Proposals(self, peers, clock)
+        self._reads: dict[int, asyncio.Future[int]] = {}  # the reads that Raft has yet to confirm, by read id
+        self._last_read_id = 0
         self._read_barrier = ReadBarrier(self)
-        self._last_entry_at, self._last_entry_term = clock.now(), 0
-        self._busy_at = clock.now()  # when a command was last appended
+        # Log time, on the leader
+        self._last_entry_at = clock.now()
+        self._last_entry_term = 0
+        self._last_command_at = clock.now()
+        # The removal of members
         self.removal_index = 0  # the newest entry that may remove a member; promotions wait until it is applied
         self._leaving_until = 0.0  # the only voter is being removed, and needs a successor until this time
 
@@ -350,27 +375,16 @@ class Consensus:
         if self.has_other_history:
             fact = "this node cannot follow the leader, whose log contradicts changes that this node has committed"
             return explained(fact, SEE_TWO_HISTORIES())
-        majority, missing = self.majority_alive(), self.missing_voters()
+        has_majority = self.majority_alive()
+        missing = self.missing_voters()
         voters = [NodeId(voter) for voter in self.configuration.voters]
-        waiting = self._why_voters_wait(self.awaited_voters(), voters) if self.leader is None else Explanation()
-        if missing and not majority:
-            self._electable_since = self._clock.now()  # `HealthBoard` calls this method every second
-            if refused := self._why_refused(voters):
-                return refused
-            names, they = ", ".join(voter[:12] for voter in missing), it(len(missing))
-            fact = f"no majority of the voters can be reached ({names} missing), so nothing can be stored or changed"
-            summary = no_majority_summary(names)
-            if all(decode_refusal(self._peers.why_down(NodeId.parse(voter))).is_permanent for voter in missing):
-                force = FORCE_NOW(node=self._node.short if self._node in voters else "a remaining full node")
-                futile = f". Restarting {they} will not help; 'dfs-core peers' shows why"
-                return explained(fact + STILL_READABLE, force, public_problem=fact, summary=summary).within(
-                    after=futile
-                )
-            steps = [waiting.advice] if waiting else [START(it=they), FORCE(it=they)]
-            return explained(fact + STILL_READABLE, *steps, public_problem=fact, kind="unreachable", summary=summary)
-        if self.leader is not None or waiting:
-            return waiting
-        if not majority:  # no voter is known: this node has just joined and has not received the log yet
+        why_waiting = self._why_voters_wait(self.awaited_voters(), voters) if self.leader is None else Explanation()
+        if missing and not has_majority:
+            self._electable_since = self._clock.now()  # stays current, since `HealthBoard` calls this every second
+            return self._why_refused(voters) or self._explain_missing_voters(missing, voters, why_waiting)
+        if self.leader is not None or why_waiting:
+            return why_waiting
+        if not has_majority:  # no voter is known: this node has just joined and has not received the log yet
             return Explanation()
         if self._clock.now() - self._electable_since > ELECTION_S_MAX:
             fact = "no leader is known although most voters are reachable, so nothing can be stored or changed"
@@ -378,16 +392,33 @@ class Consensus:
             return explained(fact, CHECK_VOTERS(), kind="unreachable", summary=summary)
         return explained("no leader is known, so nothing can be stored or changed", AWAIT_LEADER())
 
+    def _explain_missing_voters(
+        self, missing: list[str], voters: list[NodeId], why_waiting: Explanation
+    ) -> Explanation:
+        """Explain that there is no majority without the `missing` voters, and advise how to get one back."""
+        names = ", ".join(voter[:12] for voter in missing)
+        pronoun = it(len(missing))
+        fact = f"no majority of the voters can be reached ({names} missing), so nothing can be stored or changed"
+        summary = no_majority_summary(names)
+        refusals = (decode_refusal(self._peers.why_down(NodeId.parse(voter))) for voter in missing)
+        if all(refusal.is_permanent for refusal in refusals):
+            force = FORCE_NOW(node=self._node.short if self._node in voters else "a remaining full node")
+            explanation = explained(fact + STILL_READABLE, force, public_problem=fact, summary=summary)
+            return explanation.within(after=f". Restarting {pronoun} will not help; 'dfs-core peers' shows why")
+        steps = [why_waiting.advice] if why_waiting else [START(it=pronoun), FORCE(it=pronoun)]
+        return explained(fact + STILL_READABLE, *steps, public_problem=fact, kind="unreachable", summary=summary)
+
     def majority_alive(self, *, without: NodeId | None = None) -> bool:
         """Return whether a majority of the voters is reachable, or would be after the removal of node `without`."""
-        reachable, current = self._peers.alive() | {self._node}, self.configuration
+        reachable = self._peers.alive() | {self._node}
+        current = self.configuration
         voters = [NodeId(voter) for voter in current.voters if without is None or voter != without.digest]
         if without is not None and not voters:  # the only voter: a learner is promoted first (`VoterManager`)
             return any(NodeId(learner) in reachable for learner in current.learners)
         return 2 * len(reachable.intersection(voters)) > len(voters)
 
     def expects_commits(self) -> bool:
-        """Return whether a majority of the voters is connected and has or may elect a leader, however slowly."""
+        """Return whether waiting for a commit is worthwhile: a majority is connected, and has or can elect a leader."""
         voters = [NodeId(voter) for voter in self.configuration.voters]
         if 2 * len(self._connected().intersection(voters)) <= len(voters):
             return False
@@ -458,7 +489,7 @@ class Consensus:
         self._forwarder.proposer = sender
         place = self.append(request.commands)
         if sender is not None:
-            self._outbox.proposed(sender.digest, place.index)
+            self._outbox.proposed(sender.digest, place.index)  # the sender waits to learn of this entry's commit
         return place
 
     async def answer_read_index(self, requester: NodeId | None = None, term: int = 0) -> CommitIndex:
@@ -468,25 +499,30 @@ class Consensus:
         Raises NotLeader if this node is not the leader.
         """
         if not self.leads:
-            raise NotLeader(self._raft.leader.hex() if self._raft.leader else "")
+            raise self._not_leader()
         index = await self._read_confirmer.read_index(requester, term)
         if index is None:
-            index = await self._confirmed_by_round()
+            index = await self._confirm_by_heartbeats()
         if requester is not None:
-            self._outbox.release(requester.digest)
+            self._outbox.release(requester.digest)  # the requester needs any delayed messages to reach `index`
         return CommitIndex(index)
 
-    async def _confirmed_by_round(self) -> int:
-        self._read_context += 1
-        context = self._read_context
+    async def _confirm_by_heartbeats(self) -> int:
+        """Have Raft confirm the leadership with a round of heartbeats, and return the commit index."""
+        self._last_read_id += 1
+        read_id = self._last_read_id
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self._reads[context] = future
+        self._reads[read_id] = future
         try:
-            self._raft.request_read(context, self._clock.now())
+            self._raft.request_read(read_id, self._clock.now())
             self._wake.set()
             return await future
         finally:
-            self._reads.pop(context, None)
+            self._reads.pop(read_id, None)
+
+    def _not_leader(self) -> NotLeader:
+        """Build the error that refers a caller to the current leader, if one is known."""
+        return NotLeader(self._raft.leader.hex() if self._raft.leader else "")
 
     def answer_log_place(self, witness: NodeId, full: AbstractSet[bytes]) -> LogPlace:
         """Tell `witness` how far it may compact its log.
@@ -495,11 +531,13 @@ class Consensus:
         full nodes. Raises NotLeader if this node is not the leader.
         """
         if not self.leads:
-            raise NotLeader(self._raft.leader.hex() if self._raft.leader else "")
-        place, committed = shared_position(self._raft, full, witness.digest), committed_here(self._raft)
+            raise self._not_leader()
+        place = shared_position(self._raft, full, witness.digest)
+        committed = committed_here(self._raft)
         if place is None:
             return LogPlace(0, leader_index=committed)
-        voters, learners = map(list, (place.configuration.voters, place.configuration.learners))
+        voters = list(place.configuration.voters)
+        learners = list(place.configuration.learners)
         return LogPlace(place.index, place.term, voters, learners, place.configuration_index, committed)
 
     def change_configuration(self, configuration: Configuration) -> None:
@@ -518,8 +556,7 @@ class Consensus:
         self._raft.compact(index)
 
     def learn_committed(self, index: int, term: int) -> None:
-        """Mark the entry at `index` as committed if it has this `term`, because another node is known to have applied
-        it.
+        """Mark the entry at `index` as committed if it has this `term`, because another node has applied it.
 
         This is needed when a full node has lost its catalog and requests a snapshot from this node. That node may be
         the only voter, so there may be no leader to announce the commit.
@@ -528,12 +565,10 @@ class Consensus:
         self._wake.set()
 
     def offer_snapshot(self, place: SnapshotPlace) -> bool:
-        """Offer a completely downloaded snapshot to Raft. Return True if it will be installed, False if it is
-        obsolete.
-        """
-        taken = self._raft.install_snapshot(place, self._clock.now())
+        """Offer a downloaded snapshot to Raft. Return True if it will be installed, and False if it is obsolete."""
+        is_accepted = self._raft.install_snapshot(place, self._clock.now())
         self._wake.set()
-        return taken
+        return is_accepted
 
     def transfer_leadership(self, to: NodeId) -> None:
         """Start a leadership transfer from this node to voter `to`."""
@@ -627,7 +662,7 @@ class Consensus:
             self._outbox.clear()
 
     async def _drive(self) -> None:
-        announced: object = None
+        announced_state: object = None
         while True:
             now = self._clock.now()
             if self._raft.leader is not None:
@@ -639,55 +674,67 @@ class Consensus:
                     if self._is_tick_due(now):
                         self._advance_log_time(now)
             while ready := self._raft.ready():
-                self._send(ready.messages_now)
-                for context in ready.reads_failed:
-                    self._fail_read(context)
-                if ready.leadership is not None:
-                    self._outbox.clear()
-                    self._read_barrier.leader_changed()
-                    self._proposals.leader_changed()
-                    if ready.leadership.role is Role.LEADER:
-                        self.removal_index = self._raft.last_index  # earlier entries may remove members
-                if ready.snapshot_wanted is not None:
-                    self._snapshots.want(ready.snapshot_wanted)
-                self._confirm_reads(ready)
-                if ready.snapshot is not None or self._installing_until:
-                    self._installing_until = ready.number
-                if not self._installing_until:  # committed entries are durable, so they need not wait for later writes
-                    self._queue_for_applier(ready)
-                if len(self._to_write) >= BACKLOG_MAX and not ready.must_persist and not self._installing_until:
-                    self._raft.withdraw(ready)  # bounds the memory while a write hangs, or waits for space
-                elif ready.must_persist or ready.snapshot is not None or self._is_writing or self._to_write:
-                    self._to_write.append(ready)
-                    self._written.set()
-                else:
-                    self._after_persist([ready])
-            if (state := self._watched_state()) != announced:
-                announced = state
+                self._handle_ready(ready)
+            state = self._watched_state()
+            if state != announced_state:
+                announced_state = state
                 self._on_changed()
             self._wake.clear()
             self._wake_at(self._raft.next_deadline())
             await self._wake.wait()
 
+    def _handle_ready(self, ready: Ready) -> None:
+        """Do the part of `ready` that needs no disk, and queue the rest for the applier and the writer."""
+        self._send(ready.messages_now)
+        for read_id in ready.reads_failed:
+            self._fail_read(read_id)
+        if ready.leadership is not None:
+            self._outbox.clear()
+            self._read_barrier.leader_changed()
+            self._proposals.leader_changed()
+            if ready.leadership.role is Role.LEADER:
+                self.removal_index = self._raft.last_index  # earlier entries may remove members
+        if ready.snapshot_wanted is not None:
+            self._snapshots.want(ready.snapshot_wanted)
+        self._confirm_reads(ready)
+        if ready.snapshot is not None or self._installing_until:
+            # The entries after a snapshot can be applied only once it is installed, so `_after_persist` queues them.
+            self._installing_until = ready.number
+        if not self._installing_until:  # committed entries are durable, so they need not wait for later writes
+            self._queue_for_applier(ready)
+        self._queue_for_writer(ready)
+
+    def _queue_for_writer(self, ready: Ready) -> None:
+        """Queue `ready` if it needs a write or must wait for an earlier one. Otherwise finish it at once."""
+        if len(self._to_write) >= BACKLOG_MAX and not ready.must_persist and not self._installing_until:
+            self._raft.withdraw(ready)  # dropping it bounds the memory while a write hangs, or waits for space
+        elif ready.must_persist or ready.snapshot is not None or self._is_writing or self._to_write:
+            self._to_write.append(ready)
+            self._write_wake.set()
+        else:
+            self._after_persist([ready])
+
     def _watched_state(self) -> tuple[object, ...]:
+        """Return the values whose changes the driver announces through `on_changed`."""
         raft = self._raft
         return raft.term, raft.leader, raft.last_index, self.durable_index, raft.has_other_history, self._leaving_until
 
     def _wake_at(self, due: float) -> None:
         """Make sure that the driver task wakes up no later than `due`.
 
-        Most deadlines are postponed before they expire, so an earlier timer is left in place. It is moved only if it
-        would expire in vain before an idle leader's next heartbeat.
+        Each heartbeat postpones a follower's deadline, so a timer that is too early usually stays in place. It is moved
+        if it would fire before an idle leader's next heartbeat, because that would wake an idle node for nothing.
         """
         loop = asyncio.get_running_loop()
-        at = loop.time() + max(0.0, due - self._clock.now())
+        wake_time = loop.time() + max(0.0, due - self._clock.now())
         if self._timer is not None:
-            set_for = self._timer.when()
-            is_in_vain = set_for < loop.time() + self._idle_heartbeat_s + _LATE_S < at
-            if set_for <= at and not is_in_vain:
+            timer_time = self._timer.when()
+            next_heartbeat_time = loop.time() + self._idle_heartbeat_s + _LATE_S
+            fires_needlessly = timer_time < next_heartbeat_time < wake_time
+            if timer_time <= wake_time and not fires_needlessly:
                 return
             self._timer.cancel()
-        self._timer = loop.call_at(at, self._on_timer)
+        self._timer = loop.call_at(wake_time, self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer = None
@@ -695,8 +742,8 @@ class Consensus:
 
     async def _write(self) -> None:
         while True:
-            await self._written.wait()
-            self._written.clear()
+            await self._write_wake.wait()
+            self._write_wake.clear()
             self._is_writing = True
             while self._to_write:
                 await self._write_waiting()
@@ -709,10 +756,11 @@ class Consensus:
         """
         batch = list(self._to_write)
         self._to_write.clear()
+        has_snapshot = any(ready.snapshot for ready in batch)
         if any(ready.must_persist for ready in batch):
             for step in self._write_steps(batch):
-                await self._retry_while_disk_full(step, watched=not any(ready.snapshot for ready in batch))
-        if any(ready.snapshot for ready in batch):
+                await self._retry_while_disk_full(step, is_short=not has_snapshot)
+        if has_snapshot:
             self._snapshots.installed()
             self._on_changed()
             async with self._progress:
@@ -739,26 +787,24 @@ class Consensus:
             self._apply_wake.set()
 
     def _confirm_reads(self, ready: Ready) -> None:
-        """Wake the callers whose reads Raft has confirmed, giving each the log index that it must wait to be
-        applied.
-        """
+        """Wake the callers whose reads Raft has confirmed, and pass each its commit index."""
         for read in ready.reads:
             future = self._reads.get(read.context)
             if future is not None and not future.done():
                 future.set_result(read.index)
 
-    async def _retry_while_disk_full(self, work: Callable[[], Result], *, watched: bool = False) -> Result:
+    async def _retry_while_disk_full(self, work: Callable[[], Result], *, is_short: bool = False) -> Result:
         """Run `work` in a thread, and retry for as long as the disk is full.
 
         In the meantime this node acknowledges no new entries, and tries to transfer leadership if it is the leader.
-        Work is `watched` if it is so short that a delay means a fault of the disk.
+        If the work `is_short`, its duration is measured, because a long delay then means a fault of the disk.
         """
         while True:
             try:
-                with self._log_writes.running() if watched else nullcontext():
-                    done = await asyncio.to_thread(work)
+                with self._log_writes.running() if is_short else nullcontext():
+                    result = await asyncio.to_thread(work)
                 self._waiting_for_space.discard(work)
-                return done
+                return result
             except StoreFull as error:
                 if work not in self._waiting_for_space:
                     _log.warning("the Raft log is waiting for free disk space: %s", error)
@@ -787,7 +833,8 @@ class Consensus:
                     partial(self._log.save, hard_state, entries),
                     partial(self._snapshots.install, ready.snapshot),
                 ]
-                hard_state, entries = None, []
+                hard_state = None
+                entries = []
             hard_state = ready.hard_state or hard_state
             if ready.entries:
                 first = ready.entries[0].index
@@ -825,6 +872,7 @@ class Consensus:
             self._progress.notify_all()
 
     async def _apply_now(self, entries: Sequence[LogEntry]) -> list[ApplyResult]:
+        """Apply `entries`, in the event loop if that is quick, and otherwise in a thread."""
         work = partial(self._applier.apply, entries)
         if self._inline.may_run_inline and self._applier.is_short(entries):
             with suppress(StoreFull):  # fall through to the thread, which waits for free space
@@ -837,36 +885,43 @@ class Consensus:
         The entry also records the time since the previous entry, which advances the log's clock. Raises NotLeader if
         this node is not the leader, or if the caller must retry after a configuration change.
         """
-        if (demotion := demotion_for_removal(commands, self.configuration)) is not None:
-            if not demotion.voters:
-                self._leaving_until = self._clock.now() + COMMIT_TIMEOUT_S
-                self._wake.set()
-                raise NotLeader(self._node.digest.hex())  # retry soon: `VoterManager` promotes a successor
-            try:
-                self.change_configuration(demotion)
-            except Refused:  # the previous configuration change is not committed yet: retry soon
-                raise NotLeader(self._node.digest.hex()) from None
-        now = self._busy_at = self._clock.now()
+        demotion = demotion_for_removal(commands, self.configuration)
+        if demotion is not None:
+            self._demote_before_removal(demotion)
+        now = self._last_command_at = self._clock.now()
         self._start_log_time(now)
         self._advance_log_time(now)
-        index = self._raft.propose(encode_batch(int((now - self._last_entry_at) * 1000), commands), now)
+        elapsed_ms = int((now - self._last_entry_at) * 1000)
+        index = self._raft.propose(encode_batch(elapsed_ms, commands), now)
         self._last_entry_at = now
-        self.removal_index = self.removal_index if demotion is None else index
+        if demotion is not None:
+            self.removal_index = index
         self._wake.set()
         return Proposed(self.term, index)
+
+    def _demote_before_removal(self, demotion: Configuration) -> None:
+        """Append the configuration `demotion`. If that is not possible yet, raise NotLeader so that callers retry."""
+        if not demotion.voters:  # `VoterManager` must first promote a successor
+            self._leaving_until = self._clock.now() + COMMIT_TIMEOUT_S
+            self._wake.set()
+            raise NotLeader(self._node.digest.hex())
+        try:
+            self.change_configuration(demotion)
+        except Refused:  # the previous configuration change is not committed yet
+            raise NotLeader(self._node.digest.hex()) from None
 
     def _start_log_time(self, now: float) -> None:
         """Count log time from `now` if this node has just been elected. The time without a leader does not count."""
         if self._last_entry_term != self.term:
             self._last_entry_term = self.term
             self._last_entry_at = now
-            self._busy_at = now  # the previous leader may have appended a command just now
+            self._last_command_at = now  # the previous leader may have appended a command just now
 
     def _is_tick_due(self, now: float) -> bool:
         pause_s = now - self._last_entry_at
         if pause_s >= TICK_INTERVAL_S_MAX:
             return True
-        return pause_s >= max(TICK_S, (now - self._busy_at) / IDLE_DIVISOR)
+        return pause_s >= max(TICK_S, (now - self._last_command_at) / IDLE_DIVISOR)
 
     def _advance_log_time(self, now: float) -> None:
         """Keep the log's clock running in an idle cluster, by appending one Tick entry for each elapsed minute."""
@@ -875,14 +930,14 @@ class Consensus:
             self._last_entry_at += TICK_S
             self._wake.set()
 
-    def _fail_read(self, context: int) -> None:
-        future = self._reads.get(context)
+    def _fail_read(self, read_id: int) -> None:
+        future = self._reads.get(read_id)
         if future is not None and not future.done():
-            future.set_exception(NotLeader(self._raft.leader.hex() if self._raft.leader else ""))
+            future.set_exception(self._not_leader())
 
     def _send(self, messages: Sequence[Envelope]) -> None:
         for envelope in messages:
-            if envelope.then is not None:
+            if envelope.then is not None:  # the receiver must forward the entries to these further followers
                 assert isinstance(envelope.message, AppendEntries)
                 self._forwarder.send((envelope.to, *envelope.then), envelope.message)
         self._outbox.send([envelope for envelope in messages if envelope.then is None])

@@ -1,5 +1,11 @@
-"""Submit this node's commands to the Raft leader in batches, retry lost ones, and return the outcomes to the
-callers.
+"""Submit this node's commands to the Raft leader in batches, and return their outcomes to the callers.
+
+1. `Proposals.propose` queues a command and waits for its outcome.
+2. A *submitter* task (`Proposals.run`) sends the queued commands to the leader, which appends them as one log entry.
+   If that entry is lost, for example in a change of leader, the submitter sends its commands again.
+3. Once this node has applied the entry, `Proposals.applied` passes each outcome to its caller.
+
+A caller gets NoMajority only if no leader can have received its command, so that the command will never be applied.
 """
 
 from __future__ import annotations
@@ -42,7 +48,9 @@ DISTANT_TIMEOUT_S = COMMIT_TIMEOUT_S
 
 FULL_POLL_S = 0.05  # the poll interval while too many proposals are pending
 
-COMMAND_OVERHEAD_BYTES = 16
+RETRY_S = 0.05  # the longest pause after a failed submission, or while there is no leader
+
+COMMAND_OVERHEAD_BYTES = 16  # allowed for the encoding of each command within an entry
 
 
 class ProposalLog(Protocol):
@@ -62,21 +70,17 @@ class ProposalLog(Protocol):
 
 
 class _Proposal:
-    """A command that is being proposed, along with the commands that must share its log entry.
+    """A command that is being proposed, along with the commands that must share its log entry."""
 
-    `submitted` is true if a leader may have received it. `accepted_at` is when a leader confirmed it, and is infinite
-    while the command is queued or in flight. `place` is its position in the leader's log. `waiting` is the number of
-    callers that wait for it.
-    """
-
-    __slots__ = ("accepted_at", "commands", "future", "place", "submitted", "waiting")
+    __slots__ = ("accepted_at", "callers", "commands", "future", "position", "submitted")
 
     def __init__(self, commands: list[bytes], future: asyncio.Future[Outcome]) -> None:
-        self.commands, self.future = commands, future
-        self.submitted = False
-        self.accepted_at = inf
-        self.place: Proposed | None = None
-        self.waiting = 0
+        self.commands = commands
+        self.future = future
+        self.submitted = False  # true if a leader may have received the command
+        self.accepted_at = inf  # when a leader confirmed the command; infinite while it is queued or being sent
+        self.position: Proposed | None = None  # in that leader's log
+        self.callers = 0  # how many callers wait for the outcome
 
 
 class Proposals:
@@ -89,9 +93,11 @@ class Proposals:
     """
 
     def __init__(self, consensus: ProposalLog, peers: Mesh, clock: Clock) -> None:
-        self._consensus, self._peers, self._clock = consensus, peers, clock
-        self._pending: deque[_Proposal] = deque()
-        self._waiting: dict[bytes, _Proposal] = {}
+        self._consensus = consensus
+        self._peers = peers
+        self._clock = clock
+        self._queue: deque[_Proposal] = deque()  # the proposals that must be sent, or sent again
+        self._unresolved: dict[bytes, _Proposal] = {}  # all proposals that a caller waits for, by command id
         self._wake = asyncio.Event()
         self._queue_poll = asyncio.Lock()  # only one submitter at a time polls the link's send queue
         # The timeout of each request in flight, and the leader that it went to
@@ -102,14 +108,14 @@ class Proposals:
         self._wake.set()
         for timeout, leader in self._in_flight.items():
             if self._consensus.leader not in (None, leader) and not timeout.expired():
-                timeout.reschedule(0.0)
+                timeout.reschedule(0.0)  # expires at once
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
         """Pass the outcomes of newly applied commands to the callers that are waiting for them."""
-        for applied in results:
-            proposal = self._waiting.get(applied.command_id)
+        for result in results:
+            proposal = self._unresolved.get(result.command_id)
             if proposal is not None and not proposal.future.done():
-                proposal.future.set_result(applied.outcome)
+                proposal.future.set_result(result.outcome)
 
     async def propose(
         self,
@@ -129,7 +135,7 @@ class Proposals:
         While a majority is connected, the timeout is renewed, up to `COMMIT_TIMEOUTS_MAX` timeouts in all.
         """
         began = self._clock.now()
-        while len(self._waiting) >= PROPOSALS_PENDING_MAX:
+        while len(self._unresolved) >= PROPOSALS_PENDING_MAX:
             timeouts = COMMIT_TIMEOUTS_MAX if self._consensus.expects_commits() else 1
             if self._clock.now() - began >= timeouts * timeout_s:
                 raise self._consensus.no_majority(" (too many proposals are pending)")
@@ -143,26 +149,26 @@ class Proposals:
                 if not self._consensus.expects_commits():
                     break
             for command_id, proposal in proposals:
-                if proposal.submitted or proposal.waiting > 1:  # another caller may still get it submitted
+                if proposal.submitted or proposal.callers > 1:  # another caller may still get it submitted
                     raise OutcomeUnknown(command_id.hex())
             raise self._consensus.no_majority()
         finally:
             for command_id, proposal in proposals:
-                proposal.waiting -= 1
-                if not proposal.waiting:
+                proposal.callers -= 1
+                if not proposal.callers:
                     proposal.future.cancel()
-                    del self._waiting[command_id]
+                    del self._unresolved[command_id]
 
     def _register(self, command: AnyCommand, before: Sequence[AnyCommand], after: Sequence[AnyCommand]) -> _Proposal:
         """Return the proposal for `command`, queueing a new one if none is in progress, and count one more caller."""
-        proposal = self._waiting.get(command.id)
+        proposal = self._unresolved.get(command.id)
         if proposal is None:
             encoded = [encode_command(each) for each in (*before, command, *after)]
             proposal = _Proposal(encoded, asyncio.get_running_loop().create_future())
-            self._waiting[command.id] = proposal
-            self._pending.append(proposal)
+            self._unresolved[command.id] = proposal
+            self._queue.append(proposal)
             self._wake.set()
-        proposal.waiting += 1
+        proposal.callers += 1
         return proposal
 
     async def run(self, *, extra: bool = False) -> None:
@@ -173,15 +179,13 @@ class Proposals:
         """
         while True:
             self._resubmit_overdue()
-            if not self._pending or (extra and not self._consensus.has_distant_voters):
+            if not self._queue or (extra and not self._consensus.has_distant_voters):
                 self._wake.clear()
-                try:
-                    async with asyncio.timeout(RESUBMIT_S / 2 if self._waiting else None):
+                with suppress(TimeoutError):  # an unresolved proposal may become overdue
+                    async with asyncio.timeout(RESUBMIT_S / 2 if self._unresolved else None):
                         await self._wake.wait()
-                except TimeoutError:
-                    pass
                 continue
-            if not self._consensus.majority_alive() or (self._consensus.leader is None):
+            if not self._consensus.majority_alive() or self._consensus.leader is None:
                 await self._wait_before_retry()
                 continue
             if self._link_is_congested():
@@ -209,23 +213,24 @@ class Proposals:
         batch = self._take_batch()
         if not batch or await self._submit(batch):
             return True
-        self._pending.extendleft(reversed(batch))
+        self._queue.extendleft(reversed(batch))
         return False
 
     def _take_batch(self) -> list[_Proposal]:
+        """Remove and return as many queued proposals as fit into one log entry, but at least one if there is any."""
         batch: list[_Proposal] = []
         size_max = WAN_ENTRY_BYTES if self._consensus.has_distant_voters else ENTRY_BYTES_MAX
         size = count = 0
-        while self._pending:
-            proposal = self._pending[0]
-            if proposal.future.done():
-                self._pending.popleft()
+        while self._queue:
+            proposal = self._queue[0]
+            if proposal.future.done():  # it was applied, or its callers have given up
+                self._queue.popleft()
                 continue
             size += sum(len(data) + COMMAND_OVERHEAD_BYTES for data in proposal.commands)
             count += len(proposal.commands)
             if batch and (size > size_max or count > ENTRY_COMMANDS_MAX):
                 break
-            batch.append(self._pending.popleft())
+            batch.append(self._queue.popleft())
         return batch
 
     async def _submit(self, batch: list[_Proposal]) -> bool:
@@ -234,7 +239,7 @@ class Proposals:
         After a timeout the result is False, but the leader may still have appended the commands.
         """
         commands = [data for proposal in batch for data in proposal.commands]
-        before = [proposal.submitted for proposal in batch]
+        submitted_before = [proposal.submitted for proposal in batch]
         leader = self._consensus.leader
         for proposal in batch:
             proposal.submitted = True
@@ -242,17 +247,19 @@ class Proposals:
             if leader is None:
                 raise NotLeader
             if self._consensus.leads:
-                place = self._consensus.append(commands)
+                position = self._consensus.append(commands)
             else:
-                place = await self._send_to_leader(leader, commands)
+                position = await self._send_to_leader(leader, commands)
             for proposal in batch:
-                proposal.place, proposal.accepted_at = place, self._clock.now()
+                proposal.position = position
+                proposal.accepted_at = self._clock.now()
         except (PeerError, TimeoutError):  # the leader may have appended them anyway
             return False
         except DfsError as error:  # NotLeader, or the leader does not know this node yet
             if not isinstance(error, NotLeader):
                 _log.info("the leader is not accepting proposals at the moment: %s", error)
-            for proposal, submitted in zip(batch, before, strict=True):
+            # This attempt has certainly appended nothing, so only earlier attempts count.
+            for proposal, submitted in zip(batch, submitted_before, strict=True):
                 proposal.submitted = submitted
             return False
         return True
@@ -264,28 +271,27 @@ class Proposals:
         meantime.
         """
         timeout_s = DISTANT_TIMEOUT_S if self._consensus.has_distant_voters else RESUBMIT_S
-        async with asyncio.timeout(None) as waiting:
-            self._in_flight[waiting] = leader
+        async with asyncio.timeout(None) as timeout:  # only `leader_changed` lets it expire
+            self._in_flight[timeout] = leader
             try:
                 answer = await self._peers.call(leader, Propose(commands), timeout_s=timeout_s)
             finally:
-                del self._in_flight[waiting]
+                del self._in_flight[timeout]
         assert isinstance(answer, Proposed)
         return answer
 
     def _resubmit_overdue(self) -> None:
+        """Queue the proposals again that a leader has accepted, but whose entries may have been lost since."""
         now = self._clock.now()
-        for proposal in self._waiting.values():
+        for proposal in self._unresolved.values():
             overdue = now - proposal.accepted_at >= RESUBMIT_S
-            if overdue and not self._consensus.is_in_flight(proposal.place) and not proposal.future.done():
+            if overdue and not self._consensus.is_in_flight(proposal.position) and not proposal.future.done():
                 proposal.accepted_at = inf
-                self._pending.append(proposal)
+                self._queue.append(proposal)
 
     async def _wait_before_retry(self) -> None:
-        """Wait until the submitters are woken, for example by a leader change, but for at most 50 ms."""
+        """Wait until the submitters are woken, for example by a leader change, but for at most `RETRY_S`."""
         self._wake.clear()
-        try:
-            async with asyncio.timeout(0.05):
+        with suppress(TimeoutError):
+            async with asyncio.timeout(RETRY_S):
                 await self._wake.wait()
-        except TimeoutError:
-            return

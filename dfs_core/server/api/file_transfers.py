@@ -1,4 +1,15 @@
-"""Handlers for clients' uploads and downloads, and the tracking of these transfers and their progress."""
+"""Handle clients' uploads and downloads, and track the progress of these transfers.
+
+- `Transfers` lists the node's transfers for dashboards, with one `RunningTransfer` each.
+- `PassedFileSource` and `PassedFileTarget` read and write a file whose descriptor a local client has passed. The
+  messages call such a file *lent*.
+- `DownloadApi` looks up a version, responds with its metadata, and then streams its content from the `FileReader`.
+- `FilesApi` adds uploads. It validates the request, reserves space, and passes the content to the `FileWriter`. It
+  responds only after the version is committed.
+
+Streaming needs memory, so a node has a limited number of *places* for transfers (`TransferPlaces`). Small files can
+travel in batches, with one request for many files. A file is *inline* if its content is stored in the catalog.
+"""
 
 from __future__ import annotations
 
@@ -91,7 +102,8 @@ from dfs_core.util.traffic_meter import ClientTraffic, TrafficMeter
 
 REPORT_INTERVAL_S = 0.25  # between two progress reports of a transfer
 
-ENDED_KEPT = 50
+PROGRESS_INTERVAL_BYTES = 4 * MIB  # between two progress messages to a client that has passed a file descriptor
+ENDED_KEPT = 50  # how many ended transfers stay in the listing
 NO_ORIGIN = Origin()
 PREFETCH_TIMEOUT_S = 0.5  # a node that takes longer to deliver a small chunk counts as slow
 UNLISTED_RANGE_BYTES_MAX = MIB  # smaller range reads are not listed as transfers, because programs issue many of them
@@ -103,28 +115,34 @@ class RunningTransfer:
     def __init__(
         self, transfers: Transfers, direction: str, key: str, total: int, *, listed: bool, origin: Origin, files: int
     ) -> None:
-        self._origin, self._files = origin, files
-        self.id, self.listed = secrets.token_hex(8), listed
-        self._transfers, self._direction, self._key, self._total = transfers, direction, key, total
+        self._origin = origin
+        self._files = files
+        self.id = secrets.token_hex(8)
+        self.listed = listed
+        self._transfers = transfers
+        self._direction = direction
+        self._key = key
+        self._total = total
         self._now = transfers.clock.now
-        self._started = self._reported = self._now()
-        self._done = self._copied = 0
-        self._rate = Rate.begin(self._started)
-        self._state, self._error = "active", ""
-        self._ended = 0.0
-        self._copies: dict[str, int] = {}
+        self._started_at = self._reported_at = self._now()
+        self._ended_at = 0.0
+        self._bytes_done = 0
+        self._bytes_copied = 0
+        self._rate = Rate.begin(self._started_at)
+        self._state = "active"
+        self._error = ""
+        self._copies: dict[str, int] = {}  # the number of chunks that each holder has confirmed
         self.task: asyncio.Task[None] | None = None
         self.count_traffic: Callable[[int], None] = lambda size: None
 
-    def moved(self, count: int, holders: Collection[NodeId] = (), copied: int = 0) -> None:
-        """Record progress: `count` more bytes were transferred, and each node in `holders` has confirmed one more
-        chunk.
+    def advance(self, count: int, holders: Collection[NodeId] = (), copied: int = 0) -> None:
+        """Record that `count` more bytes were transferred, and that each of `holders` has confirmed one more chunk.
 
         `copied` is how many more bytes have reached their target number of copies. Copies are completed in the
         background, so this method may still be called after the upload has ended.
         """
-        self._done += count
-        self._copied += copied
+        self._bytes_done += count
+        self._bytes_copied += copied
         if count:
             self.count_traffic(count)
         for holder in holders:
@@ -132,33 +150,37 @@ class RunningTransfer:
         now = self._now()
         if self._state != "active":
             self._transfers.publish(self)  # publish every late update: they are few, and any may be the last
-        elif now - self._reported >= REPORT_INTERVAL_S:
-            self._rate = self._rate.observe(now, self._done)
-            self._reported = now
+        elif now - self._reported_at >= REPORT_INTERVAL_S:
+            self._rate = self._rate.observe(now, self._bytes_done)
+            self._reported_at = now
             self._transfers.publish(self)
 
     def end(self, state: str, error: str = "") -> None:
         """Mark the transfer as ended. `state` is "done", "failed" or "cancelled"."""
-        self._state, self._error, self._ended = state, error, self._now()
-        self._transfers.ended(self)
+        self._state = state
+        self._error = error
+        self._ended_at = self._now()
+        self._transfers.record_end(self)
 
     def describe(self) -> Transfer:
         """Return the transfer's current state in the form that is sent to clients."""
         ended = self._state != "active"
-        now = self._ended if ended else self._now()
-        elapsed = now - self._started
+        now = self._ended_at if ended else self._now()
+        elapsed = now - self._started_at
         return Transfer(
             id=self.id,
             direction=self._direction,
             key=self._key,
             state=self._state,
-            bytes_done=self._done,
-            bytes_total=self._done if ended and self._total < 0 else self._total,
-            rate=self._done / elapsed if ended and elapsed > 0 else self._rate.observe(now, self._done).per_s,
+            bytes_done=self._bytes_done,
+            bytes_total=self._bytes_done if ended and self._total < 0 else self._total,
+            rate=self._bytes_done / elapsed
+            if ended and elapsed > 0
+            else self._rate.observe(now, self._bytes_done).per_s,
             elapsed_s=elapsed,
             copies=dict(self._copies),
             error=self._error,
-            bytes_copied=self._copied,
+            bytes_copied=self._bytes_copied,
             source=self._origin.source,
             job=self._origin.job,
             files=self._files,
@@ -169,7 +191,8 @@ class Transfers:
     """Tracks the transfers of this node: the active ones and those that ended most recently."""
 
     def __init__(self, clock: Clock, events: EventBus, spool_directory: Path | None = None) -> None:
-        self.clock, self._events = clock, events
+        self.clock = clock
+        self._events = events
         self.places = TransferPlaces(spool_directory)
         self.jobs = Jobs(clock, events)
         self.passed_files = PassedFiles()  # files that clients have passed and that no transfer uses yet
@@ -199,7 +222,7 @@ class Transfers:
         key: str,
         total: int,
         exchange: Exchange,
-        cancelled: str,
+        cancel_text: str,
         *,
         listed: bool = True,
         batch: Sequence[str] = (),
@@ -207,15 +230,16 @@ class Transfers:
     ) -> AsyncIterator[RunningTransfer]:
         """Track a transfer for the duration of the block, and record whether it succeeded, failed or was cancelled.
 
-        `cancelled` is the error text that the client receives if someone else cancels its transfer. `batch` has the
+        `cancel_text` is the error that the client receives if someone else cancels its transfer. `batch` has the
         keys if there are several. `is_traffic` is false if the bytes do not travel between the client and the node.
         """
         origin = self.jobs.origin(exchange.link, key) if listed else NO_ORIGIN
-        files = [one for one in batch if not one.endswith(FOLDER_PART)]
-        transfer = self.begin(direction, key, total, listed=listed, origin=origin, files=len(files) or 1)
-        count = partial(self.count_traffic, exchange.link, direction, (files or batch or [key])[-1], listed=listed)
+        file_keys = [each for each in batch if not each.endswith(FOLDER_PART)]  # a folder's entry is not a file
+        transfer = self.begin(direction, key, total, listed=listed, origin=origin, files=len(file_keys) or 1)
+        keys = file_keys or batch or [key]
+        count_traffic = partial(self.count_traffic, exchange.link, direction, keys[-1], listed=listed)
         if is_traffic:
-            transfer.count_traffic = count
+            transfer.count_traffic = count_traffic
         try:
             yield transfer
         except DfsError as error:
@@ -224,29 +248,31 @@ class Transfers:
         except asyncio.CancelledError:
             transfer.end("cancelled")
             if not exchange.cancelled.is_set():
-                await exchange.reset(Cancelled(cancelled))
+                await exchange.reset(Cancelled(cancel_text))
             raise
         if listed:
-            count(0)  # it is the last file even if it is empty, or was composed of parts
+            count_traffic(0)  # the meter must show this file as the latest one, even if no bytes were counted
         transfer.end("done")
 
     def count_traffic(self, link: Link, direction: str, key: str, size: int, *, listed: bool) -> None:
         """Count `size` bytes of the file `key` that the client on `link` has stored or retrieved."""
         source = "" if key.endswith(FOLDER_PART) else self.jobs.source_without_jobs(link, only_named=not listed)
-        if is_hidden(key):  # the node learns the name only when the upload is completed
-            key = f"a part of a file in {key.removeprefix(UPLOADS).rpartition('~')[0]}/"
+        if is_hidden(key):  # a part of a multipart upload: the node learns the file's name only at the end
+            folder, _, _ = key.removeprefix(UPLOADS).rpartition("~")
+            key = f"a part of a file in {folder}/"
         self._meter.count(direction, size, source, key, self.clock.now())
 
     def traffic(self, boot: int) -> ClientTraffic:
+        """Return the recent traffic of this node's clients. `boot` identifies this run of the node."""
         for transfer in self._active.values():
-            transfer.count_traffic(0)  # a slow source is not idle between two chunks
+            transfer.count_traffic(0)  # a slow transfer must not look idle between two chunks
         return self._meter.measure(self.clock.now(), boot)
 
     def publish(self, transfer: RunningTransfer) -> None:
         if transfer.listed and self._events.watched:
             self._events.publish(TransferReported(transfer.describe()))
 
-    def ended(self, transfer: RunningTransfer) -> None:
+    def record_end(self, transfer: RunningTransfer) -> None:
         self._active.pop(transfer.id, None)
         transfer.task = None
         if transfer.listed:
@@ -266,23 +292,22 @@ class Transfers:
         return [transfer.describe() for transfer in (*self._active.values(), *reversed(self._ended))]
 
 
-PROGRESS_INTERVAL_BYTES = 4 * MIB  # between two progress messages to the client
-
-
 class PassedFileSource:
     """An upload source that reads the first `size` bytes from a file descriptor that the client has passed."""
 
     def __init__(self, file: PassedFile, size: int, exchange: Exchange) -> None:
-        self._file, self._size, self._exchange = file, size, exchange
-        self._done = self._last_progress = 0
+        self._file = file
+        self._size = size
+        self._exchange = exchange
+        self._bytes_done = self._last_progress = 0
 
     async def read_into(self, buffer: memoryview) -> int:
         """Read the next bytes of the file into `buffer`, and return how many were read."""
-        count = await asyncio.to_thread(self._file.read_into, buffer[: self._size - self._done], self._done)
-        self._done += count
-        if self._done - self._last_progress >= PROGRESS_INTERVAL_BYTES:
-            self._last_progress = self._done
-            await self._exchange.event(FileMoved(self._done))
+        count = await asyncio.to_thread(self._file.read_into, buffer[: self._size - self._bytes_done], self._bytes_done)
+        self._bytes_done += count
+        if self._bytes_done - self._last_progress >= PROGRESS_INTERVAL_BYTES:
+            self._last_progress = self._bytes_done
+            await self._exchange.event(FileMoved(self._bytes_done))
         return count
 
     async def read_at(self, buffer: memoryview, offset: int) -> int:
@@ -297,7 +322,7 @@ class PassedFileSource:
 
         Raises the error that the client reports if the file did change.
         """
-        await self._exchange.event(FileMoved(self._done, content_hash.hex()))
+        await self._exchange.event(FileMoved(self._bytes_done, content_hash.hex()))
         if await self._exchange.read(1):
             raise InvalidInput("malformed request: an upload that passes a file descriptor must not also send data")
 
@@ -305,20 +330,22 @@ class PassedFileSource:
 class PassedFileTarget:
     """A download target that writes to a file descriptor that the client has passed, bypassing the connection."""
 
-    def __init__(self, file: PassedFile, at: int, exchange: Exchange, *, hashes: bool) -> None:
-        self._file, self._exchange = file, exchange
-        self._hasher = blake3() if hashes and at == 0 else None  # only the client can hash a resumed file as a whole
-        self._at = self._last_progress = at
+    def __init__(self, file: PassedFile, offset: int, exchange: Exchange, *, hashes: bool) -> None:
+        """With `hashes`, the progress messages contain the hash of the bytes written so far."""
+        self._file = file
+        self._exchange = exchange
+        self._hasher = blake3() if hashes and offset == 0 else None  # only the client can hash a whole resumed file
+        self._offset = self._last_progress = offset
 
     async def send(self, part: memoryview) -> None:
         """Append `part` to the file. Raises FileUnusable if the disk is full or fails."""
         if self._hasher is None:
-            await asyncio.to_thread(self._file.write, part, self._at)
+            await asyncio.to_thread(self._file.write, part, self._offset)
         else:
-            writing = asyncio.to_thread(self._file.write, part, self._at, exclusive=True)
+            writing = asyncio.to_thread(self._file.write, part, self._offset, exclusive=True)
             await asyncio.gather(writing, asyncio.to_thread(self._hasher.update, part))
-        self._at += len(part)
-        if self._at - self._last_progress >= PROGRESS_INTERVAL_BYTES:
+        self._offset += len(part)
+        if self._offset - self._last_progress >= PROGRESS_INTERVAL_BYTES:
             await self._report_progress()
 
     async def finish(self) -> None:
@@ -327,8 +354,8 @@ class PassedFileTarget:
         await self._exchange.finish()
 
     async def _report_progress(self) -> None:
-        self._last_progress = self._at
-        await self._exchange.event(FileMoved(self._at, "" if self._hasher is None else self._hasher.hexdigest()))
+        self._last_progress = self._offset
+        await self._exchange.event(FileMoved(self._offset, "" if self._hasher is None else self._hasher.hexdigest()))
 
     def close(self) -> None:
         self._file.close()
@@ -342,10 +369,11 @@ async def receive_target(exchange: Exchange, passed_files: PassedFiles, *, hashe
     header = bytearray(TOKEN_BYTES + OFFSET_BYTES)
     if not await exchange.read_into(header):
         return None
-    token, at = bytes(header[:TOKEN_BYTES]), int.from_bytes(header[TOKEN_BYTES:])
-    if at > FILE_BYTES_MAX:
-        raise InvalidInput(f"cannot write the download at offset {at}, which exceeds the maximum file size")
-    return PassedFileTarget(passed_files.take(token), at, exchange, hashes=hashes)
+    token = bytes(header[:TOKEN_BYTES])
+    offset = int.from_bytes(header[TOKEN_BYTES:])
+    if offset > FILE_BYTES_MAX:
+        raise InvalidInput(f"cannot write the download at offset {offset}, which exceeds the maximum file size")
+    return PassedFileTarget(passed_files.take(token), offset, exchange, hashes=hashes)
 
 
 class DownloadApi:
@@ -361,68 +389,72 @@ class DownloadApi:
         count_bytes: Callable[[int, int], None],
     ) -> None:
         """`count_bytes(uploaded, downloaded)` updates the node's byte counters."""
-        self._reader, self._lookup, self._describer = reader, lookup, describer
-        self._transfers, self._count_bytes = transfers, count_bytes
+        self._reader = reader
+        self._lookup = lookup
+        self._describer = describer
+        self._transfers = transfers
+        self._count_bytes = count_bytes
 
     @answers(RetrieveFile)
     async def _retrieve_file(self, exchange: Exchange, request: RetrieveFile) -> None:
         opened = await self._lookup.find(request.key, request.hash, request.version)
         start, end = check_range(request.start, None if request.end < 0 else request.end, opened.head.size)
-        waits = request.lends and not request.delta and end - start >= CLIENT_BLOCK_BYTES
-        follows = FileFollows(
-            self._describer.entry(opened.version, opened.head), start, end - start, opened.stale, waits
-        )
-        if start == end and opened.head.size:  # the client wants only the metadata, so this is not a transfer
+        length = end - start
+        accepts_descriptor = request.lends and not request.delta and length >= CLIENT_BLOCK_BYTES
+        entry = self._describer.entry(opened.version, opened.head)
+        follows = FileFollows(entry, start, length, stale=opened.stale, waits=accepts_descriptor)
+        if length == 0 and opened.head.size:  # the client wants only the metadata, so this is not a transfer
             await exchange.respond(follows)
             await exchange.finish()
             return
         key = opened.version.key
-        cancelled = f"the download of {key!r} was cancelled"
-        whole = request.end < 0 and end - start == opened.head.size
-        listed = whole or end - start > UNLISTED_RANGE_BYTES_MAX
-        at_once = request.at_once and opened.head.inline is not None
+        cancel_text = f"the download of {key!r} was cancelled"
+        is_whole_file = request.end < 0 and length == opened.head.size
+        listed = is_whole_file or length > UNLISTED_RANGE_BYTES_MAX
+        inline_content = opened.head.inline if request.at_once else None
         async with (
-            nullcontext() if at_once else self._transfers.places.place_for(exchange),
-            self._transfers.running("retrieve", key, end - start, exchange, cancelled, listed=listed) as transfer,
+            self._transfers.places.place_for(exchange) if inline_content is None else nullcontext(),
+            self._transfers.running("retrieve", key, length, exchange, cancel_text, listed=listed) as transfer,
         ):
-            if at_once and opened.head.inline is not None:
-                await exchange.respond(msgspec.structs.replace(follows, content=opened.head.inline[start:end]))
+            if inline_content is not None:  # the response carries the content, so nothing is streamed
+                await exchange.respond(msgspec.structs.replace(follows, content=inline_content[start:end]))
                 await exchange.finish()
-                transfer.moved(end - start)
-                self._count_bytes(0, end - start)
+                transfer.advance(length)
+                self._count_bytes(0, length)
                 return
             await exchange.respond(follows)
             passed = None
-            if waits:
+            if accepts_descriptor:
                 passed = await receive_target(exchange, self._transfers.passed_files, hashes=request.hashes)
             stream = await DeltaTarget.open(exchange, request.base_size) if request.delta else exchange
             with closing(passed) if passed is not None else nullcontext(stream) as target:
                 async with aclosing(self._reader.stream(opened, start, end)) as parts:
                     async for part in parts:
                         await target.send(part)
-                        transfer.moved(len(part))
-                        del part  # see `FileReader.stream`
+                        transfer.advance(len(part))
+                        del part  # do not keep the chunk in memory while waiting for the next one
                 await target.finish()
-        self._count_bytes(0, end - start)
+        self._count_bytes(0, length)
 
     @answers(FindFiles)
     async def _find_files(self, exchange: Exchange, request: FindFiles) -> None:
         if not 0 < len(request.keys) <= LOOKUP_KEYS_MAX:
             raise InvalidInput(f"malformed request: a batch lookup must name 1 to {LOOKUP_KEYS_MAX} files")
         found = await self._lookup.find_currents(request.keys)
-        files = [*map(self._found_file, found)]
+        files = [self._found_file(result) for result in found]
         if request.size_max:
             files = await self._with_contents(files, found, request.size_max)
             for key, file in zip(request.keys, files, strict=True):
                 if file.content:
                     self._transfers.count_traffic(exchange.link, "retrieve", key, len(file.content), listed=False)
         self._count_bytes(0, sum(len(file.content) for file in files))
-        await exchange.respond(FilesFound(files, any(isinstance(one, OpenVersion) and one.stale for one in found)))
+        is_stale = any(isinstance(result, OpenVersion) and result.stale for result in found)
+        await exchange.respond(FilesFound(files, is_stale))
 
-    def _found_file(self, one: OpenVersion | DfsError) -> FoundFile:
-        if isinstance(one, DfsError):
-            return FoundFile(code=one.code, text=str(one), facts=one.facts())
-        return FoundFile(self._describer.entry(one.version, one.head), one.head.inline or b"")
+    def _found_file(self, result: OpenVersion | DfsError) -> FoundFile:
+        if isinstance(result, DfsError):
+            return FoundFile(code=result.code, text=str(result), facts=result.facts())
+        return FoundFile(self._describer.entry(result.version, result.head), result.head.inline or b"")
 
     async def _with_contents(
         self, files: list[FoundFile], found: Sequence[OpenVersion | DfsError], size_max: int
@@ -435,14 +467,14 @@ class DownloadApi:
         """
         wanted: list[OpenVersion | None] = []
         bytes_left = MESSAGE_BYTES_MAX // 2  # the rest is for the entries
-        for one in found:
+        for result in found:
             if (
-                isinstance(one, OpenVersion)
-                and one.version.page_count == 1
-                and one.head.size <= min(size_max, bytes_left)
+                isinstance(result, OpenVersion)
+                and result.version.page_count == 1
+                and result.head.size <= min(size_max, bytes_left)
             ):
-                wanted.append(one)
-                bytes_left -= one.head.size
+                wanted.append(result)
+                bytes_left -= result.head.size
             else:
                 wanted.append(None)
         if not any(wanted):
@@ -463,35 +495,40 @@ class DownloadApi:
             raise InvalidInput(
                 f"malformed request: a batch download can have at most {BATCH_BYTES_MAX} bytes, not {request.size_max}"
             )
-        key = _folder_of([file.key for file in request.files])
+        keys = [file.key for file in request.files]
+        name = _batch_name(keys)
+        cancel_text = "the download was cancelled"
         async with (
             self._transfers.places.place_for(exchange),
-            self._transfers.running(
-                "retrieve", key, -1, exchange, "the download was cancelled", batch=[file.key for file in request.files]
-            ) as transfer,
+            self._transfers.running("retrieve", name, -1, exchange, cancel_text, batch=keys) as transfer,
         ):
             with closing(OutgoingContent(self._reader.memory)) as outgoing:
                 reply, size = await self._read_batch(request, outgoing)
                 await exchange.respond(reply)
                 async for part in outgoing.parts():
                     await exchange.send(part)
-            transfer.moved(size)
+            transfer.advance(size)
         self._count_bytes(0, size)
 
     async def _read_batch(self, request: RetrieveFiles, outgoing: OutgoingContent) -> tuple[FilesRetrieved, int]:
-        """Put the stream of a batch into `outgoing`. Return the reply that precedes it, and the size of the files."""
+        """Read the files of a batch, and put the bytes to stream into `outgoing`. Return the reply and the total size.
+
+        If the request has no `size_max`, only inline files are read, and the reply itself contains them.
+        """
         files = [(file.key, file.version) for file in request.files]
-        async with read_batch(self._reader, files, request.size_max or len(files) * INLINE_BYTES_MAX) as found:
-            sizes = [0 if one is None else one.head.size for one in found]
+        size_max = request.size_max or len(files) * INLINE_BYTES_MAX
+        async with read_batch(self._reader, files, size_max) as found:
+            sizes = [0 if file is None else file.head.size for file in found]
+            total = sum(sizes)
             if not request.size_max:
-                return FilesRetrieved([_small_content(one, inline=True) for one in found]), sum(sizes)
-            parts = [part for one in found if one is not None for part in one.content]
+                return FilesRetrieved([_small_content(file, inline=True) for file in found]), total
+            parts = [part for file in found if file is not None for part in file.content]
             if request.delta:
                 parts = await asyncio.to_thread(encode_batch, parts)
-            elif sum(sizes) < len(parts) * FRAME_BYTES_MAX:
-                parts = [await asyncio.to_thread(b"".join, parts)]  # to save frames
-            await outgoing.keep(parts, sum(sizes))
-            return FilesRetrieved([_small_content(one) for one in found], sizes), sum(sizes)
+            elif total < len(parts) * FRAME_BYTES_MAX:  # small parts need fewer frames if they are joined
+                parts = [await asyncio.to_thread(b"".join, parts)]
+            await outgoing.keep(parts, total)
+            return FilesRetrieved([_small_content(file) for file in found], sizes), total
 
 
 class FilesApi(DownloadApi):
@@ -515,14 +552,19 @@ class FilesApi(DownloadApi):
             reader=reader, lookup=lookup, describer=describer, transfers=transfers, count_bytes=count_bytes
         )
         self._admission = admission
-        self._consensus, self._token, self._writer, self._levels = context.consensus, context.token, writer, levels
-        self._batcher, self._rebuilder = UploadBatcher(writer), BatchRebuilder(lookup, reader)
+        self._consensus = context.consensus
+        self._token = context.token
+        self._writer = writer
+        self._levels = levels
+        self._batcher = UploadBatcher(writer)
+        self._rebuilder = BatchRebuilder(lookup, reader)
         self._receipts = Receipts(writer, reader)
         self._attributes: dict[bytes, Attributes] = {}  # the attributes of uploads in progress, by upload id
 
     @answers(StoreFile)
     async def _store_file(self, exchange: Exchange, request: StoreFile) -> None:
-        if not (0 if request.lent else -1) <= request.size <= FILE_BYTES_MAX:
+        size_min = 0 if request.lent else -1  # only a stream can have an unknown size
+        if not size_min <= request.size <= FILE_BYTES_MAX:
             raise InvalidInput(
                 f"the size of an upload must be 0 to {FILE_BYTES_MAX} bytes, or -1 for a stream of unknown length"
             )
@@ -530,19 +572,21 @@ class FilesApi(DownloadApi):
             raise InvalidInput(f"--min-copies must be between 1 and {COPIES_MAX}")
         if request.lent and not isinstance(request, StoreDelta):
             passed = self._transfers.passed_files.take(request.lent)
-            with closing(PassedFileSource(passed, request.size, exchange)) as file:  # reading it needs no client
+            with closing(PassedFileSource(passed, request.size, exchange)) as file:
+                # The node reads the file itself, so there is no slow client whose bytes it must prefetch.
                 await self._store(exchange, request, file, file.confirm, prefetch=None)
             return
-        sent: ByteSource = exchange
+        stream: ByteSource = exchange
         confirm = None
         if isinstance(request, StoreDelta):
-            sent = await DeltaSource.open(exchange, request, self._lookup, self._reader, self._receipts)
-            confirm = sent.confirm
-        with closing(SpoolingSource(sent, self._writer.memory, exchange.set_pressure)) as source:
+            stream = await DeltaSource.open(exchange, request, self._lookup, self._reader, self._receipts)
+            confirm = stream.confirm
+        with closing(SpoolingSource(stream, self._writer.memory, exchange.set_pressure)) as source:
             await self._store(exchange, request, source, confirm, source.prefetch)
 
     @answers(StoreFileWith)
     async def _store_file_with(self, exchange: Exchange, request: StoreFileWith) -> None:
+        """Store a file with attributes, which `DescribeStore` may still replace while the content arrives."""
         try:
             await self._set_attributes(request.id, request.attributes)
             await self._store_file(exchange, request)
@@ -561,7 +605,8 @@ class FilesApi(DownloadApi):
         confirm: Confirm | None,
         prefetch: Prefetch | None,
     ) -> None:
-        store = UploadRequest(
+        """Reserve space, store the content of `source` as a new version, and respond with the result."""
+        upload = UploadRequest(
             key=check_key(request.key),
             version_id=VersionId(request.id),
             size=request.size,
@@ -573,20 +618,21 @@ class FilesApi(DownloadApi):
             is_from_older_client=is_older_client(exchange),
         )
         if isinstance(request, StoreFileWith):
-            store = replace(
-                store, expects=request.expects, attributes=lambda: self._attributes[request.id], lock=request.lock
+            upload = replace(
+                upload, expects=request.expects, attributes=lambda: self._attributes[request.id], lock=request.lock
             )
-        cancelled = f"the upload of {store.key!r} was cancelled; nothing was stored"
-        has_receipts = isinstance(request, StoreDelta) and request.receipts
+        cancel_text = f"the upload of {upload.key!r} was cancelled; nothing was stored"
+        # Receipts name the chunks that are stored already, so that the client can resume an interrupted upload.
+        wants_receipts = isinstance(request, StoreDelta) and request.receipts
         async with (
             self._transfers.places.place_for(exchange),
-            self._transfers.running("store", store.key, store.size, exchange, cancelled) as transfer,
-            self._admission.reserve(store, source) as reserved,
-            self._receipts.issuing(exchange) if has_receipts else nullcontext() as sent,
+            self._transfers.running("store", upload.key, upload.size, exchange, cancel_text) as transfer,
+            self._admission.reserve(upload, source) as reserved_source,
+            self._receipts.issuing(exchange) if wants_receipts else nullcontext() as issue_receipt,
         ):
-            stored = await self._batcher.store(
-                replace(store, sent=sent), reserved, reserved.track_progress(transfer.moved)
-            )
+            upload = replace(upload, sent=issue_receipt)
+            progress = reserved_source.track_progress(transfer.advance)
+            stored = await self._batcher.store(upload, reserved_source, progress)
         self._count_bytes(stored.size, 0)
         await exchange.respond(stored)
 
@@ -597,9 +643,9 @@ class FilesApi(DownloadApi):
         await self._set_attributes(request.id, request.attributes)
         await exchange.respond(Done())
 
-    async def _set_attributes(self, upload_id: bytes, given: dict[str, str]) -> None:
-        self._attributes[upload_id] = attributes_of(given)  # before any await, so that the last request wins
-        if given:
+    async def _set_attributes(self, upload_id: bytes, attributes: dict[str, str]) -> None:
+        self._attributes[upload_id] = attributes_of(attributes)  # before any await, so that the last request wins
+        if attributes:
             await self._levels.require(LEVEL_S3)
 
     @answers(StoreFiles)
@@ -615,7 +661,7 @@ class FilesApi(DownloadApi):
             raise InvalidInput(
                 f"malformed request: a batch upload can have at most {BATCH_BYTES_MAX} bytes, not {size}"
             )
-        if not request.sizes:
+        if not request.sizes:  # the request itself has the contents, and no stream follows
             await exchange.respond(await self._store_batch(exchange, request.files, sizes, contents))
             return
         async with self._transfers.places.place_for(exchange):
@@ -623,7 +669,9 @@ class FilesApi(DownloadApi):
         await exchange.respond(stored)
 
     async def _receive_and_store(self, exchange: Exchange, request: StoreFiles) -> FilesStored:
-        sizes, size = request.sizes, sum(request.sizes)
+        """Receive the contents of a batch from the request's stream into one buffer, and store the files."""
+        sizes = request.sizes
+        size = sum(request.sizes)
         stream_bytes = BatchRebuilder.stream_bytes(size) if isinstance(request, StoreFilesDelta) else size
         with (
             closing(SpoolingSource(exchange, self._writer.memory, exchange.set_pressure)) as source,
@@ -644,24 +692,26 @@ class FilesApi(DownloadApi):
         self, exchange: Exchange, files: Sequence[SmallFile], sizes: Sequence[int], contents: Sequence[memoryview]
     ) -> FilesStored:
         """Store a batch of small files. The batch is listed as one transfer, named after the files' common folder."""
-        results = [_store_request(file, size, exchange) for file, size in zip(files, sizes, strict=True)]
+        uploads = [_upload_or_error(file, size, exchange) for file, size in zip(files, sizes, strict=True)]
         if any(file.attributes for file in files):
             await self._levels.require(LEVEL_S3)
-        size = sum(sizes)
-        key = _folder_of([file.key for file in files])
-        async with self._transfers.running(
-            "store", key, size, exchange, "the upload was cancelled", batch=[file.key for file in files]
-        ) as transfer:
-            valid = [
-                NewFile(one, content, transfer.moved)
-                for one, content in zip(results, contents, strict=True)
-                if isinstance(one, UploadRequest)
+        total = sum(sizes)
+        keys = [file.key for file in files]
+        name = _batch_name(keys)
+        cancel_text = "the upload was cancelled"
+        async with self._transfers.running("store", name, total, exchange, cancel_text, batch=keys) as transfer:
+            valid_files = [
+                NewFile(upload, content, transfer.advance)
+                for upload, content in zip(uploads, contents, strict=True)
+                if isinstance(upload, UploadRequest)
             ]
-            exact = [part[:length] for part, length in zip(contents, sizes, strict=True)]
-            async with self._admission.reserve_batch([file.key for file in files], exact):
-                stored = iter(await self._store_valid(valid) if valid else ())
-        self._count_bytes(size, 0)
-        outcomes = [_outcome(next(stored) if isinstance(one, UploadRequest) else one) for one in results]
+            # A view in `contents` may extend beyond the end of its file.
+            trimmed_contents = [content[:size] for content, size in zip(contents, sizes, strict=True)]
+            async with self._admission.reserve_batch(keys, trimmed_contents):
+                results = iter(await self._store_valid(valid_files) if valid_files else ())
+        self._count_bytes(total, 0)
+        # Each valid upload has the next result. An invalid one is its own error.
+        outcomes = [_outcome(next(results) if isinstance(upload, UploadRequest) else upload) for upload in uploads]
         return FilesStored(outcomes, self._writer.log_copies)
 
     async def _store_valid(self, files: Sequence[NewFile]) -> Sequence[FileStored | DfsError]:
@@ -683,12 +733,13 @@ class FilesApi(DownloadApi):
 
     @answers(SettleStore)
     async def _settle_store(self, exchange: Exchange, request: SettleStore) -> None:
+        """Report whether an upload with an unknown outcome was committed. If it was not, it never will be."""
         target = VersionId(request.id)
         outcome = await self._consensus.settle(target.digest, self._token(VersionId.size))
         await exchange.respond(StoreSettled(stored=not outcome.reason, version=outcome.version))
 
 
-def _store_request(file: SmallFile, size: int, exchange: Exchange) -> UploadRequest | InvalidInput:
+def _upload_or_error(file: SmallFile, size: int, exchange: Exchange) -> UploadRequest | InvalidInput:
     try:
         attributes = attributes_of(file.attributes)
         return UploadRequest(
@@ -708,24 +759,32 @@ def _store_request(file: SmallFile, size: int, exchange: Exchange) -> UploadRequ
 def _outcome(result: FileStored | DfsError) -> SmallFileOutcome:
     if isinstance(result, DfsError):
         return SmallFileOutcome(code=result.code, text=str(result), facts=result.facts())
-    counts = (result.chunks, result.new_chunks, result.sent_bytes, result.copies)
-    return SmallFileOutcome(result.version, result.hash, "", "", {}, *counts)
+    return SmallFileOutcome(
+        version=result.version,
+        hash=result.hash,
+        chunks=result.chunks,
+        new_chunks=result.new_chunks,
+        sent_bytes=result.sent_bytes,
+        copies=result.copies,
+    )
 
 
-def _small_content(one: WholeFile | None, *, inline: bool = False) -> SmallContent:
-    if one is None:
+def _small_content(file: WholeFile | None, *, inline: bool = False) -> SmallContent:
+    if file is None:
         return SmallContent()
-    return SmallContent(b"".join(one.content) if inline else b"", one.head.content_hash.hex(), known=True)
+    return SmallContent(b"".join(file.content) if inline else b"", file.head.content_hash.hex(), known=True)
 
 
-def _folder_of(keys: list[str]) -> str:
-    """Return the deepest folder that contains all `keys`, with a trailing slash, or the key itself if there is only
-    one.
+def _batch_name(keys: list[str]) -> str:
+    """Return the name under which a batch is listed: its only key, or the deepest folder that contains all `keys`.
 
-    Returns "/" if the keys have no folder in common.
+    A folder ends with a slash, and is "/" if the keys have no folder in common.
     """
     if len(keys) == 1:
         return keys[0]
-    first, last = min(keys), max(keys)
-    same = next((at for at, char in enumerate(first) if last[at : at + 1] != char), len(first))
-    return first[:same].rpartition("/")[0] + "/"
+    # All keys share whatever beginning the first and the last in sort order share.
+    last = max(keys)
+    folder, _, _ = min(keys).rpartition("/")
+    while folder and not last.startswith(f"{folder}/"):
+        folder, _, _ = folder.rpartition("/")
+    return folder + "/"

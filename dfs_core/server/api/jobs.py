@@ -1,4 +1,11 @@
-"""Keep the jobs that clients and peers report, pass them on to watchers, and attribute transfers to them."""
+"""Keep the jobs of all clients of the cluster, so that any dashboard can show their progress.
+
+A *job* is a group of transfers that a user has asked for at once, such as one `put -r`. A client reports its jobs to
+its node (`ReportJobs`). The node publishes each report to its *watchers*, the attached dashboards, and includes a
+shortened copy in its own report to its peers (`to_share`). The peers pass that copy to `publish` in turn.
+
+Jobs exist only in memory. Their number and the length of their texts are limited, whatever the clients send.
+"""
 
 from __future__ import annotations
 
@@ -31,13 +38,14 @@ from dfs_core.server.dispatch import answers
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.link import Link
 
-RUNNING_MAX, ENDED_KEPT = 256, 50
+RUNNING_MAX = 256  # further jobs are ignored
+ENDED_KEPT = 50
 TEXT_LENGTH_MAX = 1000
 # Peers get this many running and as many ended jobs, with fewer details.
 SHARED_MAX = 32
 SHARED_TEXT_LENGTH_MAX = 250
 SHARED_PROBLEMS_MAX = 3
-ENDED_SHARED_S = 30.0
+ENDED_SHARED_S = 30.0  # how long an ended job stays in the reports to peers
 
 
 class Origin(NamedTuple):
@@ -47,16 +55,39 @@ class Origin(NamedTuple):
     job: str = ""
 
 
+class _Program(NamedTuple):
+    """A client as it has described itself. With `has_jobs`, all its transfers belong to jobs."""
+
+    name: str = ""
+    has_jobs: bool = False
+
+
+_UNNAMED_PROGRAM = _Program()
+
+
+class _RunningJob(NamedTuple):
+    job: Job
+    link: Link  # to the client that reports the job
+
+
+class _EndedJob(NamedTuple):
+    job: Job
+    ended_at: float
+
+
 class Jobs:
-    """The running jobs of this node's clients and of its peers', and those that ended most recently."""
+    """The running jobs of this node's clients and of its peers' clients, and the jobs that ended most recently."""
 
     def __init__(self, clock: Clock, events: EventBus) -> None:
-        self._clock, self._events = clock, events
-        self._programs: WeakKeyDictionary[Link, tuple[str, bool]] = WeakKeyDictionary()  # `source` and `has_jobs`
-        self._running: dict[str, tuple[Job, Link]] = {}
-        self._ended: dict[tuple[str, ...], tuple[Job, float]] = {}  # with the time; a repetition replaces its entry
+        self._clock = clock
+        self._events = events
+        self._programs: WeakKeyDictionary[Link, _Program] = WeakKeyDictionary()
+        # These three are by job id.
+        self._running: dict[str, _RunningJob] = {}
         self._running_on_peers: dict[str, Job] = {}
-        self._ended_to_share: dict[str, tuple[Job, float]] = {}
+        self._ended_to_share: dict[str, _EndedJob] = {}
+        # By `_work_of`, oldest first. A job that repeats the same work replaces the earlier one.
+        self._ended: dict[tuple[str, ...], _EndedJob] = {}
         self._watchers = 0
         self.is_watched_elsewhere = False
 
@@ -74,88 +105,103 @@ class Jobs:
         if len(request.jobs) > JOBS_MAX:
             raise InvalidInput(f"malformed request: a report can have at most {JOBS_MAX} jobs")
         link = exchange.link
-        self._programs[link] = request.source[:TEXT_LENGTH_MAX], request.has_jobs
+        self._programs[link] = _Program(request.source[:TEXT_LENGTH_MAX], request.has_jobs)
         self.stop_abandoned()
         for job in request.jobs:
-            self._note(_bounded(replace(job, source=self._source_of(link), node="")), link)
+            local_job = replace(job, source=self._source_of(link), node="")  # only the jobs of peers name a node
+            self._record(_bounded(local_job), link)
         await exchange.respond(JobsNoted(self.is_watched))
 
-    def _note(self, job: Job, link: Link) -> None:
+    def _record(self, job: Job, link: Link) -> None:
+        """Record and publish the new state of a job of the client on `link`."""
         self._ended_to_share.pop(job.id, None)
-        if job.state not in RUNNING:
-            self._running.pop(job.id, None)
-            self._ended_to_share[job.id] = _shared(job), self._clock.now()
-            if len(self._ended_to_share) > SHARED_MAX:
-                del self._ended_to_share[next(iter(self._ended_to_share))]
-        elif job.id in self._running or len(self._running) < RUNNING_MAX:
-            self._running[job.id] = job, link
+        if job.state in RUNNING:
+            if job.id not in self._running and len(self._running) >= RUNNING_MAX:
+                return
+            self._running[job.id] = _RunningJob(job, link)
         else:
-            return
+            self._running.pop(job.id, None)
+            self._ended_to_share[job.id] = _EndedJob(_shorten_for_peers(job), self._clock.now())
+            if len(self._ended_to_share) > SHARED_MAX:
+                oldest = next(iter(self._ended_to_share))
+                del self._ended_to_share[oldest]
         self.publish(job)
 
     def _is_outdated(self, job: Job) -> bool:
-        """Return whether the job's client has since reported it to another node."""
-        known = [each for each, _ in (*self._running.values(), *self._ended.values())]
-        known += self._running_on_peers.values()
-        return any(each.id == job.id and each.node != job.node and each.serial > job.serial for each in known)
+        """Return whether the job's client has since sent a newer report of the job to another node."""
+        known_jobs = [running.job for running in self._running.values()]
+        known_jobs += [ended.job for ended in self._ended.values()]
+        known_jobs += self._running_on_peers.values()
+        return any(other.id == job.id and other.node != job.node and other.serial > job.serial for other in known_jobs)
 
     def publish(self, job: Job) -> None:
-        """Send a job through any node to the watchers, and keep it for later ones."""
+        """Send a job of this node or of a peer to the watchers, and keep it for watchers that attach later."""
         if self._is_outdated(job):
             return
         self._running_on_peers.pop(job.id, None)
         if job.node and job.state in RUNNING:
             self._running_on_peers[job.id] = job
-        work = job.node, job.source, job.direction, job.name, job.place
-        self._ended = {other: entry for other, entry in self._ended.items() if other != work and entry[0].id != job.id}
+        work = _work_of(job)
+        self._ended.pop(work, None)
+        self._ended = {other: ended for other, ended in self._ended.items() if ended.job.id != job.id}
         if job.state not in RUNNING and job.state != REFUSED:
-            self._ended[work] = job, self._clock.now()
+            self._ended[work] = _EndedJob(job, self._clock.now())
             if len(self._ended) > ENDED_KEPT:
-                del self._ended[next(iter(self._ended))]
+                oldest = next(iter(self._ended))
+                del self._ended[oldest]
         if self._watchers:
             self._events.publish(JobReported(job))
 
     def forget_purged(self, keys: Collection[str]) -> None:
         """Forget the ended jobs that would show the names of the purged `keys`."""
         purged = PurgedNames(keys)
-        self._ended = {work: entry for work, entry in self._ended.items() if not purged.ends(entry[0])}
-        self._ended_to_share = {id_: entry for id_, entry in self._ended_to_share.items() if not purged.ends(entry[0])}
+        self._ended = {work: ended for work, ended in self._ended.items() if not purged.ends(ended.job)}
+        self._ended_to_share = {id_: ended for id_, ended in self._ended_to_share.items() if not purged.ends(ended.job)}
 
     def to_share(self) -> list[Job]:
-        """Return the jobs of this node's clients for its report: those that have just ended, and the running ones."""
+        """Return the running and the recently ended jobs of this node's clients, for the node's report to its peers."""
         self.stop_abandoned()
         since = self._clock.now() - ENDED_SHARED_S
-        ended = [job for job, at in self._ended_to_share.values() if at >= since]
-        return ended + [_shared(job) for job, _ in islice(self._running.values(), SHARED_MAX)]
+        ended = [job for job, ended_at in self._ended_to_share.values() if ended_at >= since]
+        running = [_shorten_for_peers(job) for job, _ in islice(self._running.values(), SHARED_MAX)]
+        return ended + running
 
     def stop_abandoned(self) -> None:
-        """Mark the jobs as stopped whose client has gone."""
-        for job, link in [each for each in self._running.values() if each[1].ended]:
-            self._note(replace(job, state="stopped"), link)
+        """Mark a running job as stopped if its client has disconnected."""
+        abandoned = [running for running in self._running.values() if running.link.ended]
+        for job, link in abandoned:
+            self._record(replace(job, state="stopped"), link)
 
     def _source_of(self, link: Link) -> str:
-        program = self._programs.get(link, ("", False))[0]
+        """Return the name that users see for the client on `link`: its program, and its machine if that is remote."""
+        name = self._programs.get(link, _UNNAMED_PROGRAM).name
         if link.peer is None:
-            return program or "local programs"
+            return name or "local programs"
         machine = self._events.name_nodes(link.peer.short)
-        return f"{program} on {machine}" if program else machine
+        return f"{name} on {machine}" if name else machine
 
     def source_without_jobs(self, link: Link, *, only_named: bool) -> str:
-        """Return the program on `link`, or "" if it reports jobs or, with `only_named`, has not named itself."""
-        program, has_jobs = self._programs.get(link, ("", False))
-        return "" if has_jobs or (only_named and not program) else self._source_of(link)
+        """Return the name of the client on `link`, or "" if the client reports its transfers as jobs.
+
+        With `only_named`, the result is also "" if the client has not sent the name of its program.
+        """
+        program = self._programs.get(link, _UNNAMED_PROGRAM)
+        if program.has_jobs or (only_named and not program.name):
+            return ""
+        return self._source_of(link)
 
     def origin(self, link: Link, key: str) -> Origin:
-        """Return the origin of a transfer of `key`. If several jobs share the connection, their names decide."""
-        if not self._programs.get(link, ("", False))[1]:
+        """Return the program and the job to which a transfer of `key` on `link` belongs."""
+        if not self._programs.get(link, _UNNAMED_PROGRAM).has_jobs:
             return Origin(self._source_of(link))
-        jobs = [job for job, own in self._running.values() if own is link]
-        jobs = jobs if len(jobs) == 1 else [job for job in jobs if key.startswith(job.name)]
+        jobs = [job for job, job_link in self._running.values() if job_link is link]
+        if len(jobs) > 1:  # a job is named after the key or folder that it transfers
+            jobs = [job for job in jobs if key.startswith(job.name)]
         return Origin(self._source_of(link), jobs[0].id if jobs else UNLISTED_JOB)
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        """Publish the reports during the block."""
+        """Count one more watcher during the block. Jobs are published as events only while there is a watcher."""
         self._watchers += 1
         try:
             yield
@@ -163,23 +209,31 @@ class Jobs:
             self._watchers -= 1
 
     def listing(self, since: float) -> list[Job]:
-        """Return the jobs that are not done, and those that were done after the time `since`."""
+        """Return all known jobs, except those that succeeded before the time `since`."""
         self.stop_abandoned()
-        ended = [job for job, at in self._ended.values() if at >= since or job.state != "done"]
-        return [*ended, *(job for job, _ in self._running.values()), *self._running_on_peers.values()]
+        ended = [job for job, ended_at in self._ended.values() if ended_at >= since or job.state != "done"]
+        running = [job for job, _ in self._running.values()]
+        return [*ended, *running, *self._running_on_peers.values()]
 
 
-def _shared(job: Job) -> Job:
+def _work_of(job: Job) -> tuple[str, ...]:
+    """Return the fields that stay the same when a job is repeated, such as by each pass of a synced folder."""
+    return job.node, job.source, job.direction, job.name, job.place
+
+
+def _shorten_for_peers(job: Job) -> Job:
     failures_first = sorted(job.problems, key=lambda problem: problem.skipped)
     return _bounded(replace(job, problems=failures_first[:SHARED_PROBLEMS_MAX]), SHARED_TEXT_LENGTH_MAX)
 
 
 def _bounded(job: Job, length_max: int = TEXT_LENGTH_MAX) -> Job:
-    """Return `job` with limited texts and possible numbers, since it is kept in memory and shown to other clients."""
-    texts = {name: value[:length_max] for name, value in asdict(job).items() if isinstance(value, str)}
-    counts = {name: max(value, -1) for name, value in asdict(job).items() if type(value) is int}
+    """Return `job` with truncated texts and valid numbers, since it is kept in memory and shown to other clients."""
+    fields = asdict(job)
+    texts = {name: value[:length_max] for name, value in fields.items() if isinstance(value, str)}
+    counts = {name: max(value, -1) for name, value in fields.items() if type(value) is int}  # -1 means unknown
     problems = [
-        JobProblem(one.name[:length_max], one.why[:length_max], one.skipped) for one in job.problems[:PROBLEMS_MAX]
+        JobProblem(problem.name[:length_max], problem.why[:length_max], problem.skipped)
+        for problem in job.problems[:PROBLEMS_MAX]
     ]
     elapsed_s = max(job.elapsed_s, 0.0) if math.isfinite(job.elapsed_s) else 0.0
     return replace(job, **texts, **counts, problems=problems, elapsed_s=elapsed_s)

@@ -89,7 +89,7 @@ class S3Api:
             "store", key, store.size, exchange, cancelled, listed=not is_copy, is_traffic=False
         )
         async with running as transfer:
-            composed = await self._copier.compose(store, sources, transfer.moved)
+            composed = await self._copier.compose(store, sources, transfer.advance)
         await exchange.respond(composed)
 
     @answers(MarkKeyRemoved)

@@ -10,6 +10,12 @@ Reservations are advisory: without one, an upload that does not fit just fails l
 Small uploads skip the request while there is plenty of free space. A node that cannot reach a leader, or whose leader
 does not support reservations, uploads without one. In the second case, it first has the chunks of failed uploads
 deleted if it needs their space.
+
+Two kinds of used space can be *reclaimed*: the chunks of failed uploads (`left_over` in a node's report), and deleted
+chunks that are still inside packs (`dead`). The leader waits for both before it refuses an upload.
+
+Throughout, `quorum` is an upload's write quorum, and `target_copies` its target number of copies, or 0 for the
+cluster's setting. The request `PromiseRoom` calls them `copies` and `wanted`.
 """
 
 from __future__ import annotations
@@ -62,21 +68,26 @@ POLL_INTERVAL_S = 1.0  # the same as the interval of node reports
 WAIT_S = 3.0  # how long to wait before refusing an upload, in case something was just deleted
 CLEANUP_WAIT_S = 8.0  # the same, while the chunks of failed uploads are being deleted or packs are compacted
 WAIT_S_MAX = 40.0  # both waits begin again whenever space becomes free, but end after this time
-START_WAIT_S, START_POLL_S = 5.0, 0.05  # how long an upload waits for a leader and the first reports
-RECHECKS_MIN = 2  # before refusing: one after those chunks are deleted, one after all nodes have reported that
+START_WAIT_S = 5.0  # how long an upload waits for a leader and the first reports
+START_POLL_S = 0.05
+RECHECKS_MIN = 2  # before a refusal: one check after space was reclaimed, and one after all nodes have reported it
 REQUEST_TIMEOUT_S = 10.0
 OVERHEAD_DIVISOR = 64  # 1/64 of the free space is left for padding, encryption and the log
 
 
 class _Grant(NamedTuple):
-    """A reservation of `size` bytes that the leader granted to `node`.
-
-    `at` is the timestamp of that node's latest report at the time of the grant.
-    """
+    """A reservation of `size` bytes that the leader granted to `node`."""
 
     node: NodeId
     size: int
-    at: float
+    report_time: float  # the timestamp of the node's latest report at the time of the grant
+
+
+class _Write(NamedTuple):
+    """Bytes that an upload of this node has written."""
+
+    time: float
+    size: int
 
 
 class _CleanupProgress:
@@ -84,17 +95,20 @@ class _CleanupProgress:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._begun = self._progressed = clock.now()
-        self._least: dict[tuple[NodeId, str], int] = {}
+        self._started_at = self._last_progress_at = clock.now()
+        self._smallest_sizes: dict[tuple[NodeId, str], int] = {}  # so far, by node and kind of size
 
     def has_stalled(self, reports: Mapping[NodeId, NodeReport], wait_s: float) -> bool:
         """Return whether no node's chunks or packs have shrunk for `wait_s`, or `WAIT_S_MAX` has passed."""
         now = self._clock.now()
         for node, report in reports.items():
-            for name, size in (("chunks", report.bytes), ("with packs", report.bytes + max(0, report.dead))):
-                if size < self._least.setdefault((node, name), size):
-                    self._least[node, name], self._progressed = size, now
-        return now - self._progressed >= wait_s or now - self._begun >= WAIT_S_MAX
+            sizes = {"chunks": report.bytes, "with packs": report.bytes + max(0, report.dead)}
+            for kind, size in sizes.items():
+                smallest = self._smallest_sizes.setdefault((node, kind), size)
+                if size < smallest:
+                    self._smallest_sizes[node, kind] = size
+                    self._last_progress_at = now
+        return now - self._last_progress_at >= wait_s or now - self._started_at >= WAIT_S_MAX
 
 
 class SpaceReservations:
@@ -117,13 +131,17 @@ class SpaceReservations:
         `reclaim_space(node)` deletes the chunks of this node's failed uploads, and then sends `node` a fresh report.
         `left_over()` returns the current size of those chunks.
         """
-        self._reclaim_space, self._left_over = reclaim_space, left_over
-        self._context, self._reports, self._clock = context, reports, context.clock
-        self.stored, self._admission = stored, admission
+        self._reclaim_space = reclaim_space
+        self._left_over = left_over
+        self._context = context
+        self._reports = reports
+        self._clock = context.clock
+        self.stored = stored
+        self._admission = admission
         self._grants: list[_Grant] = []
         self._uploads: set[ReservedSource] = set()
         self._batch_bytes = 0  # bytes of the small files that are being uploaded in batches
-        self._written: deque[tuple[float, int]] = deque()
+        self._recent_writes: deque[_Write] = deque()
         # The bytes that small uploads may use until the next check, by write quorum, which differs between folders.
         self._small_budgets: dict[int, int] = {}
         self._checked_at: dict[int, float] = {}
@@ -133,63 +151,68 @@ class SpaceReservations:
 
         Bytes written in the last second are included, because the reports of the receiving nodes may not show them yet.
         """
-        while self._written and self._written[0][0] < self._clock.now() - POLL_INTERVAL_S:
-            self._written.popleft()
-        return sum(upload.left for upload in self._uploads) + self._batch_bytes + sum(size for _, size in self._written)
+        while self._recent_writes and self._recent_writes[0].time < self._clock.now() - POLL_INTERVAL_S:
+            self._recent_writes.popleft()
+        unwritten = sum(upload.left for upload in self._uploads) + self._batch_bytes
+        return unwritten + sum(write.size for write in self._recent_writes)
 
     def largest(self) -> list[Reservation]:
         """Return the largest reservations of this node's uploads."""
-        found = [Reservation(upload.key, upload.left, str(self._context.node)) for upload in self._uploads]
-        return largest_reservations(found)
+        reservations = [Reservation(upload.key, upload.left, str(self._context.node)) for upload in self._uploads]
+        return largest_reservations(reservations)
 
     def record_written(self, size: int) -> None:
         """Record that an upload has just written `size` bytes."""
-        self._written.append((self._clock.now(), size))
+        self._recent_writes.append(_Write(self._clock.now(), size))
 
     # -- requesting reservations
 
     @contextmanager
     def for_upload(
-        self, source: ByteSource, request: UploadRequest, copies: int, wanted: int = 0
+        self, source: ByteSource, request: UploadRequest, quorum: int, target_copies: int = 0
     ) -> Iterator[ReservedSource]:
         """Wrap an upload's `source` so that space is reserved before it is read. The reservation ends with the block.
 
-        `copies` is the upload's write quorum, and `wanted` its target number of copies (0 means the cluster's setting).
         Raises NotEnoughCopies if the log has no room for the commit.
         """
-        if not 0 <= request.size <= INLINE_BYTES_MAX:  # the commit is checked in any case, but only after the transfer
+        is_inline = 0 <= request.size <= INLINE_BYTES_MAX
+        if not is_inline:  # every commit is checked, but a larger file should fail before its transfer
             self._admission.check()
-        upload = ReservedSource(self, self._clock, source, request, copies, wanted)
+        upload = ReservedSource(self, self._clock, source, request, quorum, target_copies)
         self._uploads.add(upload)
         try:
             yield upload
         finally:
             self._uploads.discard(upload)
 
-    async def reserve(self, size: int, copies: int, wanted: int = 0) -> None:
+    async def reserve(self, size: int, quorum: int, target_copies: int = 0) -> None:
         """Reserve space for a whole file or batch, unless it is small and there is plenty of free space.
 
         Raises NotEnoughCopies if it does not fit.
         """
-        if size > SMALL_UPLOAD_BYTES or not await self._is_plenty(size, copies):
-            await self.request(size, copies, size, wanted)
+        if size > SMALL_UPLOAD_BYTES or not await self._take_from_small_budget(size, quorum):
+            await self.request(size, quorum, least=size, target_copies=target_copies)
 
     @asynccontextmanager
-    async def for_batch(self, contents: Sequence[memoryview], copies: int, wanted: int = 0) -> AsyncIterator[None]:
+    async def for_batch(
+        self, contents: Sequence[memoryview], quorum: int, target_copies: int = 0
+    ) -> AsyncIterator[None]:
         """Reserve space for a batch of small files for the duration of the block.
 
         Raises NotEnoughCopies if the content that the cluster does not store yet does not fit.
         """
-        if size := sum(map(len, contents)):
+        size = sum(map(len, contents))
+        if size:
             self._admission.check()
             try:
-                await self.reserve(size, copies, wanted)
-            except NotEnoughCopies:
-                whole, size = size, await self.stored.new_bytes(contents, wanted)
-                if size == whole:
+                await self.reserve(size, quorum, target_copies)
+            except NotEnoughCopies:  # try again without the chunks that the cluster already has
+                new_bytes = await self.stored.new_bytes(contents, target_copies)
+                if new_bytes == size:
                     raise
+                size = new_bytes
                 if size:
-                    await self.request(size, copies, size, wanted)
+                    await self.request(size, quorum, least=size, target_copies=target_copies)
         self._batch_bytes += size
         try:
             yield
@@ -197,13 +220,14 @@ class SpaceReservations:
             self._batch_bytes -= size
             self.record_written(size)
 
-    async def request(self, size: int, copies: int, least: int, wanted: int = 0, key: str = "") -> int:
+    async def request(self, size: int, quorum: int, least: int, target_copies: int = 0, key: str = "") -> int:
         """Ask the leader to reserve `size` bytes, or failing that at least `least`. Return the number of bytes granted.
 
-        `key` is as in `PromiseRoom`. Returns `size` if no leader can be queried. Raises NotEnoughCopies if not even
-        `least` bytes fit.
+        An upload that already has a reservation passes its `key`, so that a refusal does not list it as another upload.
+        Returns `size` if no leader can be queried. Raises NotEnoughCopies if not even `least` bytes fit.
         """
-        request, deadline = PromiseRoom(size, least, copies, wanted, key), self._clock.now() + START_WAIT_S
+        request = PromiseRoom(size, least, copies=quorum, wanted=target_copies, key=key)
+        deadline = self._clock.now() + START_WAIT_S
         while await self._is_too_early(request) and self._clock.now() < deadline:
             await self._clock.sleep(START_POLL_S)
         leader = self._context.consensus.leader
@@ -221,22 +245,26 @@ class SpaceReservations:
         assert isinstance(answer, RoomPromised)
         return answer.size
 
-    async def room(self, copies: int, wanted: int = 0) -> int:
+    async def room(self, quorum: int, target_copies: int = 0) -> int:
         """Return how many bytes an upload could reserve, according to the reports that this node has."""
-        return max(0, (await self._estimate_capacity(copies, wanted)).stored_bytes - self._needed())
+        estimate = await self._estimate_capacity(quorum, target_copies)
+        return max(0, estimate.stored_bytes - self._outstanding_bytes())
 
     async def _is_too_early(self, request: PromiseRoom) -> bool:
         """Return whether an upload should wait for the first reports or for a leader, as it must just after a start.
 
-        Without a reservation it would fail on full disks, even if the space of failed uploads could be reclaimed.
+        Without a reservation, the upload would fail on full disks even if space could be reclaimed.
         """
         context = self._context
-        unreported = context.members.layout.storing_nodes - self._reports().keys()
+        nodes_without_report = context.members.layout.storing_nodes - self._reports().keys()
         if context.consensus.leader is not None:
-            return bool(unreported & (context.peers.alive() | {context.node}))
-        if unreported & self._available_nodes():
+            connected_nodes = context.peers.alive() | {context.node}
+            return bool(nodes_without_report & connected_nodes)
+        if nodes_without_report & self._available_nodes():
             return True
-        return (await self._estimate_capacity(request.copies, request.wanted)).stored_bytes < request.least
+        # Only a leader reclaims space, so an upload that does not fit waits for one.
+        estimate = await self._estimate_capacity(request.copies, request.wanted)
+        return estimate.stored_bytes < request.least
 
     async def _reclaim_if_needed(self, request: PromiseRoom) -> None:
         """Make all nodes delete the chunks of failed uploads if the upload in `request` needs their space.
@@ -251,7 +279,7 @@ class SpaceReservations:
                 return
             estimate = await self._estimate_capacity(request.copies, request.wanted)
             # The newest reports of the holders may not count those chunks as used space yet.
-            if estimate.stored_bytes - self._needed() - left_over >= request.size:
+            if estimate.stored_bytes - self._outstanding_bytes() - left_over >= request.size:
                 return
             await self._reclaim_on_all_nodes()
             await self._clock.sleep(POLL_INTERVAL_S)
@@ -266,14 +294,19 @@ class SpaceReservations:
             await self._reclaim_on_all_nodes()
             await self._clock.sleep(POLL_INTERVAL_S)
 
-    async def _is_plenty(self, size: int, copies: int) -> bool:
+    async def _take_from_small_budget(self, size: int, quorum: int) -> bool:
+        """Subtract `size` from the bytes that small uploads may use without a request. Return whether they sufficed.
+
+        The budget is a quarter of the free space minus all reservations, and is renewed once per `POLL_INTERVAL_S`.
+        """
         now = self._clock.now()
-        if now - self._checked_at.get(copies, -POLL_INTERVAL_S) >= POLL_INTERVAL_S:
-            self._checked_at[copies] = now
-            estimate = await self._estimate_capacity(self._all_copies() if self._has_left_over() else copies)
-            self._small_budgets[copies] = estimate.stored_bytes // 4 - self._needed()
-        self._small_budgets[copies] = self._small_budgets.get(copies, 0) - size
-        return self._small_budgets[copies] >= 0
+        if now - self._checked_at.get(quorum, -POLL_INTERVAL_S) >= POLL_INTERVAL_S:
+            self._checked_at[quorum] = now
+            copies = self._possible_copies() if self._has_left_over() else quorum  # see `_make_room_for_all_copies`
+            estimate = await self._estimate_capacity(copies)
+            self._small_budgets[quorum] = estimate.stored_bytes // 4 - self._outstanding_bytes()
+        self._small_budgets[quorum] = self._small_budgets.get(quorum, 0) - size
+        return self._small_budgets[quorum] >= 0
 
     # -- granting reservations, on the leader
 
@@ -283,12 +316,19 @@ class SpaceReservations:
         await exchange.respond(RoomPromised(await self._grant(exchange.link.peer, request)))
 
     async def _grant(self, node: NodeId, request: PromiseRoom) -> int:
+        """Reserve space for an upload of `node`, and return the number of bytes granted.
+
+        While the upload does not fit, this method reclaims space and checks again. Raises NotEnoughCopies once no more
+        space becomes free, or if the upload can never fit.
+        """
         await self._make_room_for_all_copies(request)
-        cleanup, checks, all_responded = _CleanupProgress(self._clock), 0, True
+        cleanup = _CleanupProgress(self._clock)
+        checks = 0
+        all_responded = True
         while True:
             checks += 1
             estimate = await self._estimate_capacity(request.copies, request.wanted)
-            needed = self._needed()
+            needed = self._outstanding_bytes()
             granted = min(request.size, estimate.stored_bytes - needed)
             if granted >= request.least:
                 self._grants.append(_Grant(node, granted, _time_of(self._reports().get(node))))
@@ -296,35 +336,38 @@ class SpaceReservations:
             reports = self._reports()
             reclaimable = sum(report.left_over + max(0, report.dead) for report in reports.values())
             in_flux = needed + reclaimable  # data that is being written or deleted counts as neither free nor stored
-            is_cleaning = reclaimable or not all_responded
+            wait_s = CLEANUP_WAIT_S if reclaimable or not all_responded else WAIT_S
             # The first reports may count bytes twice, so always check again.
-            is_late = cleanup.has_stalled(reports, CLEANUP_WAIT_S if is_cleaning else WAIT_S) and checks > RECHECKS_MIN
-            if is_late or not await self._may_fit_soon(request, in_flux):
+            has_waited_enough = cleanup.has_stalled(reports, wait_s) and checks > RECHECKS_MIN
+            if has_waited_enough or not await self._may_fit_soon(request, in_flux):
                 raise self._does_not_fit(node, request, estimate, needed)
             if checks >= RECHECKS_MIN:
                 await self._clock.sleep(POLL_INTERVAL_S)
             all_responded = await self._reclaim_on_all_nodes()  # in every round: another upload may have failed since
 
     async def _make_room_for_all_copies(self, request: PromiseRoom) -> None:
-        """Delete the chunks of failed uploads if they are in the way of any copy, since they count as free space.
+        """Delete the chunks of failed uploads if the upload needs their space to reach its target number of copies.
 
-        A reservation needs room only for the write quorum, so it would be granted without that.
+        A reservation needs room only for the write quorum, so `_grant` alone would leave those chunks in the way.
         """
         if self._has_left_over():
-            layout, copies = self._context.members.layout, self._all_copies(request.wanted)
+            layout = self._context.members.layout
+            copies = self._possible_copies(request.wanted)
             free_bytes = await asyncio.to_thread(
                 storable_bytes, layout, self._available_spaces(), copies, CHUNK_BYTES_MAX, request.wanted
             )
-            if free_bytes - self._needed() < request.size:
+            if free_bytes - self._outstanding_bytes() < request.size:
                 await self._reclaim_on_all_nodes()
 
     def _has_left_over(self) -> bool:
+        """Return whether any node is known to store chunks of failed uploads."""
         return any(report.left_over_on for report in self._reports().values())
 
-    def _all_copies(self, wanted: int = 0) -> int:
-        """Return how many of `wanted` copies the available nodes can make."""
-        layout, available = self._context.members.layout.without_intermittent, self._available_nodes()
-        return min(layout.target_copies(wanted), len(layout.storing_nodes.intersection(available)))
+    def _possible_copies(self, target_copies: int = 0) -> int:
+        """Return how many of `target_copies` the available nodes can store."""
+        layout = self._context.members.layout.without_intermittent
+        available = self._available_nodes()
+        return min(layout.target_copies(target_copies), len(layout.storing_nodes.intersection(available)))
 
     async def _reclaim_on_all_nodes(self) -> bool:
         """Make all reachable full nodes delete the chunks of their failed uploads and send a fresh report.
@@ -332,16 +375,16 @@ class SpaceReservations:
         A fresh report shows how much space a node really needs, so the earlier grants to that node are dropped. Returns
         False if a node did not respond. Its grants then still count, although they may be unused.
         """
-        peers, here = self._context.peers, self._context.node
-        asked = [node for node in peers.alive() if self._context.members.layout.has_role(node, "full")]
-        able = [node for node in asked if peers.supports(node, MakeRoom)]
-        calls = (peers.call(node, MakeRoom(), timeout_s=REQUEST_TIMEOUT_S / 4) for node in able)
-        answers = await asyncio.gather(self._reclaim_space(here), *calls, return_exceptions=True)
-        responded = {
-            node for node, answer in zip((here, *able), answers, strict=True) if not isinstance(answer, BaseException)
-        }
-        self._grants = [each for each in self._grants if each.node not in responded]
-        return len(responded) == len(able) + 1
+        peers = self._context.peers
+        this_node = self._context.node
+        full_peers = [node for node in peers.alive() if self._context.members.layout.has_role(node, "full")]
+        called_peers = [node for node in full_peers if peers.supports(node, MakeRoom)]
+        calls = (peers.call(node, MakeRoom(), timeout_s=REQUEST_TIMEOUT_S / 4) for node in called_peers)
+        results = await asyncio.gather(self._reclaim_space(this_node), *calls, return_exceptions=True)
+        nodes = [this_node, *called_peers]
+        responded = {node for node, result in zip(nodes, results, strict=True) if not isinstance(result, BaseException)}
+        self._grants = [grant for grant in self._grants if grant.node not in responded]
+        return len(responded) == len(nodes)
 
     async def _may_fit_soon(self, request: PromiseRoom, in_flux: int) -> bool:
         """Return whether the upload in `request` might fit once space is freed, so that waiting is worthwhile.
@@ -349,80 +392,102 @@ class SpaceReservations:
         It might if it is no larger than the capacity of the empty cluster plus `in_flux`, the bytes that are currently
         being written or deleted.
         """
-        layout, reports = self._context.members.layout, self._reports()
-        whole = await asyncio.to_thread(
-            estimate_capacity, layout, spaces_if_empty(layout, reports, layout), request.copies, request.wanted
-        )
-        return request.least <= whole.stored_bytes + in_flux
+        layout = self._context.members.layout
+        reports = self._reports()
+        empty_spaces = spaces_if_empty(layout, reports, layout)
+        if_empty = await asyncio.to_thread(estimate_capacity, layout, empty_spaces, request.copies, request.wanted)
+        return request.least <= if_empty.stored_bytes + in_flux
 
-    def _needed(self) -> int:
-        """Return the bytes that the uploads in progress on all nodes still need."""
-        reports, available = self._reports(), self._available_nodes()
+    def _outstanding_bytes(self) -> int:
+        """Return the bytes that the uploads in progress on all nodes still need, and drop outdated grants.
+
+        A grant is outdated once its node has left or restarted, or has sent a report that must include the grant.
+        """
+        reports = self._reports()
+        available = self._available_nodes()
         self._grants = [
-            each
-            for each in self._grants
-            if each.node in available and 0 <= _time_of(reports.get(each.node)) - each.at < REPORT_LAG_S
+            grant
+            for grant in self._grants
+            if grant.node in available and 0 <= _time_of(reports.get(grant.node)) - grant.report_time < REPORT_LAG_S
         ]
-        return sum(
-            max(
-                reports[node].coming if node in reports else 0,
-                sum(each.size for each in self._grants if each.node == node),
-            )
-            for node in available
-        )
+        total = 0
+        for node in available:
+            reported = reports[node].coming if node in reports else 0
+            granted = sum(grant.size for grant in self._grants if grant.node == node)
+            total += max(reported, granted)  # the report may already include the grants
+        return total
 
     def _available_nodes(self) -> frozenset[NodeId]:
         """Return the nodes that are connected or are expected to reconnect shortly, including this one."""
         return self._context.peers.alive() | self._context.peers.returning() | {self._context.node}
 
     def _available_spaces(self) -> dict[NodeId, NodeSpace]:
-        spaces, available = free_spaces(self._context.members.layout, self._reports()), self._available_nodes()
+        spaces = free_spaces(self._context.members.layout, self._reports())
+        available = self._available_nodes()
         return {node: space for node, space in spaces.items() if node in available}
 
-    async def _estimate_capacity(self, copies: int, wanted: int = 0) -> CapacityEstimate:
-        layout, available = self._context.members.layout, self._available_nodes()
+    async def _estimate_capacity(self, copies: int, target_copies: int = 0) -> CapacityEstimate:
+        """Estimate how many more bytes (`stored_bytes`) the available nodes can store with at least `copies` copies."""
+        layout = self._context.members.layout
+        available = self._available_nodes()
         storing = layout.without_intermittent.storing()
-        if sum(each.node in available for each in storing) < min(copies, len(storing)):
-            # Too few nodes are reachable, and the upload will report that itself.
+        available_members = [member for member in storing if member.node in available]
+        if len(available_members) < min(copies, len(storing)):
+            # Too few nodes are reachable. The upload reports that itself, so no lack of space must refuse it first.
             return CapacityEstimate(FILE_BYTES_MAX, frozenset(), 0)
-        estimate = await asyncio.to_thread(estimate_capacity, layout, self._available_spaces(), copies, wanted)
+        estimate = await asyncio.to_thread(estimate_capacity, layout, self._available_spaces(), copies, target_copies)
         return estimate._replace(stored_bytes=estimate.stored_bytes - estimate.stored_bytes // OVERHEAD_DIVISOR)
+
+    # -- wording a refusal
 
     def _does_not_fit(
         self, node: NodeId, request: PromiseRoom, estimate: CapacityEstimate, needed: int
     ) -> NotEnoughCopies:
-        missing = request.least - max(0, estimate.stored_bytes - needed)
-        full, available, layout = sorted(estimate.full), self._available_nodes(), self._context.members.layout
-        wanted = layout.target_copies(request.wanted)
-        even = f", even with {request.copies} of {wanted} copies" if request.copies < wanted else ""
+        """Build the error that refuses an upload of `node`. `needed` is the result of `_outstanding_bytes`."""
+        layout = self._context.members.layout
+        nodes_without_room = sorted(estimate.full)
+        target_copies = layout.target_copies(request.wanted)
+        even_with = f", even with {request.copies} of {target_copies} copies" if request.copies < target_copies else ""
         if request.least < request.size:  # a stream of unknown size
-            problem = f"the rest of the upload does not fit{even}: {_names(full)} would be full"
+            problem = f"the rest of the upload does not fit{even_with}: {_names(nodes_without_room)} would be full"
         else:
-            problem = f"{format_size(request.least)} do not fit{even}: {_names(full)} would be full, "
-            problem += f"{format_size(missing)} more are needed"
-        others, keys = self._other_uploads_text(node, request, needed) if needed else ("", "")
-        unreachable = [
-            each for each in sorted(layout.possible_holders - available) if not _is_draining(layout.member(each))
-        ]
-        error = NotEnoughCopies(request.copies, 0, dict.fromkeys(map(str, full), NO_ROOM), layout.node_count)
+            missing = request.least - max(0, estimate.stored_bytes - needed)
+            problem = f"{format_size(request.least)} do not fit{even_with}: "
+            problem += f"{_names(nodes_without_room)} would be full, {format_size(missing)} more are needed"
+        size_text, keys_text = self._other_uploads_text(node, request, needed)
+        problem += size_text
+        reasons = dict.fromkeys(map(str, nodes_without_room), NO_ROOM)
+        error = NotEnoughCopies(request.copies, 0, reasons, layout.node_count)
+        return error.reword(explained(problem + keys_text, *self._advice(nodes_without_room), public_problem=problem))
+
+    def _advice(self, nodes_without_room: list[NodeId]) -> list[str]:
+        """Return the steps that make room: start the unreachable holders, replace lost disks, and free or add space."""
+        layout = self._context.members.layout
         reports = self._reports()
-        diskless = {each: reports[each] for each in full if each in reports and are_all_lost(reports[each].disks)}
-        for_space = [
-            *(lost_disk_advice(each.disks[0], where=f" on {node.short}") for node, each in diskless.items()),
-            *space_advice([each for each in full if each not in diskless], crowded_nodes(reports)),
-        ] or [FREE_SPACE()]
-        steps = (START(it=_names(unreachable)) if unreachable else "", *for_space)
-        return error.reword(explained(problem + others + keys, *steps, public_problem=problem + others))
+        unreachable = sorted(layout.possible_holders - self._available_nodes())
+        to_start = [node for node in unreachable if not _is_draining(layout.member(node))]
+        without_disks = [node for node in nodes_without_room if node in reports and are_all_lost(reports[node].disks)]
+        with_disks = [node for node in nodes_without_room if node not in without_disks]
+        space_steps = [
+            *(lost_disk_advice(reports[node].disks[0], where=f" on {node.short}") for node in without_disks),
+            *space_advice(with_disks, crowded_nodes(reports)),
+        ]
+        start_step = START(it=_names(to_start)) if to_start else ""
+        return [start_step, *(space_steps or [FREE_SPACE()])]
 
     def _other_uploads_text(self, node: NodeId, request: PromiseRoom, needed: int) -> tuple[str, str]:
-        """Return the parts of a refusal that give the size and the keys of other uploads, or "" if none is known."""
+        """Return two parts of a refusal: the size of the other uploads, and their keys. A part is "" if unknown."""
+        if not needed:
+            return "", ""
         reported = reported_reservations(self._reports(), self._available_nodes())
-        largest = [each for each in reported if (each.node, each.key) != (str(node), request.key)]
+        others = [each for each in reported if (each.node, each.key) != (str(node), request.key)]
         if request.key:  # `needed` includes what this upload has reserved and written
-            needed = sum(each.bytes for each in largest)
-        names = (f"{each.key!r} on {NodeId.parse(each.node).short}: {format_size(each.bytes)}" for each in largest)
-        named = f"{LARGEST_RESERVATIONS}{', '.join(names)})" if largest else ""
-        return (f", and other uploads need {format_size(needed)}", named) if needed else ("", "")
+            needed = sum(each.bytes for each in others)
+        if not needed:
+            return "", ""
+        names = (f"{each.key!r} on {NodeId.parse(each.node).short}: {format_size(each.bytes)}" for each in others)
+        keys_text = f"{LARGEST_RESERVATIONS}{', '.join(names)})" if others else ""
+        return f", and other uploads need {format_size(needed)}", keys_text
 
 
 def _time_of(report: NodeReport | None) -> float:

@@ -6,7 +6,7 @@ in these steps:
     write tmp/<address>.<n> · fsync the file · rename it · fsync the partition's directory · return
 
 After a crash before the rename, the next start removes the file in tmp/; after the rename, the chunk is complete. Its
-name is durable only after the directory's fsync, so `has` returns False until then. Only one thread at a time changes
+name is durable only after the directory's fsync, so `which` omits it until then. Only one thread at a time changes
 an address. Different addresses are written in parallel, since concurrent fsyncs are faster. Batching the fsync of a
 directory gains nothing: with 4,096 partitions, concurrent chunks rarely share one.
 
@@ -15,9 +15,12 @@ totals to `chunks.count`, and the next start removes that file before anything c
 is flushed once, because the names found there may not be durable.
 
 Damage is detected on read: a file that is too short, too long or does not match its name raises ChunkCorrupt. So does
-an entry that is no longer a regular file, which listings report with size 0. A file that cannot be read is *set
-aside*: it stays in place, and counts as missing until it has been read after all, replaced or deleted. A damaged file
-that cannot be renamed, or a file that belongs to another user, also stays, and counts as missing until the next start.
+an entry that is no longer a regular file, which listings report with size 0. `examine` then reads the file again, and
+takes it out of use in one of three ways. In each case, the chunk counts as missing.
+
+- A file with wrong bytes is moved to `quarantine/`.
+- A file that cannot be read is *set aside*: it stays in place until it has been read after all, replaced or deleted.
+- A file that cannot be moved, or that belongs to another user, is *blocked*: it stays, and is ignored until a restart.
 """
 
 from __future__ import annotations
@@ -67,8 +70,9 @@ from dfs_core.util.buffers import recycled_buffer
 
 _PARTITION = re.compile(r"[0-9a-f]{3}")
 _CHUNK = re.compile(r"[0-9a-f]{64}")
+# The names of the files that this module and `packs.py` create in tmp/
 _TEMPORARY = re.compile(r"[0-9a-f]{64}\.[0-9]+|chunks\.count|[0-9a-f]{16}\.index|deleted")
-_HERE = "this node"
+_HERE = "this node"  # where an error says that the damaged copy is
 _COUNT_MAGIC = b"dfsC1\n"
 _COUNT_NAME = "chunks.count"
 _PROBE_NAME = "probe"
@@ -87,13 +91,13 @@ class ChunkFiles:
         capacity_bytes: int | None,
         durability: Durability,
         disk: Disk,
-        others: Callable[[], Count] = lambda: Count(0, 0),
+        count_packed: Callable[[], Count] = lambda: Count(0, 0),
     ) -> None:
-        """`others` is a callback that counts the chunks in packs, so that `usage` can include them."""
+        """`count_packed()` returns the totals of the chunks in packs, so that `usage` can include them."""
         self._data_dir = str(data_dir)
-        self._chunks = f"{data_dir}/chunks"
+        self._directory = f"{data_dir}/chunks"
         self._tmp = f"{data_dir}/tmp"
-        self._quarantined = f"{data_dir}/quarantine"
+        self._quarantine = f"{data_dir}/quarantine"
         self._capacity_bytes = capacity_bytes
         self._durable = durability == "durable"
         self._disk = disk
@@ -105,39 +109,44 @@ class ChunkFiles:
         self.unreadable: set[Address] = set()  # the files that are set aside
         self._rename_not_durable: set[Address] = set()  # renamed, but the directory is not fsynced yet
         self._partitions: set[str] = set()  # partition directories whose names are durable
-        self._has_lost_partition = False  # one has vanished, and `take_loss` has not reported it yet
+        self._has_lost_partition = False  # a directory has vanished, and `take_loss` has not reported it yet
         self._first_reads = FirstReads(recycled_buffer)
-        self._device = 0  # of chunks/
-        self._others = others
-        self._disk_id, self._is_in_pool = "", False
+        self._device = 0  # the device number of chunks/, by which `check_mounted` notices an unmounted disk
+        self._count_packed = count_packed
+        self._disk_id = ""
+        self._is_in_pool = False
         self._writing_bytes = 0  # space reserved for chunks that are being written
         self._closed = False
 
     # -- opening and closing
 
     def open(self) -> None:
+        """Create the directories, clean up after a crash, and make sure that all existing chunks are durable."""
         with translate_os_errors(self._data_dir):
-            for directory in (self._chunks, self._tmp, self._quarantined):
+            for directory in (self._directory, self._tmp, self._quarantine):
                 self._disk.ensure_directory(directory)
-            self._tmp, self._quarantined = (beside(self._chunks, name, self._disk) for name in ("tmp", "quarantine"))
+            # chunks/ may be on another disk, and a file can be renamed only within one file system.
+            self._tmp = beside(self._directory, "tmp", self._disk)
+            self._quarantine = beside(self._directory, "quarantine", self._disk)
             for name in filter(_TEMPORARY.fullmatch, os.listdir(self._tmp)):  # left by a crash
                 try:
                     self._disk.unlink(f"{self._tmp}/{name}")
                 except OSError as error:
                     self._skip_damaged(f"{self._tmp}/{name}", error, deleting=True)
-            self._device = os.stat(self._chunks).st_dev
-            self._disk_id, self._is_in_pool = disk_id(Path(self._chunks)), is_in_pool(Path(self._chunks))
+            self._device = os.stat(self._directory).st_dev
+            self._disk_id = disk_id(Path(self._directory))
+            self._is_in_pool = is_in_pool(Path(self._directory))
             count = take_count(self._data_dir, self._disk)
             self._partitions = self._list_partitions()
             if count is None and self._partitions and self._durable:  # a crash may have come before a name's fsync
-                self._disk.fsync_tree(self._chunks)
+                self._disk.fsync_tree(self._directory)
             self._summaries.open([int(name, 16) for name in self._partitions], count)
 
     def close(self) -> None:
         with self._condition:
-            settled = not self._locks.addresses and not self._closed and self._durable
+            is_clean_shutdown = self._durable and not self._closed and not self._locks.addresses
             self._closed = True
-        if settled:  # without the count, the next start flushes the disk
+        if is_clean_shutdown:  # without the count, the next start flushes the disk
             with contextlib.suppress(StoreFull), translate_os_errors(self._data_dir):
                 save_count(self._data_dir, self._summaries.count, self._disk)
 
@@ -145,9 +154,9 @@ class ChunkFiles:
 
     def _path(self, address: Address) -> str:
         text = str(address)
-        return f"{self._chunks}/{text[:3]}/{text}"
+        return f"{self._directory}/{text[:3]}/{text}"
 
-    def _changing(self, address: Address) -> contextlib.AbstractContextManager[None]:
+    def _lock_address(self, address: Address) -> contextlib.AbstractContextManager[None]:
         """Lock an address against changes by other threads."""
         return self._locks.locked(address, self._check_open)
 
@@ -185,10 +194,11 @@ class ChunkFiles:
                 self._condition.notify_all()
 
     def put(self, address: Address, data: Buffer, verify: bool) -> bool:
+        """Store a chunk durably, replacing a damaged copy. Return False if an intact copy already exists."""
         size_bytes = size_of(data)
         if verify:
             check_content(address, data)
-        with translate_os_errors(self._data_dir), self._changing(address):
+        with translate_os_errors(self._data_dir), self._lock_address(address):
             if address in self._blocked:
                 raise StoreError(f"the chunk file {self._path(address)} is damaged and cannot be replaced")
             try:
@@ -205,8 +215,9 @@ class ChunkFiles:
         return True
 
     def settle(self, addresses: Sequence[Address]) -> None:
+        """Wait until any writes of these chunks that are in progress have ended."""
         for address in addresses:
-            with self._changing(address):
+            with self._lock_address(address):
                 pass  # a write holds this lock until its chunk is durable
 
     def _rename_into_place(self, address: Address, temporary: str, damaged: bool) -> None:
@@ -216,9 +227,9 @@ class ChunkFiles:
         """
         path = self._path(address)
         partition = os.path.dirname(path)
-        with contextlib.ExitStack() as stack:
+        with contextlib.ExitStack() as stack:  # keeps the partition's summary marked as changing until the end
             try:
-                if damaged and address not in self.unreadable and not self._take_out(address):
+                if damaged and address not in self.unreadable and not self._take_out_if_damaged(address):
                     self._disk.unlink(temporary)
                     return
                 stack.enter_context(self._summaries.changing(address.partition))
@@ -232,7 +243,7 @@ class ChunkFiles:
                     self._disk.unlink(temporary)
                 raise
             try:
-                size = _size_in(os.stat(path))
+                size = _size_from_stat(os.stat(path))
                 self._fsync_directory(partition)
             except BaseException:  # the name may not be durable, so the chunk must not be reported as stored
                 with contextlib.suppress(OSError):
@@ -243,38 +254,41 @@ class ChunkFiles:
             self._summaries.add(address, size)
 
     def _ensure_partition(self, partition: str) -> None:
-        # Created on demand: all 4,096 directories would take 16 MiB on each new node.
+        """Create the directory `partition` if necessary. Creating all 4,096 at once would take 16 MiB on each node."""
         name = os.path.basename(partition)
-        known = {name} & self._partitions  # read first: a directory that another thread is creating is no loss
+        # Read this first, so that a directory which another thread is just creating does not count as lost.
+        existed_before = name in self._partitions
         if not presence.lexists(partition):
             self.check_mounted()
-            self._forget_partitions(known)
+            self._forget_partitions({name} if existed_before else set())
         if name not in self._partitions:  # two threads may race here, so each fsyncs before it continues
             self._disk.ensure_directory(partition, sync=self._durable)
             with self._condition:
                 self._partitions.add(name)
 
     def _list_partitions(self) -> set[str]:
-        return set(filter(_PARTITION.fullmatch, os.listdir(self._chunks)))
+        return set(filter(_PARTITION.fullmatch, os.listdir(self._directory)))
 
     def _forget_partitions(self, missing: set[str]) -> None:
+        """Record that the directories of these partitions have vanished."""
         with self._condition:
-            self._has_lost_partition |= not self._partitions.isdisjoint(missing)
+            if self._partitions & missing:
+                self._has_lost_partition = True
             self._partitions -= missing
 
     def has_partition(self, partition: int) -> bool:
-        """Return whether there may be chunk files of `partition`. This does no I/O, and waits for none."""
+        """Return whether there may be chunk files of `partition`. This does no I/O and takes no lock."""
         return f"{partition:03x}" in self._partitions
 
     def drop_partition_if_empty(self, partition: int) -> None:
         """Delete the directory of `partition` if it is empty. The caller must keep writes out of that partition."""
         name = f"{partition:03x}"
         with contextlib.suppress(OSError):  # an empty directory only costs lookups
-            if name in self._partitions and not os.listdir(f"{self._chunks}/{name}"):
+            if name in self._partitions and not os.listdir(f"{self._directory}/{name}"):
                 with self._condition:
                     self._partitions.discard(name)
                 with self._summaries.changing(partition):
-                    os.rmdir(f"{self._chunks}/{name}")
+                    os.rmdir(f"{self._directory}/{name}")
 
     def flush(self) -> None:
         """Make all chunks durable, including packed ones, even if durability is relaxed."""
@@ -286,28 +300,32 @@ class ChunkFiles:
         """Return whether the directory of a partition has vanished since the last call."""
         with self._condition:
             known = set(self._partitions)
-        with translate_os_errors(self._chunks):
+        with translate_os_errors(self._directory):
             self.check_mounted()
             self._forget_partitions(known - self._list_partitions())
         with self._condition:
-            lost, self._has_lost_partition = self._has_lost_partition, False
-        return lost
+            has_lost_partition = self._has_lost_partition
+            self._has_lost_partition = False
+        return has_lost_partition
 
     def _fsync_directory(self, directory: str) -> None:
         if self._durable:
             self._disk.fsync_directory(directory)
 
     def _skip_damaged(self, path: str, error: OSError, *, deleting: bool = False) -> None:
+        """Let the caller continue if `error` concerns only the file at `path`. Otherwise raise an error."""
         if isinstance(error, PermissionError):
             self.check_mounted()
         self._disk.skip_damaged_file(path, error, temporary=self._tmp, deleting=deleting)
 
     def get(self, address: Address, verify: bool) -> bytes:
+        """Read a chunk. Raises ChunkNotFound or ChunkCorrupt; wrong bytes are noticed only with `verify`."""
         with self._opened(address) as file:
             size_bytes = os.fstat(file).st_size
             if size_bytes > SEALED_BYTES_MAX:  # before reading it into memory
                 raise ChunkCorrupt(str(address), _HERE)
-            # Only downloads leave the verification to the decryption. Other reads keep using the page cache.
+            # A read without `verify` is a download, which may bypass the page cache. `_first_reads` returns None if
+            # the read should use the cache.
             data = None if verify else self._first_reads.read(file, size_bytes, address)
             if data is None:
                 data = self._read(file, address, size_bytes)
@@ -317,6 +335,7 @@ class ChunkFiles:
 
     @contextlib.contextmanager
     def _opened(self, address: Address) -> Iterator[int]:
+        """Yield a descriptor of the chunk's file. A file that is blocked or set aside raises ChunkNotFound."""
         path = self._path(address)
         file = None
         with translate_os_errors(path):
@@ -346,11 +365,13 @@ class ChunkFiles:
             raise store_error(error, self._path(address)) from error
 
     def which(self, addresses: Sequence[Address]) -> list[bool]:
+        """Return for each address whether its chunk is stored durably."""
         present: list[bool] = []
-        with translate_os_errors(self._chunks):
+        with translate_os_errors(self._directory):
             for address in addresses:
-                found = self.size_of(address) is not None
-                present.append(found and address not in self._rename_not_durable)  # order matters: `_rename_into_place`
+                # Look at the file first: a writer adds the address to `_rename_not_durable` before the file appears.
+                exists = self.size_of(address) is not None
+                present.append(exists and address not in self._rename_not_durable)
             if not all(present):
                 self.check_mounted()
         return present
@@ -369,7 +390,7 @@ class ChunkFiles:
             return None
         try:
             info = os.lstat(path)
-            return _size_in(info) if _is_readable(info.st_mode) else FileSize(_target_size(path))
+            return _size_from_stat(info) if _is_readable(info.st_mode) else FileSize(_target_size(path))
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -382,7 +403,8 @@ class ChunkFiles:
         try:
             os.lstat(path)
         except FileNotFoundError:
-            return os.path.lexists(partition := os.path.dirname(path)) and not os.path.isdir(partition)
+            partition = os.path.dirname(path)
+            return os.path.lexists(partition) and not os.path.isdir(partition)
         except OSError as error:
             if isinstance(error, PermissionError):
                 self.check_mounted()
@@ -390,42 +412,42 @@ class ChunkFiles:
         return address in self._blocked
 
     def check_mounted(self) -> None:
-        """Raise StoreError if `chunks/` is gone or may not be entered: neither must look like missing chunks.
+        """Raise StoreError if `chunks/` is gone or may not be entered, so that its chunks are not taken for lost.
 
-        An empty directory on another device lies beneath the mount. A disk that was mounted again may have another
-        device number too, but still has its partitions.
+        An unmounted disk leaves an empty directory with another device number. A disk that was mounted again may have
+        another device number too, but it still has the directories of its partitions.
         """
         try:
-            device = os.stat(f"{self._chunks}/.").st_dev  # the dot requires the permission to enter
+            device = os.stat(f"{self._directory}/.").st_dev  # the dot requires the permission to enter
             if device == self._device or self._list_partitions():
                 self._device = device
                 return
         except FileNotFoundError:
             pass
         except OSError as error:
-            error.filename = self._chunks
-            raise store_error(error, self._chunks) from error
-        raise StoreError(f"{self._chunks} is gone: is its disk mounted? Mount it, then restart the node")
+            error.filename = self._directory
+            raise store_error(error, self._directory) from error
+        raise StoreError(f"{self._directory} is gone: is its disk mounted? Mount it, then restart the node")
 
     def write_probe(self, data: bytes) -> None:
         """Write a test file among the chunks. It is flushed even with relaxed durability, to reach the disk."""
-        path = f"{self._chunks}/{_PROBE_NAME}"
-        with translate_os_errors(self._chunks):
+        path = f"{self._directory}/{_PROBE_NAME}"
+        with translate_os_errors(self._directory):
             with contextlib.suppress(FileNotFoundError):  # left by a crash or a failed probe
                 self._disk.unlink(path)
             self._disk.write_new(path, data)
 
     def take_probe(self) -> bytes:
         """Read the file of `write_probe`, and delete it."""
-        path = f"{self._chunks}/{_PROBE_NAME}"
-        with translate_os_errors(self._chunks):
+        path = f"{self._directory}/{_PROBE_NAME}"
+        with translate_os_errors(self._directory):
             data = Path(path).read_bytes()
             self._disk.unlink(path)
         return data
 
     def delete(self, address: Address) -> bool:
         path = self._path(address)
-        with translate_os_errors(path), self._changing(address):
+        with translate_os_errors(path), self._lock_address(address):
             size = self._file_size(address)
             if size is None:
                 self.check_mounted()
@@ -442,25 +464,27 @@ class ChunkFiles:
 
     def examine(self, address: Address) -> bool | None:
         """Verify a chunk, and take it out of use if that fails. Return whether it is intact, or None if absent."""
-        with translate_os_errors(self._path(address)), self._changing(address):
+        with translate_os_errors(self._path(address)), self._lock_address(address):
             try:
                 self.get(address, verify=True)
             except ChunkNotFound:
                 return None
             except ChunkCorrupt:
-                with contextlib.suppress(_UnreplaceableFile):
-                    return not self._take_out(address)
-                return False
+                try:
+                    was_damaged = self._take_out_if_damaged(address)
+                except _UnreplaceableFile:
+                    return False
+                return not was_damaged
         return True
 
-    def _take_out(self, address: Address) -> bool:
+    def _take_out_if_damaged(self, address: Address) -> bool:
         """Read a suspect file again. Quarantine it if it is wrong, and set it aside if it cannot be read.
 
-        Returns False if it is intact. Raises _UnreplaceableFile if it may not be read or moved. From then on it counts
-        as missing, and `put` rejects the chunk.
+        Returns False if the file is intact. Raises _UnreplaceableFile, and blocks the file, if the node has no
+        permission to read or move it. `put` then rejects the chunk.
         """
         path = self._path(address)
-        size = _size_in(os.lstat(path))
+        size = _size_from_stat(os.lstat(path))
         try:
             if _is_intact(path, address):
                 return False
@@ -477,7 +501,7 @@ class ChunkFiles:
         return True
 
     def check_online(self, error: OSError) -> None:
-        """Raise `error`, which a read has raised, if it concerns the whole disk or this process, and not one file."""
+        """Raise the `error` of a read again if it concerns the whole disk or this process, and not just one file."""
         if not is_unreadable_file(error):
             raise error
         self._disk.check_online(error, temporary=self._tmp)
@@ -489,18 +513,18 @@ class ChunkFiles:
         raise _UnreplaceableFile(*error.args) from error
 
     def take_back(self, address: Address) -> None:
-        """Count a file that was set aside again. Raises OSError if it still cannot be read."""
+        """Return a file that was set aside to use. Raises OSError if it still cannot be read."""
         path = self._path(address)
-        with self._changing(address):
+        with self._lock_address(address):
             if address in self.unreadable:
-                _is_intact(path, address)  # the caller deals with wrong bytes
+                _is_intact(path, address)  # only to see whether reading fails; the caller deals with wrong bytes
                 with self._summaries.changing(address.partition):
                     self.unreadable.discard(address)
-                    self._summaries.add(address, _size_in(os.lstat(path)))
+                    self._summaries.add(address, _size_from_stat(os.lstat(path)))
 
     def delete_set_aside(self, address: Address) -> None:
         """Delete the file of a chunk if it is set aside."""
-        with self._changing(address):
+        with self._lock_address(address):
             if address in self.unreadable:
                 with contextlib.suppress(FileNotFoundError):
                     self._disk.unlink(self._path(address))
@@ -514,20 +538,21 @@ class ChunkFiles:
             except PermissionError as error:
                 self._block(address, size, error)
             self._summaries.remove(address, size)
-            self._fsync_directory(self._quarantined)
+            self._fsync_directory(self._quarantine)
             self._fsync_directory(os.path.dirname(path))
-        with contextlib.suppress(StoreError):  # the damaged file may have had another size when it was counted
+        # Count the partition again, because the damage may have changed the file's size since it was counted.
+        with contextlib.suppress(StoreError):
             self.summarize(range(address.partition, address.partition + 1), reread=True)
 
     def write_to_quarantine(self, address: Address, data: bytes) -> None:
         """Write the bytes of a damaged chunk from a pack to a new file in quarantine. Raises OSError on failure."""
         self._disk.write_new(self._quarantine_path(address), data, sync=self._durable)
-        self._fsync_directory(self._quarantined)
+        self._fsync_directory(self._quarantine)
 
     def _quarantine_path(self, address: Address) -> str:
-        target = f"{self._quarantined}/{address}"
+        target = f"{self._quarantine}/{address}"
         while os.path.lexists(target):  # keep an earlier damaged copy, too
-            target = f"{self._quarantined}/{address}.{next(self._serial)}"
+            target = f"{self._quarantine}/{address}.{next(self._serial)}"
         return target
 
     # -- all chunks
@@ -539,18 +564,18 @@ class ChunkFiles:
 
         `only_partition` limits the listing to one partition. `last` is the highest address to include.
         """
-        first = "" if after is None else str(after)
-        end = "g" if last is None else str(last)
+        after_name = "" if after is None else str(after)
+        last_name = "g" if last is None else str(last)  # "g" follows all hexadecimal names
         page: list[tuple[Address, int]] = []
-        with translate_os_errors(self._chunks):
-            partitions = os.listdir(self._chunks) if only_partition is None else [f"{only_partition:03x}"]
+        with translate_os_errors(self._directory):
+            partitions = os.listdir(self._directory) if only_partition is None else [f"{only_partition:03x}"]
             for partition in sorted(filter(_PARTITION.fullmatch, partitions)):
-                if partition < first[:3]:
+                if partition < after_name[:3]:
                     continue
-                if partition > end[:3]:
+                if partition > last_name[:3]:
                     break
                 for name in self._names_in(partition):
-                    if not first < name <= end:
+                    if not after_name < name <= last_name:
                         continue
                     address = Address.parse(name)
                     size_bytes = self.size_of(address)
@@ -563,7 +588,7 @@ class ChunkFiles:
 
     def _names_in(self, partition: str) -> list[str]:
         """Return the sorted names of the chunk files in a partition's directory. Other files are ignored."""
-        directory = f"{self._chunks}/{partition}"
+        directory = f"{self._directory}/{partition}"
         try:
             names = os.listdir(directory)
         except FileNotFoundError:
@@ -582,14 +607,15 @@ class ChunkFiles:
 
     def all_addresses(self) -> list[Address]:
         """Return the addresses of all files, even of those that count as missing. May raise OSError."""
-        names = (name for partition in self._list_partitions() for name in os.listdir(f"{self._chunks}/{partition}"))
+        names = (name for partition in self._list_partitions() for name in os.listdir(f"{self._directory}/{partition}"))
         return [Address.parse(name) for name in names if _CHUNK.fullmatch(name)]
 
     def _files_in(self, partition: int) -> list[tuple[Address, FileSize]]:
         return [(each, size) for each in self.addresses_in(partition) if (size := self._file_size(each)) is not None]
 
     def summarize(self, partitions: range, *, reread: bool = False) -> Summaries:
-        with translate_os_errors(self._chunks):
+        """Return the checksums of the first of `partitions`, up to the result's `end`. `reread` lists them anew."""
+        with translate_os_errors(self._directory):
             self.check_mounted()
             existing = partitions if len(partitions) == 1 else [int(name, 16) for name in self._list_partitions()]
             return self._summaries.summarize(partitions, existing, reread=reread)
@@ -602,25 +628,27 @@ class ChunkFiles:
         self._summaries.vanished = 0
 
     def usage(self) -> Usage:
+        """Return the used and the free space, including packs. Both the capacity and the disk limit the free space."""
         # Read the counts before statvfs, so that a concurrent write is counted twice and not missed.
         with self._condition:
-            (chunks, stored_bytes), writing_bytes = self._summaries.count, self._writing_bytes
-        with translate_os_errors(self._chunks):
-            disk = os.statvfs(self._chunks)
-        whole_bytes = disk.f_blocks * disk.f_frsize
-        capacity_bytes = whole_bytes if self._capacity_bytes is None else min(self._capacity_bytes, whole_bytes)
-        others = self._others()
-        count = Count(chunks + others.chunks, stored_bytes + others.stored_bytes)
-        below_capacity = capacity_bytes - count.stored_bytes - writing_bytes
-        on_disk = max(0, free_above_reserve(disk, capacity_bytes) - writing_bytes)
-        free_bytes = max(0, min(below_capacity, on_disk))
+            in_files = self._summaries.count
+            writing_bytes = self._writing_bytes
+        with translate_os_errors(self._directory):
+            disk = os.statvfs(self._directory)
+        disk_bytes = disk.f_blocks * disk.f_frsize
+        capacity_bytes = disk_bytes if self._capacity_bytes is None else min(self._capacity_bytes, disk_bytes)
+        in_packs = self._count_packed()
+        count = Count(in_files.chunks + in_packs.chunks, in_files.stored_bytes + in_packs.stored_bytes)
+        free_below_capacity = capacity_bytes - count.stored_bytes - writing_bytes
+        free_on_disk = max(0, free_above_reserve(disk, capacity_bytes) - writing_bytes)
+        free_bytes = max(0, min(free_below_capacity, free_on_disk))
         return Usage(
             count.chunks,
             count.stored_bytes,
             capacity_bytes,
             free_bytes,
             disk=self._disk_id,
-            disk_free_bytes=on_disk,
+            disk_free_bytes=free_on_disk,
             disk_is_pool=self._is_in_pool,
             reserve_bytes=reserve_bytes(capacity_bytes),
             reserve_used_bytes=max(0, -free_above_reserve(disk, capacity_bytes)),
@@ -650,8 +678,9 @@ def _is_intact(path: str, address: Address) -> bool:
         os.close(file)
 
 
-def _size_in(info: os.stat_result) -> FileSize:
-    return FileSize(info.st_size, max(0, info.st_blocks * STAT_BLOCK_BYTES - info.st_size))
+def _size_from_stat(info: os.stat_result) -> FileSize:
+    slack_bytes = max(0, info.st_blocks * STAT_BLOCK_BYTES - info.st_size)  # the unused end of the last block
+    return FileSize(info.st_size, slack_bytes)
 
 
 def _is_readable(mode: int) -> bool:
@@ -689,7 +718,8 @@ def save_count(data_dir: str, count: Count, disk: Disk) -> None:
 
     The file is not fsynced: if a crash loses or truncates it, the next start only flushes the disk.
     """
-    path, temporary = f"{data_dir}/{_COUNT_NAME}", f"{data_dir}/tmp/{_COUNT_NAME}"
+    path = f"{data_dir}/{_COUNT_NAME}"
+    temporary = f"{data_dir}/tmp/{_COUNT_NAME}"
     with contextlib.suppress(FileNotFoundError):
         disk.unlink(temporary)
     disk.write_new(temporary, encode_count(count), sync=False)

@@ -1,10 +1,16 @@
 """The chunk store on a local disk: small chunks share packs (`Packs`), larger ones get a file each (`ChunkFiles`).
 
+`BlockingChunkStore` combines the two, and `FileChunkStore` runs it in threads behind the interface `ChunkStore`, whose
+docstrings describe the methods. A put returns only after its chunk is fsynced, unless durability is relaxed.
+
 Small chunks that are stored concurrently are written and fsynced as one batch: while one batch is being written, the
 next one accumulates. Older releases stored small chunks as files too; those files stay where they are.
 
-Only bytes that were read and are wrong go to quarantine. A copy that cannot be read is set aside where it is. It counts
-as missing, so the cluster replaces it if it can, and it is tried again by each `get` and from time to time.
+Only a copy whose bytes were read and are wrong goes to quarantine. A copy that cannot be read is *set aside*: it stays
+where it is and counts as missing, so that the cluster replaces it. Each `get` tries to read it again, and so does
+`take_loss` from time to time.
+
+A deleted chunk stays in its pack until a background task *compacts* the pack, in small steps.
 """
 
 from __future__ import annotations
@@ -15,6 +21,7 @@ import itertools
 import logging
 import sys
 import threading
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from dataclasses import dataclass, replace
@@ -37,12 +44,13 @@ from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
 
-_HERE = "this node"
+_HERE = "this node"  # where an error says that the damaged copy is
 _BATCH_BYTES = 8 * MIB  # the size of a batch that shares one fsync; exceeded only by a single larger call
 _PAUSE_FACTOR = 2.0  # each compaction step is followed by a pause of this multiple of its duration
 _LOW_SPACE_FACTOR = 4  # compact more aggressively if free space is below this multiple of the reclaimable space
 _PLENTY_BYTES = 1024 * MIB  # of free space, with which compaction takes long steps
-_QUIET_S, _QUIET_WAITS = 0.2, 50  # compaction waits for so long a gap between deletions, at most this often
+_QUIET_S = 0.2  # compaction waits until no chunk has been deleted for this long
+_QUIET_WAITS = 50  # after this many such waits, it proceeds although deletions continue
 _HURRY_S = 60.0  # after `reclaim`, compaction runs without pauses for this long
 RETRY_S = 10.0  # after a failed compaction step
 
@@ -59,7 +67,7 @@ class _PutRequest:
     chunks: Sequence[tuple[Address, Buffer]]
     size_bytes: int
     verify: bool
-    done: asyncio.Future[list[bool]]
+    future: asyncio.Future[list[bool]]  # whether each chunk was new
 
 
 class FileChunkStore(ChunkStore):
@@ -69,15 +77,17 @@ class FileChunkStore(ChunkStore):
     """
 
     def __init__(self, chunks: BlockingChunkStore, packed_bytes: int) -> None:
-        self._chunks, self._packed_bytes = chunks, packed_bytes
+        self._chunks = chunks
+        self._packed_bytes = packed_bytes
         # Writes that hang in the kernel must leave threads for reads, and both must leave threads for the log.
-        self._readers, self._writers = own_threads("read chunks"), own_threads("write chunks")
+        self._readers = own_threads("read chunks")
+        self._writers = own_threads("write chunks")
         self._meters = own_threads("measure chunks")  # the node's reports must not queue behind a disk that spins up
-        self._waiting: list[_PutRequest] = []
-        self._writer: asyncio.Task[None] | None = None
-        self._compacting: asyncio.Task[None] | None = None
+        self._put_queue: list[_PutRequest] = []
+        self._batch_writer: asyncio.Task[None] | None = None
+        self._compactor: asyncio.Task[None] | None = None
         self._compact_again = False  # chunks were deleted, or `reclaim` was called, during the last compaction step
-        self._deleting = 0  # calls in progress
+        self._running_deletions = 0
         self._deleted_at = -_QUIET_S
         self._hurry_until = 0.0  # compaction does not pause before this time
         self.compaction_task = TaskRecord("packs", "reclaim the space of deleted chunks")
@@ -128,35 +138,46 @@ class FileChunkStore(ChunkStore):
 
     async def _put_batched(self, chunks: Sequence[tuple[Address, Buffer]], verify: bool) -> list[bool]:
         self._chunks.check_open()
-        done: asyncio.Future[list[bool]] = asyncio.get_running_loop().create_future()
-        self._waiting.append(_PutRequest(chunks, sum(len(data) for _, data in chunks), verify, done))
-        if self._writer is None:
-            self._writer = asyncio.create_task(self._write_waiting(), name="store-chunks")
+        future: asyncio.Future[list[bool]] = asyncio.get_running_loop().create_future()
+        size_bytes = sum(len(data) for _, data in chunks)
+        self._put_queue.append(_PutRequest(chunks, size_bytes, verify, future))
+        if self._batch_writer is None:
+            self._batch_writer = asyncio.create_task(self._write_batches(), name="store-chunks")
         with self._compacting_when_full():
-            return await finish_future(done)
+            return await finish_future(future)
 
-    async def _write_waiting(self) -> None:
+    async def _write_batches(self) -> None:
+        """Write the queued requests to packs, one batch at a time, and pass each request its result."""
         batch: list[_PutRequest] = []
         try:
-            while self._waiting:
-                sizes = itertools.accumulate(request.size_bytes for request in self._waiting)
-                count = max(1, sum(size <= _BATCH_BYTES for size in sizes))
-                batch, self._waiting = self._waiting[:count], self._waiting[count:]
-                for request, result in zip(
-                    batch, await finish_in(self._writers, self._chunks.put_packed, batch), strict=True
-                ):
+            while self._put_queue:
+                batch = self._take_batch()
+                results = await finish_in(self._writers, self._chunks.put_packed, batch)
+                for request, result in zip(batch, results, strict=True):
                     if isinstance(result, BaseException):
-                        request.done.set_exception(result)
+                        request.future.set_exception(result)
                     else:
-                        request.done.set_result(result)
+                        request.future.set_result(result)
         except BaseException as error:  # a bug, or the event loop is shutting down: do not leave callers waiting
-            for request in (*batch, *self._waiting):
-                if not request.done.done():
-                    request.done.set_exception(error) if isinstance(error, Exception) else request.done.cancel()
-            self._waiting = []
+            for request in (*batch, *self._put_queue):
+                if request.future.done():
+                    continue
+                if isinstance(error, Exception):
+                    request.future.set_exception(error)
+                else:
+                    request.future.cancel()
+            self._put_queue = []
             raise
         finally:
-            self._writer = None
+            self._batch_writer = None
+
+    def _take_batch(self) -> list[_PutRequest]:
+        """Remove and return as many queued requests as fit into `_BATCH_BYTES`, but at least one."""
+        running_totals = list(itertools.accumulate(request.size_bytes for request in self._put_queue))
+        count = max(1, bisect_right(running_totals, _BATCH_BYTES))
+        batch = self._put_queue[:count]
+        self._put_queue = self._put_queue[count:]
+        return batch
 
     async def settle(self, addresses: Sequence[Address]) -> None:
         await finish_in(self._writers, self._chunks.files.settle, addresses)
@@ -186,22 +207,23 @@ class FileChunkStore(ChunkStore):
     async def delete_many(self, addresses: Sequence[Address]) -> list[bool]:
         with self._compacting_afterwards():
             were_packed = await finish_in(self._writers, self._chunks.delete_packed, addresses)
-            files = [each for each, was in zip(addresses, were_packed, strict=True) if not was]
-            others = iter(await super().delete_many(files))
-        return [was or next(others) for was in were_packed]
+            unpacked = [address for address, was_packed in zip(addresses, were_packed, strict=True) if not was_packed]
+            file_results = iter(await super().delete_many(unpacked))
+        return [was_packed or next(file_results) for was_packed in were_packed]
 
     @contextlib.contextmanager
     def _compacting_afterwards(self) -> Iterator[None]:
         """Hold back compaction while the block deletes chunks, and start it afterwards."""
-        self._deleting += 1
+        self._running_deletions += 1
         try:
             yield
         finally:
-            self._deleting, self._deleted_at = self._deleting - 1, asyncio.get_running_loop().time()
+            self._running_deletions = self._running_deletions - 1
+            self._deleted_at = asyncio.get_running_loop().time()
         self.compact_soon()
 
     def _is_deleting(self) -> bool:
-        return self._deleting > 0 or asyncio.get_running_loop().time() - self._deleted_at < _QUIET_S
+        return self._running_deletions > 0 or asyncio.get_running_loop().time() - self._deleted_at < _QUIET_S
 
     async def quarantine(self, address: Address) -> bool:
         return await finish_in(self._writers, self._chunks.quarantine, address)
@@ -221,13 +243,13 @@ class FileChunkStore(ChunkStore):
         self._chunks.files.set_capacity(capacity_bytes)
 
     async def usage(self) -> Usage:
-        found = await finish_in(self._meters, self._chunks.files.usage)
-        # Other nodes see this usage and send no chunks, so no write would trigger compaction.
-        if self._chunks.is_low_on_space(found):
+        usage = await finish_in(self._meters, self._chunks.files.usage)
+        # Other nodes send no chunks to a node that reports little space, so no failed write would start compaction.
+        if self._chunks.is_low_on_space(usage):
             self.compact_soon()
         packs = self._chunks.packs
         return replace(
-            found,
+            usage,
             dead_bytes=packs.wasted_bytes,
             header_bytes=packs.totals.chunks * RECORD_BYTES,
             checks_due=int(self._chunks.is_check_due(asyncio.get_running_loop().time())),
@@ -243,7 +265,7 @@ class FileChunkStore(ChunkStore):
         return await finish_in(self._readers, self._chunks.take_loss, asyncio.get_running_loop().time())
 
     async def remaining(self) -> Sequence[Address]:
-        """Return all chunks whose bytes are here, even unreadable ones. Raises StoreError if there may be others."""
+        """Return all chunks on this disk, even unreadable ones. Raises StoreError if they cannot all be listed."""
         return await finish_in(self._readers, self._chunks.remaining)
 
     async def probe(self, data: bytes) -> None:
@@ -254,16 +276,16 @@ class FileChunkStore(ChunkStore):
         self._chunks.packs.request_compaction()
         self._hurry_until = asyncio.get_running_loop().time() + _HURRY_S
         self.compact_soon()
-        if self._compacting is not None:
-            await asyncio.wait([self._compacting])
+        if self._compactor is not None:
+            await asyncio.wait([self._compactor])
 
     def has_partition(self, partition: int) -> bool:
         """Return whether this store may have chunks of `partition`. This does no I/O."""
         return self._chunks.files.has_partition(partition) or self._chunks.packs.has_partition(partition)
 
     async def drop_empty_partitions(self, partitions: Sequence[int]) -> None:
-        """Let `has_partition` return False for those without chunks. The caller must keep writes out of them."""
-        await finish_in(self._writers, lambda: [*map(self._chunks.files.drop_partition_if_empty, partitions)])
+        """Delete the empty directories of these partitions. The caller must keep writes out of the partitions."""
+        await finish_in(self._writers, self._chunks.drop_empty_partitions, partitions)
 
     async def flush(self) -> None:
         """Make all chunks durable, even if durability is relaxed."""
@@ -279,9 +301,9 @@ class FileChunkStore(ChunkStore):
         return await finish_in(self._writers, self._chunks.compact)
 
     async def close(self) -> None:
-        if self._compacting is not None:
-            self._compacting.cancel()
-            await asyncio.wait([self._compacting])
+        if self._compactor is not None:
+            self._compactor.cancel()
+            await asyncio.wait([self._compactor])
         try:
             await finish_in(self._meters, self._chunks.close)
         finally:
@@ -291,24 +313,26 @@ class FileChunkStore(ChunkStore):
     def compact_soon(self) -> None:
         """Start reclaiming the space of deleted chunks in the background, unless compaction is already running."""
         self._compact_again = True
-        if self._compacting is None or self._compacting.done():
-            self._compacting = asyncio.create_task(self._compact(), name="compact-packs")
+        if self._compactor is None or self._compactor.done():
+            self._compactor = asyncio.create_task(self._compact(), name="compact-packs")
 
     async def _compact(self) -> None:
         """Compact packs until there is nothing left to do, pausing between steps and retrying after errors."""
         loop = asyncio.get_running_loop()
-        waits = _QUIET_WAITS
+        waits_left = _QUIET_WAITS
         while True:
             with self.compaction_task.attempt(StoreError):
                 # A step would slow down a series of deletions, and move the chunks that are deleted next.
-                while waits and self._is_deleting():
-                    waits -= 1
+                while waits_left and self._is_deleting():
+                    waits_left -= 1
                     await asyncio.sleep(_QUIET_S)
-                begun, self._compact_again = loop.time(), False
-                if not await self.compact_step() and not self._compact_again:
+                started_at = loop.time()
+                self._compact_again = False
+                has_compacted = await self.compact_step()
+                if not has_compacted and not self._compact_again:
                     return
-                if begun > self._hurry_until:
-                    await asyncio.sleep(_PAUSE_FACTOR * (loop.time() - begun))
+                if started_at > self._hurry_until:
+                    await asyncio.sleep(_PAUSE_FACTOR * (loop.time() - started_at))
             if self.compaction_task.error:
                 await asyncio.sleep(RETRY_S)
 
@@ -320,19 +344,21 @@ class BlockingChunkStore:
     """
 
     def __init__(self, data_dir: Path, *, capacity_bytes: int | None, durability: Durability, disk: Disk) -> None:
-        self._data_dir, self._disk, self._durable = str(data_dir), disk, durability == "durable"
+        self._data_dir = str(data_dir)
+        self._disk = disk
+        self._durable = durability == "durable"
         self.packs = Packs(self._data_dir, disk, durable=self._durable)
         self.files = ChunkFiles(
             data_dir,
             capacity_bytes=capacity_bytes,
             durability=durability,
             disk=disk,
-            others=lambda: self.packs.totals,
+            count_packed=lambda: self.packs.totals,
         )
         self._locks = AddressLocks(threading.Condition())  # for chunks that are in packs, or about to be
         self._closed = False
         self._retries = ReadRetries()
-        self._has_news = False  # for `take_loss`
+        self._has_unreported_change = False  # a chunk was lost or has returned, and `take_loss` must report that
         self._reported_lost_packs = 0
 
     def open(self) -> None:
@@ -348,7 +374,7 @@ class BlockingChunkStore:
             with translate_os_errors(self._data_dir):
                 self.packs.close()
 
-    def _changing(self, *addresses: Address) -> contextlib.AbstractContextManager[None]:
+    def _lock_addresses(self, *addresses: Address) -> contextlib.AbstractContextManager[None]:
         return self._locks.all_locked(set(addresses), self.check_open)
 
     def check_open(self) -> None:
@@ -359,8 +385,9 @@ class BlockingChunkStore:
 
     def put_file(self, address: Address, data: Buffer, verify: bool) -> bool:
         """Store a chunk as its own file, or in a pack if a damaged file occupies its path. Return whether it is new."""
-        if self.packs.size_of(address) is not None:  # a damaged copy, or the size limit for packs used to be higher
-            with self._changing(address):
+        # A large chunk is in a pack if its path was blocked, or if the size limit for packs used to be higher.
+        if self.packs.size_of(address) is not None:
+            with self._lock_addresses(address):
                 if self._has_intact_copy(address):
                     return False
         try:
@@ -368,7 +395,7 @@ class BlockingChunkStore:
         except StoreError:
             if not self.files.is_blocked(address):
                 raise
-        with self._changing(address):
+        with self._lock_addresses(address):
             if self.packs.size_of(address) is not None:
                 return False
             with self.files.reserve_space(size_of(data)), translate_os_errors(self._data_dir):
@@ -378,43 +405,46 @@ class BlockingChunkStore:
     def put_packed(self, requests: Sequence[_PutRequest]) -> list[list[bool] | Exception]:
         """Store the chunks of several calls in a pack with one fsync. Return each call's result or exception."""
         results: list[list[bool] | Exception] = []
-        chunks: dict[Address, Buffer] = {}  # to be stored
+        batch: dict[Address, Buffer] = {}  # the new chunks of all requests
         addresses = [address for request in requests for address, _ in request.chunks]
-        with self._changing(*addresses), contextlib.ExitStack() as reservations:
+        with self._lock_addresses(*addresses), contextlib.ExitStack() as reservations:
             for request in requests:
                 try:
                     with translate_os_errors(self._data_dir):
-                        results.append(self._prepare_request(request, chunks, reservations))
+                        results.append(self._prepare_request(request, batch, reservations))
                 except (StoreError, ChunkCorrupt) as error:
                     results.append(error)
-            if chunks:
+            if batch:
                 try:
                     with translate_os_errors(self._data_dir):
-                        self.packs.add(list(chunks.items()))
+                        self.packs.add(list(batch.items()))
                 except StoreError as error:
                     return [error] * len(requests)
-                self._delete_set_aside(chunks)
+                self._delete_set_aside(batch)  # the new copies replace any unreadable ones
         return results
 
     def _prepare_request(
-        self, request: _PutRequest, chunks: dict[Address, Buffer], reservations: contextlib.ExitStack
+        self, request: _PutRequest, batch: dict[Address, Buffer], reservations: contextlib.ExitStack
     ) -> list[bool]:
-        """Verify the chunks of one put request, reserve space for the new ones, and add those to the batch `chunks`.
+        """Verify the chunks of one put request, reserve space for the new ones, and add those to `batch`.
 
         Returns for each chunk of the request whether it is new.
         """
         if request.verify:
             for address, data in request.chunks:
                 check_content(address, data)
-        fresh: dict[Address, Buffer] = {}
-        new = []
+        new_chunks: dict[Address, Buffer] = {}
+        results = []
         for address, data in request.chunks:
-            new.append(address not in chunks and address not in fresh and not self._has_intact_copy(address))
-            if new[-1]:
-                fresh[address] = data
-        reservations.enter_context(self.files.reserve_space(sum(map(len, fresh.values())), waits=not chunks))
-        chunks.update(fresh)
-        return new
+            is_new = address not in batch and address not in new_chunks and not self._has_intact_copy(address)
+            results.append(is_new)
+            if is_new:
+                new_chunks[address] = data
+        new_bytes = sum(map(len, new_chunks.values()))
+        # Once the batch has chunks, this thread holds a reservation, and would wait for itself.
+        reservations.enter_context(self.files.reserve_space(new_bytes, waits=not batch))
+        batch.update(new_chunks)
+        return results
 
     def _has_intact_copy(self, address: Address) -> bool:
         """Return whether there is an intact copy of the chunk. A damaged copy is quarantined."""
@@ -436,6 +466,7 @@ class BlockingChunkStore:
         return True
 
     def _examine_suspect(self, address: Address) -> bool | None:
+        """Read a packed chunk again after a failed read, and quarantine it or set it aside. Returns as `_examine`."""
         try:
             data = self.packs.read(address)
         except OSError as error:
@@ -444,7 +475,7 @@ class BlockingChunkStore:
             return False
         if data is None:
             return None
-        if Address.of(data) == address:  # the disk was briefly disconnected
+        if Address.of(data) == address:  # the first read failed only because the disk was briefly disconnected
             return True
         try:
             self.files.write_to_quarantine(address, data)
@@ -472,30 +503,33 @@ class BlockingChunkStore:
                 self.files.delete_set_aside(address)
 
     def _retry(self, address: Address) -> bool:
-        """Use a copy that was set aside again, unless it has been replaced. Return False if it is still unreadable."""
-        with self._changing(address), contextlib.suppress(OSError, StoreError):
+        """Try to read a copy that was set aside, or delete it if it was replaced. Return False if it stays aside."""
+        with self._lock_addresses(address), contextlib.suppress(OSError, StoreError):
             if self._has_intact_copy(address):
                 self._delete_set_aside([address])
             else:
-                (self.packs if address in self.packs.unreadable else self.files).take_back(address)
-                self._has_news = True
+                owner = self.packs if address in self.packs.unreadable else self.files
+                owner.take_back(address)
+                self._has_unreported_change = True
                 self._examine(address)
         return not self._is_set_aside(address)
 
     def is_check_due(self, now_s: float) -> bool:
-        """Return whether `take_loss` has something to report or to try. This does no I/O."""
-        if self._has_news or self.packs.lost_packs != self._reported_lost_packs:
+        """Return whether `take_loss` has a change to report, or unreadable copies to retry. This does no I/O."""
+        if self._has_unreported_change or self.packs.lost_packs != self._reported_lost_packs:
             return True
         return self._retries.is_due(now_s) and self.has_unreadable
 
     def take_loss(self, now_s: float) -> bool:
+        """Retry unreadable copies if that is due. Return whether chunks were lost or returned since the last call."""
         if self._retries.is_due(now_s) and self.has_unreadable:
             self.packs.load_incomplete()
             self._retries.run_round(now_s, {*self.packs.unreadable, *self.files.unreadable}, self._retry)
         lost_packs = self.packs.lost_packs
-        if not (self.files.take_loss() or self._has_news or lost_packs != self._reported_lost_packs):
+        has_changed = self.files.take_loss() or self._has_unreported_change or lost_packs != self._reported_lost_packs
+        if not has_changed:
             return False
-        self._has_news = False
+        self._has_unreported_change = False
         self._reported_lost_packs = lost_packs
         return True
 
@@ -524,14 +558,18 @@ class BlockingChunkStore:
         Stopping there saves a seek for each of many large chunks, which their callers read one by one anyway.
         """
         found = self.packs.read_many(addresses, size_max)
-        size_max -= sum(len(data) for data in found if data is not None)
-        for number, address in enumerate(addresses):
-            if found[number] is None and self.packs.size_of(address) is None:
-                with contextlib.suppress(OSError, StoreError, ChunkNotFound, ChunkCorrupt):  # `get` reports these
-                    if size := self.files.size_of(address):
-                        if size > min(size_max, PACKED_BYTES_MAX):
-                            break
-                        found[number], size_max = self.files.get(address, verify=False), size_max - size
+        bytes_left = size_max - sum(len(data) for data in found if data is not None)
+        for position, address in enumerate(addresses):
+            if found[position] is not None or self.packs.size_of(address) is not None:
+                continue
+            with contextlib.suppress(OSError, StoreError, ChunkNotFound, ChunkCorrupt):  # `get` reports these
+                size = self.files.size_of(address)
+                if not size:
+                    continue
+                if size > min(bytes_left, PACKED_BYTES_MAX):
+                    break
+                found[position] = self.files.get(address, verify=False)
+                bytes_left -= size
         return found
 
     def _read_packed(self, address: Address) -> bytes | None:
@@ -548,26 +586,36 @@ class BlockingChunkStore:
                 raise
 
     def which(self, addresses: Sequence[Address]) -> list[bool]:
-        packed = [self.packs.size_of(address) is not None for address in addresses]
-        if any(packed):
+        are_packed = [self.packs.size_of(address) is not None for address in addresses]
+        if any(are_packed):
             with translate_os_errors(self._data_dir):
                 self.packs.check_mounted()
-        files = iter(self.files.which([address for address, found in zip(addresses, packed, strict=True) if not found]))
-        return [found or next(files) for found in packed]
+        unpacked = [address for address, is_packed in zip(addresses, are_packed, strict=True) if not is_packed]
+        file_results = iter(self.files.which(unpacked))
+        return [is_packed or next(file_results) for is_packed in are_packed]
 
     def lacking(self, addresses: Sequence[Address]) -> list[Address]:
+        """Return the chunks that are not here. Unlike `which`, this notices a pack that another program has deleted."""
         with translate_os_errors(self._data_dir):
             self.files.check_mounted()
-            if any(not presence.exists(Path(at[0])) for at in map(self.packs.location_of, addresses) if at):
+            locations = filter(None, map(self.packs.location_of, addresses))
+            if any(not presence.exists(Path(pack_path)) for pack_path, _, _ in locations):
                 self.packs.forget_missing_packs()
         return [address for address, found in zip(addresses, self.which(addresses), strict=True) if not found]
 
     def page(self, after: Address | None, limit: int, partition: int | None = None) -> list[tuple[Address, int]]:
         """Return (address, size) for up to `limit` chunks following `after`, optionally from one partition only."""
-        first = before_partition(partition) if partition is not None and after is None else after
-        packed = self.packs.page(first, limit, PARTITION_COUNT if partition is None else partition + 1)
-        files = self.files.page(after, limit, partition, packed[-1][0] if len(packed) == limit else None)
-        return sorted({**dict(files), **dict(packed)}.items())[:limit] if packed and files else packed or files
+        packed_after = before_partition(partition) if partition is not None and after is None else after
+        end_partition = PARTITION_COUNT if partition is None else partition + 1
+        packed = self.packs.page(packed_after, limit, end_partition)
+        last_address = None
+        if len(packed) == limit:  # no file with a higher address can be on this page
+            last_address, _ = packed[-1]
+        files = self.files.page(after, limit, partition, last_address)
+        if not packed or not files:
+            return packed or files
+        sizes = dict(files) | dict(packed)
+        return sorted(sizes.items())[:limit]
 
     # -- deleting
 
@@ -576,7 +624,7 @@ class BlockingChunkStore:
 
     def delete_packed(self, addresses: Sequence[Address]) -> list[bool]:
         """Delete those of the chunks that are in packs. Return for each address whether it was in a pack."""
-        with translate_os_errors(self._data_dir), self._changing(*addresses):
+        with translate_os_errors(self._data_dir), self._lock_addresses(*addresses):
             self._delete_set_aside(addresses)
             were_here = self.packs.delete(addresses)
             for address, was_here in zip(addresses, were_here, strict=True):
@@ -585,23 +633,29 @@ class BlockingChunkStore:
         return were_here
 
     def quarantine(self, address: Address) -> bool:
-        with self._changing(address):
-            is_out = self._examine(address) is False
-        if is_out:
+        """Take a chunk out of use if it is damaged or unreadable, and return whether it was."""
+        with self._lock_addresses(address):
+            is_damaged = self._examine(address) is False
+        if is_damaged:
             self._retries.hurry()
-        return is_out
+        return is_damaged
+
+    def drop_empty_partitions(self, partitions: Sequence[int]) -> None:
+        for partition in partitions:
+            self.files.drop_partition_if_empty(partition)
 
     # -- all chunks
 
     def summarize(self, partitions: range, reread: bool) -> Summaries:
         files = self.files.summarize(partitions, reread=reread)
-        found = files.plus(self.packs.summarize(range(partitions.start, files.end)))
+        summaries = files.plus(self.packs.summarize(range(partitions.start, files.end)))
         if not reread:
-            return found
-        with translate_os_errors(self._data_dir):  # an older release may have stored a packed chunk as a file, too
-            listed = (address for partition in files.sums for address in self.files.addresses_in(partition))
-            twice = {address.partition for address in listed if self.packs.size_of(address) is not None}
-        return found._replace(unknown=found.unknown | twice)
+            return summaries
+        # An older release may have stored a packed chunk as a file, too. Its partition's checksum is then wrong.
+        with translate_os_errors(self._data_dir):
+            in_files = (address for partition in files.sums for address in self.files.addresses_in(partition))
+            with_duplicates = {address.partition for address in in_files if self.packs.size_of(address) is not None}
+        return summaries._replace(unknown=summaries.unknown | with_duplicates)
 
     def recount(self) -> None:
         """Recount the chunk files, and forget packs that another program has deleted."""
@@ -614,7 +668,7 @@ class BlockingChunkStore:
         for address in self.packs.take_suspects():
             if self.quarantine(address):
                 _log.warning("chunk %s is damaged or unreadable, and counts as missing", address)
-                self._has_news = True
+                self._has_unreported_change = True
         usage = self.files.usage()
         if usage.disk_free_bytes < _BATCH_BYTES and self.packs.wasted_bytes >= MIB:  # the disk is full
             self.packs.request_compaction()

@@ -12,7 +12,11 @@ deleted chunks are first released in place.
 Reads are not verified here. When a pack is opened, only records that a crash may have left incomplete are verified.
 
 A chunk that cannot be read is *set aside*: it leaves the index, but its pack is not compacted until the chunk has been
-read after all, replaced or deleted. The same protects a pack whose list of chunks could not be read completely.
+read after all, replaced or deleted. Nor is a pack compacted while it is *incomplete*, which means that a read error has
+hidden a part of its list of chunks.
+
+In a pack, each chunk is a *record*: a header of RECORD_BYTES, followed by the chunk's bytes. An index has one *entry*
+for each chunk: its digest (the bytes of its address), its offset and its size.
 """
 
 from __future__ import annotations
@@ -64,21 +68,22 @@ from dfs_core.store.local.pack_index_cache import PackIndexCache
 PACK_BYTES = 64 * MIB  # a new pack begins at this size
 MOVED_BYTES = 2 * MIB  # per compaction step
 # Each step costs two fsyncs. With plenty of space, it continues up to this size or this number of chunks.
-LONG_STEP_BYTES, LONG_STEP_CHUNKS = 16 * MIB, 512
-_CACHED_MAX = MIB // 2  # smaller chunks stay in the page cache: reading many of them would cost one seek each
-_GARBAGE = 0.25  # a pack with a larger share of deleted bytes is compacted …
-_GARBAGE_LOW_SPACE = 0.05  # … or with this share, if space is low …
-_SMALL_MAX = 16  # … and small packs are compacted if there are more than this many
+LONG_STEP_BYTES = 16 * MIB
+LONG_STEP_CHUNKS = 512
+_GARBAGE = 0.25  # a pack is compacted if a larger share of its bytes is deleted
+_GARBAGE_LOW_SPACE = 0.05  # the same share while space is low
+_SMALL_PACKS_MAX = 16  # if there are more small packs, they are merged
+_CACHED_BYTES_MAX = MIB // 2  # smaller chunks stay in the page cache: reading many of them would cost one seek each
 _NAME = re.compile(rf"[0-9a-f]{{{2 * ID_BYTES}}}")
-_INDEX = ".index"
-_SUMMARIZED = 64  # partitions at a time, since the event loop may be waiting for the index
+_INDEX_SUFFIX = ".index"
+_PARTITIONS_PER_LOCK = 64  # `summarize` then releases the index, for which the event loop may be waiting
 
 
 class _Record(NamedTuple):
-    """A chunk in a pack. `at` is its offset."""
+    """A chunk in a pack."""
 
     digest: bytes
-    at: int
+    offset: int
     size: int
 
 
@@ -89,10 +94,25 @@ class _Pack:
     path: str
     size: int = 0
     live_bytes: int = 0  # the size of the records whose chunks are not deleted
-    requested: bool = False  # compact it however few of its bytes are deleted
-    released: bool = False  # the blocks of its deleted chunks have been released in place
+    must_compact: bool = False  # however few of its bytes are deleted
+    has_holes: bool = False  # the blocks of all its deleted chunks have been released in place
     damaged: bool = False  # a chunk could not be moved; the pack stays until that chunk has been examined
     incomplete: bool = False  # it may have chunks that are not known, because of a read error
+
+
+class _Compaction(NamedTuple):
+    """The pack that is being compacted, and its chunks that have yet to be moved, ordered by offset."""
+
+    pack: _Pack
+    records: list[_Record]
+
+
+class _Listing(NamedTuple):
+    """The chunks that a pack had when its size was `pack_size`."""
+
+    pack: _Pack | None
+    pack_size: int
+    records: list[_Record]
 
 
 class Packs:
@@ -104,31 +124,31 @@ class Packs:
 
     def __init__(self, data_dir: str, disk: Disk, *, durable: bool, read_only: bool = False) -> None:
         """With `read_only`, nothing is written, so a node may be running in `data_dir` at the same time."""
-        self._directory, self._tmp, self._read_only = f"{data_dir}/{PACKS_NAME}", f"{data_dir}/tmp", read_only
-        self._disk, self._durable = disk, durable
+        self._directory = f"{data_dir}/{PACKS_NAME}"
+        self._tmp = f"{data_dir}/tmp"
+        self._read_only = read_only
+        self._disk = disk
+        self._durable = durable
         self.pack_bytes = PACK_BYTES
         self._write_lock = threading.Lock()  # held while files change; guards the next eight attributes
-        self._cache = PackIndexCache(self._directory, PACK_BYTES)
+        self._index_cache = PackIndexCache(self._directory, PACK_BYTES)
         self._deletions = PackDeletions(self._directory, self._tmp, disk, durable=durable)
         self._current: _Pack | None = None
-        self._file = -1  # the current pack
-        self._synced = 0  # how many of its bytes are fsynced
-        self._entries = bytearray()  # its index entries
-        self._compacting: tuple[_Pack, list[_Record]] | None = (
-            None  # the pack being compacted, and its remaining chunks
-        )
+        self._file = -1  # the descriptor of the current pack
+        self._synced_bytes = 0  # how many bytes of the current pack are fsynced
+        self._entries = bytearray()  # the index entries of the current pack
+        self._compaction: _Compaction | None = None
         self._step_bytes = MOVED_BYTES  # smaller while the disk is full
         self._index_lock = threading.Lock()  # held only briefly; guards all attributes below
         self._index = PackIndex()
         self._packs: dict[int, _Pack] = {}
         self.unreadable: dict[Address, ChunkLocation] = {}  # the chunks that are set aside
-        self._unreadable_partitions: set[int] = set()  # of all that have ever been
-        self._suspects: list[Address] = []  # compaction could not move them
-        self.lost_packs = 0  # how many were found to be deleted by another program
-        self._next = 0
+        self._unreadable_partitions: set[int] = set()  # the partitions in which a chunk was ever set aside
+        self._suspects: list[Address] = []  # the chunks that compaction could not move
+        self.lost_packs = 0  # how many packs another program has deleted
+        self._next_number = 0
         self._totals = Count(0, 0)
-        # Cache for `in_order`: pack, size, chunks
-        self._in_order: tuple[_Pack | None, int, list[_Record]] = None, 0, []
+        self._listing = _Listing(None, 0, [])  # the pack that `in_order` has listed last
 
     @property
     def totals(self) -> Count:
@@ -149,17 +169,14 @@ class Packs:
             names = sorted(filter(_NAME.fullmatch, os.listdir(self._directory)))
         except FileNotFoundError:
             return
-        if not self._read_only and (tmp := beside(self._directory, "tmp", self._disk)) != self._tmp:
-            self._tmp, self._deletions = tmp, PackDeletions(self._directory, tmp, self._disk, durable=self._durable)
-            for name in os.listdir(tmp):  # left by a crash
-                with contextlib.suppress(OSError):
-                    self._disk.unlink(f"{tmp}/{name}")
+        if not self._read_only:
+            self._use_tmp_on_same_disk()
         self._deletions.open({bytes.fromhex(name) for name in names}, read_only=self._read_only)
         if not self._read_only:
-            self._cache.load({bytes.fromhex(name) for name in names})
+            self._index_cache.load({bytes.fromhex(name) for name in names})
         for name in names:
-            pack = _Pack(self._next, bytes.fromhex(name), f"{self._directory}/{name}")
-            self._next += 1
+            pack = _Pack(self._next_number, bytes.fromhex(name), f"{self._directory}/{name}")
+            self._next_number += 1
             self._packs[pack.number] = pack
             try:
                 self._open_pack(pack, len(names))
@@ -169,17 +186,37 @@ class Packs:
                     skip_damaged_file(pack.path, error)
                 else:
                     self._disk.skip_damaged_file(pack.path, error, temporary=self._tmp)
-        self._cache.end_loading()
-        # Duplicates are chunks that were being moved, or were stored again while their pack was unreadable.
-        while duplicates := list(self._index.duplicates()):
-            duplicates = [digest for digest in duplicates if self._prefer_intact(digest)]
-            if self._read_only:
-                for digest in duplicates:
-                    self._index.remove(digest)
-            else:
-                self._drop(duplicates)
+        self._index_cache.end_loading()
+        self._remove_duplicates()
         if self._packs and not self._read_only:
             self._preallocate_deletions()
+
+    def _use_tmp_on_same_disk(self) -> None:
+        """If packs/ is on another disk, keep temporary files there, since a rename works only within a file system."""
+        tmp = beside(self._directory, "tmp", self._disk)
+        if tmp == self._tmp:
+            return
+        self._tmp = tmp
+        self._deletions = PackDeletions(self._directory, tmp, self._disk, durable=self._durable)
+        for name in os.listdir(tmp):  # left by a crash
+            with contextlib.suppress(OSError):
+                self._disk.unlink(f"{tmp}/{name}")
+
+    def _remove_duplicates(self) -> None:
+        """Keep one copy of each chunk that is in several packs.
+
+        Such a chunk was being moved during a crash, or was stored again while its pack was unreadable.
+        """
+        while duplicates := list(self._index.duplicates()):
+            removable = []
+            for digest in duplicates:
+                if self._prefer_intact(digest):
+                    removable.append(digest)
+            if self._read_only:
+                for digest in removable:
+                    self._index.remove(digest)
+            else:
+                self._drop(removable)
 
     def _preallocate_deletions(self) -> None:
         """Create `packs/deleted` while there is space, because the first deletion may happen on a full disk."""
@@ -189,8 +226,8 @@ class Packs:
     def _prefer_intact(self, digest: bytes) -> bool:
         """Choose which copy survives of a chunk that is in several packs, preferring an intact one.
 
-        The caller deletes duplicates in index order. So if the first copy is intact, it is moved to the end of the
-        index. If it cannot be read, it is set aside, and the result is False: no copy may be deleted.
+        The caller deletes the first copy in the index, so an intact first copy is moved behind the others. If the
+        first copy cannot be read, it is set aside, and the result is False: the caller must then delete no copy.
         """
         location = self._index.find(digest)
         assert location is not None
@@ -204,36 +241,44 @@ class Packs:
             self._index.add_all(ENTRY.pack(digest, location.at, location.size), location.pack)  # after the other copies
         return True
 
-    def _open_pack(self, pack: _Pack, packs: int) -> None:
+    def _open_pack(self, pack: _Pack, pack_count: int) -> None:
         pack.size = size_of_file(pack.path)
         if not pack.size and not self._read_only:
             self._disk.unlink(pack.path)
             del self._packs[pack.number]
             return
-        self._add_entries(pack, self._load_entries(pack, packs))
+        self._add_entries(pack, self._load_entries(pack, pack_count))
 
-    def _load_entries(self, pack: _Pack, packs: int) -> bytes:
-        """Return the index entries of a pack's chunks that are not deleted, and record whether these are all."""
+    def _load_entries(self, pack: _Pack, pack_count: int = 0) -> bytes:
+        """Return the index entries of a pack's chunks that are not deleted, and set `pack.incomplete`.
+
+        The entries come from the index file. Any part of the pack that this file does not cover is scanned.
+        """
         errors: list[OSError] = []
-        end, entries = self._read_index(pack, packs)
-        if end < pack.size:
-            self._correct_size(pack, end)
-        if end < pack.size:
+        indexed_bytes, entries = self._read_index(pack, pack_count)
+        if indexed_bytes < pack.size:
+            self._correct_size(pack, indexed_bytes)  # may reduce `pack.size`
+        if indexed_bytes < pack.size:
             if not self._read_only:
                 self._fsync(pack)  # the process may have died before its fsync
-            entries += self._scan_pack(pack, end, errors.append)
+            entries += self._scan_pack(pack, indexed_bytes, errors.append)
             if not self._read_only and not errors:
                 self._write_index(pack, entries)
         pack.incomplete = bool(errors)
-        deleted = self._deletions.deleted_offsets(pack.id)
-        if deleted or end > pack.size:  # the latter: compaction has truncated the pack
-            there = (entry for entry in ENTRY.iter_unpack(entries) if entry[1] + entry[2] <= pack.size)
-            entries = b"".join(ENTRY.pack(*entry) for entry in there if entry[1] not in deleted)
+        deleted_offsets = self._deletions.deleted_offsets(pack.id)
+        was_truncated = indexed_bytes > pack.size  # by compaction
+        if deleted_offsets or was_truncated:
+            entries = b"".join(
+                ENTRY.pack(digest, offset, size)
+                for digest, offset, size in ENTRY.iter_unpack(entries)
+                if offset + size <= pack.size and offset not in deleted_offsets
+            )
         return entries
 
     def _add_entries(self, pack: _Pack, entries: bytes) -> None:
         self._index.add_all(entries, pack.number)
-        self._add_to_count(pack, len(entries) // ENTRY.size, sum(size for _, _, size in ENTRY.iter_unpack(entries)))
+        size_bytes = sum(size for _, _, size in ENTRY.iter_unpack(entries))
+        self._add_to_count(pack, len(entries) // ENTRY.size, size_bytes)
 
     def _correct_size(self, pack: _Pack, end: int) -> None:
         """Truncate a pack whose file size was enlarged by disk damage, so that it no longer ends in a hole.
@@ -252,45 +297,53 @@ class Packs:
             self._disk.truncate(pack.path, size)
         pack.size = size
 
-    def _read_index(self, pack: _Pack, packs: int) -> tuple[int, bytes]:
+    def _read_index(self, pack: _Pack, pack_count: int = 0) -> tuple[int, bytes]:
         """Read a pack's index file. Return the pack size that it covers and its entries, or (0, b"") if unusable.
 
-        While `packs` packs are being opened, this uses and completes the cache.
+        `open` passes the number of packs. If there are many, their index files are also kept in one cache file.
         """
-        found = decode_index(self._cache.take(pack.id, packs))
-        if found is None or found[0] < pack.size:
-            try:
-                found = decode_index(index := read_or_empty(pack.path + _INDEX, PACK_BYTES))
-            except OSError:  # missing or unreadable
-                return 0, b""
-            if found and not self._read_only:
-                self._cache.add(pack.id, index, packs)
-        return found or (0, b"")
+        cached = decode_index(self._index_cache.take(pack.id, pack_count))
+        if cached is not None:
+            indexed_bytes, _ = cached
+            if indexed_bytes >= pack.size:
+                return cached
+        try:
+            encoded = read_or_empty(pack.path + _INDEX_SUFFIX, PACK_BYTES)
+        except OSError:  # missing or unreadable
+            return 0, b""
+        decoded = decode_index(encoded)
+        if decoded is None:
+            return 0, b""
+        if not self._read_only:
+            self._index_cache.add(pack.id, encoded, pack_count)
+        return decoded
 
     def _scan_pack(self, pack: _Pack, start: int, on_error: OnError) -> bytes:
         """Scan a pack from offset `start` and return its index entries, omitting records left incomplete by a crash."""
         file = open_file(pack.path)
         try:
-            found = list(read_records(file, pack.id, start, pack.size, on_error))
-            synced = max((record.synced for record in found), default=0)
+            records = list(read_records(file, pack.id, start, pack.size, on_error))
+            # Each record says how much of the pack was fsynced before it. Only later records need to be verified.
+            synced_bytes = max((record.synced for record in records), default=0)
             return b"".join(
                 ENTRY.pack(record.digest, record.at, record.size)
-                for record in found
-                if record.at < synced or _is_complete(file, record, on_error)
+                for record in records
+                if record.at < synced_bytes or _is_complete(file, record, on_error)
             )
         finally:
             os.close(file)
 
     def _write_index(self, pack: _Pack, entries: Buffer) -> None:
         """Write the index file of a finished, fsynced pack. Errors are ignored: the next start then scans the pack."""
-        temporary = f"{self._tmp}/{pack.id.hex()}{_INDEX}"
+        temporary = f"{self._tmp}/{pack.id.hex()}{_INDEX_SUFFIX}"
+        path = pack.path + _INDEX_SUFFIX
         index = encode_index(pack.size, entries)
-        self._cache.add(pack.id, index, len(self._packs))
+        self._index_cache.add(pack.id, index, len(self._packs))
         with contextlib.suppress(OSError):
             self._disk.write_new(temporary, index, sync=False)
-            if os.path.isdir(pack.path + _INDEX):  # disk damage turned it into a directory, which rename cannot replace
-                self._disk.rename(pack.path + _INDEX, f"{self._tmp}/{secrets.token_hex(8)}")
-            self._disk.rename(temporary, pack.path + _INDEX)
+            if os.path.isdir(path):  # disk damage turned it into a directory, which rename cannot replace
+                self._disk.rename(path, f"{self._tmp}/{secrets.token_hex(8)}")
+            self._disk.rename(temporary, path)
 
     def close(self) -> None:
         """Finish the current pack and close all files."""
@@ -308,19 +361,21 @@ class Packs:
             self._append(chunks)
 
     def _append(self, chunks: Sequence[tuple[Address, Buffer]], moved_from: _Pack | None = None) -> None:
-        if self._current and not os.fstat(self._file).st_nlink:  # another program has deleted it
+        """Write and fsync `chunks`, and then add them to the index. Compaction passes the pack that they leave."""
+        if self._current and os.fstat(self._file).st_nlink == 0:  # another program has deleted the current pack
             self._forget_missing()
         pack = self._current or self._begin_pack()
-        records, entries = encode_records(pack.id, pack.size, self._synced, chunks)
-        synced = self._durable or moved_from is not None  # even if relaxed: the old copies are removed next
+        records, entries = encode_records(pack.id, pack.size, self._synced_bytes, chunks)
+        # Moved chunks are fsynced even if durability is relaxed, because their old copies are removed next.
+        must_sync = self._durable or moved_from is not None
         size = sum(map(len, records))
         try:
             self._disk.write(self._file, *records)
-            if synced:
+            if must_sync:
                 self._disk.fsync(self._file)
-                if size > len(chunks) * _CACHED_MAX:
+                if size > len(chunks) * _CACHED_BYTES_MAX:  # the average chunk is large
                     drop_cached(self._file, pack.size, size)  # as `Disk.write_new` does with files
-            if synced and not self._durable:  # `_begin_pack` skipped this
+            if must_sync and not self._durable:  # `_begin_pack` has not made the pack's name durable
                 self._disk.fsync_directory(self._directory)
         except BaseException:
             with contextlib.suppress(OSError):  # otherwise the next start would find some of these chunks
@@ -336,25 +391,27 @@ class Packs:
                     self._add_to_count(moved_from, -1, -len(data))
             self._index.add_all(entries, pack.number)
             self._add_to_count(pack, len(chunks), size - len(chunks) * RECORD_BYTES)
-        if synced:
-            self._synced = pack.size
+        if must_sync:
+            self._synced_bytes = pack.size
         if pack.size >= self.pack_bytes:
             self._finish_pack()
 
     def _begin_pack(self) -> _Pack:
-        os.stat(self._directory if self._packs else self._tmp)  # an unmounted disk looks like an empty directory
+        # This raises if the disk is unmounted, so that no pack is created in the empty mount point.
+        os.stat(self._directory if self._packs else self._tmp)
         if not os.path.isdir(self._directory):
-            raise_format(
-                Path(self._directory).parent, FORMAT_PACKED, self._disk
-            )  # older releases would not find these chunks
+            # Older releases would not find packed chunks, so they must refuse this data directory from now on.
+            raise_format(Path(self._directory).parent, FORMAT_PACKED, self._disk)
             self._disk.ensure_directory(self._directory)
         self._preallocate_deletions()
-        identity = secrets.token_bytes(ID_BYTES)
-        pack = _Pack(self._next, identity, f"{self._directory}/{identity.hex()}")
+        pack_id = secrets.token_bytes(ID_BYTES)
+        pack = _Pack(self._next_number, pack_id, f"{self._directory}/{pack_id.hex()}")
         self._file = self._disk.create(pack.path)
-        self._current, self._synced, self._entries = pack, 0, bytearray()
+        self._current = pack
+        self._synced_bytes = 0
+        self._entries = bytearray()
         with self._index_lock:
-            self._next += 1
+            self._next_number += 1
             self._packs[pack.number] = pack
         if self._durable:
             try:
@@ -370,14 +427,15 @@ class Packs:
         After a failed fsync (`failed`), the pack is only closed. It must not grow, since the kernel may have dropped
         data.
         """
-        pack, self._current = self._current, None
+        pack = self._current
+        self._current = None
         if pack is None:
             return
         try:
             if not pack.size:
                 self._remove(pack)
             elif not failed:
-                if self._synced < pack.size:
+                if self._synced_bytes < pack.size:
                     self._disk.fsync(self._file)
                 self._write_index(pack, self._entries)
         finally:
@@ -392,8 +450,9 @@ class Packs:
 
     def size_of(self, address: Address) -> int | None:
         """Return the size of a chunk, or None if it is not in any pack."""
-        location = self.location_of(address)
-        return None if location is None else location[2]
+        with self._index_lock:
+            location = self._index.find(address.digest)
+        return None if location is None else location.size
 
     def has_partition(self, partition: int) -> bool:
         """Return whether any chunk of `partition` is in a pack, or may be set aside."""
@@ -413,36 +472,42 @@ class Packs:
 
         The result may be too short if the pack is damaged.
         """
-        before = None
+        # Compaction may move the chunk during the read, so a failure counts only if the location is unchanged.
+        previous_location = None
         while (location := self.location_of(address)) is not None:
-            path, at, size = location
-            wanted = max(0, min(length, size - start))
+            path, offset, size = location
+            wanted_bytes = max(0, min(length, size - start))
             try:
-                data = _read(path, wanted, at + start)
+                data = _read(path, wanted_bytes, offset + start)
             except FileNotFoundError:
-                if location == before:
+                if location == previous_location:
                     raise
             else:
-                if len(data) == wanted or location == before:
+                if len(data) == wanted_bytes or location == previous_location:
                     return data
-            before = location  # look it up again: compaction may have just moved it
+            previous_location = location
         return None
 
     def read_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
         """Read several chunks without verifying them, up to `size_max` bytes in total. Chunks not read are None."""
         found: list[bytes | None] = [None] * len(addresses)
-        by_pack: dict[str, list[tuple[int, int, int]]] = {}
-        for number, address in enumerate(addresses):
-            if (location := self.location_of(address)) and location[2] <= size_max:
-                size_max -= location[2]
-                by_pack.setdefault(location[0], []).append((*location[1:], number))
-        for path, wanted in by_pack.items():
+        reads_by_path: dict[str, list[tuple[int, int, int]]] = {}
+        bytes_left = size_max
+        for position, address in enumerate(addresses):
+            location = self.location_of(address)
+            if location is None:
+                continue
+            path, offset, size = location
+            if size <= bytes_left:
+                bytes_left -= size
+                reads_by_path.setdefault(path, []).append((offset, size, position))
+        for path, reads in reads_by_path.items():
             with contextlib.suppress(OSError):
                 file = open_file(path)
                 try:
-                    for at, size, number in sorted(wanted):
-                        data = os.pread(file, size, at)
-                        found[number] = data if len(data) == size else None
+                    for offset, size, position in sorted(reads):
+                        data = os.pread(file, size, offset)
+                        found[position] = data if len(data) == size else None
                 finally:
                     os.close(file)
         return found
@@ -458,9 +523,9 @@ class Packs:
     def summarize(self, partitions: range) -> Summaries:
         """Return the checksums of all `partitions`."""
         sums: dict[int, PartitionSum] = {}
-        for first in partitions[::_SUMMARIZED]:
+        for first in partitions[::_PARTITIONS_PER_LOCK]:
             with self._index_lock:
-                sums |= self._index.sums(range(first, min(first + _SUMMARIZED, partitions.stop)))
+                sums |= self._index.sums(range(first, min(first + _PARTITIONS_PER_LOCK, partitions.stop)))
         return Summaries(partitions.stop, sums)
 
     def in_order(self, after: bytes, limit: int) -> list[tuple[bytes, Address, int]]:
@@ -468,22 +533,23 @@ class Packs:
 
         A position is the pack's id followed by the chunk's offset.
         """
-        first, at = after[:ID_BYTES], int.from_bytes(after[ID_BYTES:], "big")
+        lowest_id = after[:ID_BYTES]
+        after_offset = int.from_bytes(after[ID_BYTES:], "big")
         while True:
             with self._index_lock:
-                packs = [pack for pack in self._packs.values() if pack.id >= first]
+                packs = [pack for pack in self._packs.values() if pack.id >= lowest_id]
             if not packs:
                 return []
             pack = min(packs, key=lambda pack: pack.id)
-            if self._in_order[:2] != (pack, pack.size):
-                self._in_order = pack, pack.size, self._records_of(pack)
-            records = self._in_order[2]
-            if pack.id != first:  # the position is in a pack that is gone, or on another disk
-                at = 0
-            start = bisect_right(records, at, key=lambda record: record.at)
-            if page := records[start : start + limit]:
-                return [(pack.id + struct.pack(">I", each.at), Address(each.digest), each.size) for each in page]
-            first = pack.id + b"\0"  # the next pack
+            listing = self._listing
+            if listing.pack is not pack or listing.pack_size != pack.size:
+                listing = self._listing = _Listing(pack, pack.size, self._records_of(pack))
+            if pack.id != lowest_id:  # the position is in an earlier pack, which may be gone or on another disk
+                after_offset = 0
+            start = bisect_right(listing.records, after_offset, key=lambda record: record.offset)
+            if page := listing.records[start : start + limit]:
+                return [(pack.id + struct.pack(">I", offset), Address(digest), size) for digest, offset, size in page]
+            lowest_id = pack.id + b"\0"  # continue with the next pack
 
     # -- chunks that cannot be read
 
@@ -497,15 +563,16 @@ class Packs:
                 pack = self._packs[location.pack]
                 self._add_to_count(pack, -1, -location.size)
                 self._remember_unreadable(address, location)
-            if self._compacting and self._compacting[0] is pack:
-                self._compacting = None
+            self._stop_compacting(pack)
             if pack is self._current:
                 self._finish_pack()
 
     def _remember_unreadable(self, address: Address, location: ChunkLocation) -> None:
         self._unreadable_partitions.add(address.partition)
-        if self.unreadable.setdefault(address, location) != location:
-            self._packs[location.pack].incomplete = True  # this second copy has its turn after the first
+        first_location = self.unreadable.setdefault(address, location)
+        if first_location != location:
+            # Only one copy of a chunk can be set aside. `load_incomplete` finds this second copy again later.
+            self._packs[location.pack].incomplete = True
 
     def take_back(self, address: Address) -> None:
         """Return a chunk that was set aside to the index, which must have no other copy of it.
@@ -514,7 +581,7 @@ class Packs:
         """
         with self._write_lock:
             if location := self.unreadable.get(address):
-                self._read_at(location)
+                self._read_at(location)  # only to see whether reading fails; the caller deals with wrong bytes
                 pack = self._packs[location.pack]
                 pack.damaged = False
                 with self._index_lock:
@@ -545,17 +612,17 @@ class Packs:
             return [*self.unreadable, *(address for address, _ in self.page(None, sys.maxsize, PARTITION_COUNT))]
 
     def load_incomplete(self) -> None:
-        """Read the incomplete packs again, and set aside the chunks that turn up."""
+        """Read the incomplete packs again. Newly found chunks are set aside, so that `take_back` can add them."""
         with self._write_lock:
             for pack in [pack for pack in self._packs.values() if pack.incomplete]:
                 try:
                     pack.size = size_of_file(pack.path)
-                    entries = self._load_entries(pack, 0)
+                    entries = self._load_entries(pack)
                 except OSError:
                     continue
                 with self._index_lock:
-                    for digest, at, size in ENTRY.iter_unpack(entries):
-                        location = ChunkLocation(at, size, pack.number)
+                    for digest, offset, size in ENTRY.iter_unpack(entries):
+                        location = ChunkLocation(offset, size, pack.number)
                         if self._index.find(digest) != location:
                             self._remember_unreadable(Address(digest), location)
 
@@ -572,13 +639,13 @@ class Packs:
         """Delete chunks durably. Return for each whether it was in a pack. On error, any subset may be deleted."""
         with self._write_lock:
             with self._index_lock:
-                here = {address.digest for address in addresses if self._index.find(address.digest)}
-            self._drop(here)
-        were_here = []
+                digests = {address.digest for address in addresses if self._index.find(address.digest)}
+            self._drop(digests)
+        were_packed = []
         for address in addresses:  # an address that occurs twice is reported as deleted only once
-            were_here.append(address.digest in here)
-            here.discard(address.digest)
-        return were_here
+            were_packed.append(address.digest in digests)
+            digests.discard(address.digest)
+        return were_packed
 
     def _drop(self, digests: Collection[bytes]) -> None:
         """Delete one copy of each of these chunks: remove it from the index and record it in `packs/deleted`."""
@@ -587,11 +654,14 @@ class Packs:
         self._deletions.prepare(len(digests))
         locations: list[tuple[bytes, int]] = []
         with self._index_lock:
-            for location in filter(None, map(self._index.remove, digests)):
+            for digest in digests:
+                location = self._index.remove(digest)
+                if location is None:
+                    continue
                 pack = self._packs[location.pack]
                 self._add_to_count(pack, -1, -location.size)
                 pack.damaged = False  # this may have been the damaged chunk
-                pack.released = False
+                pack.has_holes = False
                 locations.append((pack.id, location.at))
         self._deletions.add(locations)
 
@@ -617,12 +687,13 @@ class Packs:
             if pack is self._current:
                 os.close(self._file)
                 self._current = None
-            if self._compacting and self._compacting[0] is pack:
-                self._compacting = None
+            self._stop_compacting(pack)
             with self._index_lock:
                 del self._packs[pack.number]
                 self.lost_packs += 1
-                self.unreadable = {each: at for each, at in self.unreadable.items() if at.pack != pack.number}
+                self.unreadable = {
+                    address: location for address, location in self.unreadable.items() if location.pack != pack.number
+                }
                 for digest, _, size in self._index.chunks_in(pack.number):
                     self._index.remove(digest)
                     self._add_to_count(pack, -1, -size)
@@ -639,8 +710,8 @@ class Packs:
             self._finish_pack()
             for pack in list(self._packs.values()):
                 records = self._records_of(pack)
-                for digest, at, size in records:
-                    write_chunk(Address(digest), _read(pack.path, size, at))
+                for digest, offset, size in records:
+                    write_chunk(Address(digest), _read(pack.path, size, offset))
                 flush()
                 with self._index_lock:
                     for digest, _, size in records:
@@ -659,111 +730,129 @@ class Packs:
         """Make `compact` reclaim all chunks that have been deleted so far, however small their share of a pack is."""
         with self._index_lock:
             for pack in self._packs.values():
-                pack.requested = pack.size > pack.live_bytes
+                pack.must_compact = pack.size > pack.live_bytes
 
     def compact(self, *, low_space: bool = False, long_step: bool = False) -> bool:
-        """Run one compaction step, which moves about MOVED_BYTES of chunks. Return False if there is nothing to
-        compact.
+        """Run one compaction step. Return False if there is nothing to compact.
 
+        The first step chooses a pack, and each further one moves about MOVED_BYTES of its chunks and truncates it.
         If `low_space` is set, packs with a smaller share of deleted bytes are compacted too. `long_step` is for a disk
         with plenty of space.
         """
         with self._write_lock:
-            if self._compacting is None:
+            if self._compaction is None:
                 pack = self._next_to_compact(_GARBAGE_LOW_SPACE if low_space else _GARBAGE)
                 if pack is None:
                     return False
                 if pack is self._current:
                     self._finish_pack()
-                self._compacting, self._step_bytes = (pack, self._records_of(pack)), MOVED_BYTES
+                records = self._records_of(pack)
+                self._compaction = _Compaction(pack, records)
+                self._step_bytes = MOVED_BYTES
+                self._shrink(pack, records)
             else:
-                try:
-                    if not self._move(*self._compacting, long_step=long_step and self._step_bytes == MOVED_BYTES):
-                        self._compacting = None
-                        return True
-                except OSError as error:
-                    if error.errno not in NO_ROOM or not self._adapt_to_full_disk():
-                        raise
-                    return True
-            self._shrink(*self._compacting)
+                self._continue_compaction(*self._compaction, long_step=long_step)
         return True
+
+    def _continue_compaction(self, pack: _Pack, records: list[_Record], *, long_step: bool) -> None:
+        has_reduced_steps = self._step_bytes != MOVED_BYTES
+        try:
+            were_intact = self._move(pack, records, long_step=long_step and not has_reduced_steps)
+        except OSError as error:
+            if error.errno not in NO_ROOM or not self._adapt_to_full_disk():
+                raise
+            return
+        if were_intact:
+            self._shrink(pack, records)
+        else:
+            self._compaction = None
+
+    def _stop_compacting(self, pack: _Pack) -> None:
+        if self._compaction is not None and self._compaction.pack is pack:
+            self._compaction = None
 
     def _shrink(self, pack: _Pack, records: Sequence[_Record]) -> None:
         """Truncate a pack after the last of its remaining `records`, or delete it if there are none."""
         try:
             if records:
-                self._truncate(pack, records[-1].at + records[-1].size)
+                self._truncate(pack, records[-1].offset + records[-1].size)
                 return
             self._remove(pack)
         except OSError as error:
             skip_damaged_file(pack.path, error, deleting=True)
             pack.damaged = True  # the other packs can still be compacted
-        if self._compacting and self._compacting[0] is pack:
-            self._compacting = None
+        self._stop_compacting(pack)
 
     def _adapt_to_full_disk(self) -> bool:
         """Release space without moving a chunk, or else take smaller steps. Return False if neither is possible."""
-        wasteful = [pack for pack in self._usable_packs() if pack.size > pack.live_bytes and not pack.released]
+        wasteful = [pack for pack in self._compactable_packs() if pack.size > pack.live_bytes and not pack.has_holes]
         if wasteful:
             self._release_in_place(max(wasteful, key=lambda pack: pack.size - pack.live_bytes))
             return True
         self._step_bytes //= 8
         if self._step_bytes:
             return True
-        self._compacting = None  # by the next attempt, another pack may be easier to compact
+        self._compaction = None  # by the next attempt, another pack may be easier to compact
         return False
 
     def _release_in_place(self, pack: _Pack) -> None:
         """Free the disk blocks of a pack's deleted chunks, as far as the file system can do that."""
         if pack is self._current:
             self._finish_pack()
-        pack.released = pack.requested = True  # its size counts as wasted until it is compacted
-        records, end = self._records_of(pack), 0
+        pack.has_holes = True
+        pack.must_compact = True  # the holes count as wasted space until the pack is compacted
+        records = self._records_of(pack)
         self._shrink(pack, records)
         gaps = []
+        previous_end = 0
         for record in records:
-            gaps.append((end, record.at - RECORD_BYTES))
-            end = record.at + record.size
+            gaps.append((previous_end, record.offset - RECORD_BYTES))
+            previous_end = record.offset + record.size
         with contextlib.suppress(OSError):  # not every file system supports holes
-            self._deletions.prepare(0)  # rewrites the file after a failed deletion, whose chunk would return as zeros
+            # This saves any deletion whose write has failed. Its chunk would otherwise return as zeros after a restart.
+            self._deletions.prepare(0)
             self._disk.punch_holes(pack.path, gaps)
 
-    def _usable_packs(self) -> list[_Pack]:
+    def _compactable_packs(self) -> list[_Pack]:
+        """Return the packs that compaction may change: all of their chunks are known and readable."""
         with self._index_lock:
-            kept = {location.pack for location in self.unreadable.values()}
-            readable = [pack for pack in self._packs.values() if not pack.incomplete and pack.number not in kept]
+            with_unreadable = {location.pack for location in self.unreadable.values()}
+            complete = [pack for pack in self._packs.values() if not pack.incomplete]
+        readable = [pack for pack in complete if pack.number not in with_unreadable]
         return [pack for pack in readable if pack.size and not pack.damaged]
 
     def _next_to_compact(self, share: float) -> _Pack | None:
         """Choose the next pack to compact, or return None if there is none.
 
-        Of the packs that were requested or whose share of deleted bytes exceeds `share`, the one with the largest share
-        is chosen. Otherwise, if there are too many small packs, the smallest is chosen.
+        A pack is due if it has `must_compact` set or its share of deleted bytes exceeds `share`. The due pack with the
+        largest share is chosen. If none is due and there are too many small packs, the smallest is chosen.
         """
-        packs = self._usable_packs()
-        if due := [pack for pack in packs if pack.requested or self._garbage_share(pack) > share]:
+        packs = self._compactable_packs()
+        if due := [pack for pack in packs if pack.must_compact or self._garbage_share(pack) > share]:
             return max(due, key=self._garbage_share)
         small = [pack for pack in packs if pack.size < self.pack_bytes // 4 and pack is not self._current]
-        return min(small, key=lambda pack: pack.size) if len(small) > _SMALL_MAX else None
+        return min(small, key=lambda pack: pack.size) if len(small) > _SMALL_PACKS_MAX else None
 
     def _garbage_share(self, pack: _Pack) -> float:
         # The current pack will still grow, so compare with its final size.
-        whole = self.pack_bytes if pack is self._current and pack.live_bytes else pack.size
-        return (pack.size - pack.live_bytes) / whole
+        final_size = self.pack_bytes if pack is self._current and pack.live_bytes else pack.size
+        return (pack.size - pack.live_bytes) / final_size
 
     def _records_of(self, pack: _Pack) -> list[_Record]:
         """Return the live chunks of a pack, ordered by offset."""
-        entries = bytes(self._entries) if pack is self._current else self._read_index(pack, 0)[1]
+        if pack is self._current:
+            entries = bytes(self._entries)
+        else:
+            _, entries = self._read_index(pack)
         with self._index_lock:
             records = [
-                _Record(digest, at, size)
-                for digest, at, size in ENTRY.iter_unpack(entries)
-                if self._index.find(digest) == (at, size, pack.number)
+                _Record(digest, offset, size)
+                for digest, offset, size in ENTRY.iter_unpack(entries)
+                if self._index.find(digest) == (offset, size, pack.number)
             ]
             if sum(record.size + RECORD_BYTES for record in records) != pack.live_bytes:  # the index file is damaged
-                records = sorted(
-                    (_Record(*entry) for entry in self._index.chunks_in(pack.number)), key=lambda each: each.at
-                )
+                records = [_Record(*entry) for entry in self._index.chunks_in(pack.number)]
+                records.sort(key=lambda record: record.offset)
         return records
 
     def _move(self, pack: _Pack, records: list[_Record], *, long_step: bool) -> bool:
@@ -772,26 +861,28 @@ class Packs:
         Returns False if one of them is damaged. In that case, and after an OSError, nothing is moved.
         """
         moved: list[tuple[Address, Buffer]] = []
-        left, size_bytes = len(records), 0
-        while left and size_bytes < (
-            LONG_STEP_BYTES if long_step and len(moved) < LONG_STEP_CHUNKS else self._step_bytes
-        ):
-            left -= 1
-            digest, at, size = records[left]
+        moved_bytes = 0
+        remaining = len(records)
+        while remaining:
+            bytes_max = LONG_STEP_BYTES if long_step and len(moved) < LONG_STEP_CHUNKS else self._step_bytes
+            if moved_bytes >= bytes_max:
+                break
+            remaining -= 1
+            digest, offset, size = records[remaining]
             with self._index_lock:
-                if self._index.find(digest) != (at, size, pack.number):  # deleted in the meantime
+                if self._index.find(digest) != (offset, size, pack.number):  # deleted in the meantime
                     continue
-            data = _read_intact(pack.path, size, at, digest)
+            data = _read_intact(pack.path, size, offset, digest)
             if data is None:
                 pack.damaged = True
                 with self._index_lock:
                     self._suspects.append(Address(digest))
                 return False
             moved.append((Address(digest), data))
-            size_bytes += size
+            moved_bytes += size
         if moved:
-            self._append(moved[::-1], moved_from=pack)
-        del records[left:]
+            self._append(moved[::-1], moved_from=pack)  # in their original order
+        del records[remaining:]
         return True
 
     def _truncate(self, pack: _Pack, size: int) -> None:
@@ -805,7 +896,7 @@ class Packs:
     def _remove(self, pack: _Pack) -> None:
         """Delete an empty pack and its index file durably, so that chunks that were moved out of it cannot reappear."""
         with contextlib.suppress(FileNotFoundError):
-            self._disk.unlink(pack.path + _INDEX)
+            self._disk.unlink(pack.path + _INDEX_SUFFIX)
         self._disk.unlink(pack.path)
         if self._durable:
             self._disk.fsync_directory(self._directory)
@@ -839,18 +930,18 @@ def _is_complete(file: int, record: PackRecord, on_error: OnError) -> bool:
     return blake3(read_readable(file, record.size, record.at, on_error)).digest() == record.digest
 
 
-def _read(path: str, size: int, at: int) -> bytes:
+def _read(path: str, size: int, offset: int) -> bytes:
     file = open_file(path)
     try:
-        return read_range(file, size, at)
+        return read_range(file, size, offset)
     finally:
         os.close(file)
 
 
-def _read_intact(path: str, size: int, at: int, digest: bytes) -> bytes | None:
+def _read_intact(path: str, size: int, offset: int, digest: bytes) -> bytes | None:
     """Read and verify a chunk from a pack. Returns None if it is damaged or the pack is gone."""
     try:
-        data = _read(path, size, at)
+        data = _read(path, size, offset)
     except OSError as error:
         if not is_damage(error) and not isinstance(error, FileNotFoundError):
             raise  # too many open files, for example: the next attempt may succeed

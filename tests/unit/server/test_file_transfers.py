@@ -335,7 +335,7 @@ async def test_a_transfer_is_reported_at_its_ends_and_at_most_four_times_a_secon
     transfer = transfers.begin("store", "key", 1000)
     for _ in range(100):
         clock.advance(REPORT_INTERVAL_S / 10)
-        transfer.moved(10)
+        transfer.advance(10)
     transfer.end("done")
     began, *progress, ended = await told(bus, watcher)
     assert (began.state, began.bytes_done, began.bytes_total) == ("active", 0, 1000)
@@ -348,13 +348,13 @@ async def test_a_transfer_is_reported_at_its_ends_and_at_most_four_times_a_secon
 async def test_copies_are_counted_for_their_holders_also_after_the_end(bus, transfers, clock):
     watcher = bus.subscribe()
     transfer = transfers.begin("store", "key", 10)
-    transfer.moved(5, frozenset({ONE, TWO}))
-    transfer.moved(5, frozenset({ONE}))
+    transfer.advance(5, frozenset({ONE, TWO}))
+    transfer.advance(5, frozenset({ONE}))
     transfer.end("done")
     assert (await told(bus, watcher))[-1].copies == {str(ONE): 2, str(TWO): 1}
     clock.advance(2 * REPORT_INTERVAL_S)
-    transfer.moved(0, frozenset({TWO}), 5)
-    transfer.moved(0, frozenset({TWO}), 5)  # the last one, which is told without delay
+    transfer.advance(0, frozenset({TWO}), 5)
+    transfer.advance(0, frozenset({TWO}), 5)  # the last one, which is told without delay
     later = (await told(bus, watcher))[-1]
     assert (later.state, later.bytes_done, later.bytes_copied) == ("done", 10, 10)
     assert later.copies == {str(ONE): 2, str(TWO): 3}
@@ -365,7 +365,7 @@ async def test_ended_transfers_have_their_mean_rate_their_size_or_their_reason_a
     stream = transfers.begin("store", "key", -1)
     assert stream.describe().bytes_total == -1
     clock.advance(2)
-    stream.moved(8)
+    stream.advance(8)
     stream.end("done")
     transfers.begin("store", "key", 1).end("failed", "no majority")
     clock.advance(100)
