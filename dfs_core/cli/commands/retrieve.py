@@ -1,4 +1,8 @@
-"""`dfs-core get` and `cat`: download stored files to disk or to standard output."""
+"""`dfs-core get` and `cat`: download stored files to disk or to standard output.
+
+Each command checks its options, and `plan_download` turns its arguments into a list of `Download`s. These run one after
+the other under one progress bar, each through `_retrieve_file`, `_retrieve_folder` or `_to_stdout`.
+"""
 
 from __future__ import annotations
 
@@ -109,42 +113,46 @@ def retrieve(
 
     Example: dfs-core get 'Pictures/2024/*.jpg' ~/Desktop/
     """
-    is_stream = output == STDOUT or (output is None and len(names) > 1 and names[-1] == STDOUT)
-    if if_exists and is_stream:
+    is_dest_stdout = output is None and len(names) > 1 and names[-1] == STDOUT
+    to_stdout = output == STDOUT or is_dest_stdout
+    if if_exists and to_stdout:
         raise click.UsageError("--if-exists has no effect with '-o -', which writes no file")
     _check_version_or_time(version, at)
-    if recursive and (version or part or is_stream):
+    if recursive and (version or part or to_stdout):
         raise click.UsageError("-r cannot be combined with --version, --range or '-o -'")
     if recursive and output is None and len(names) == 1 and not plain_key(names[0]):
-        here = {"use the current one": retyped(*names, add=("-o", "."))}
-        raise with_commands(InvalidInput("retrieving everything needs a target directory: add -o DIR"), here)
+        commands = {"use the current one": retyped(*names, add=("-o", "."))}
+        raise with_commands(InvalidInput("retrieving everything needs a target directory: add -o DIR"), commands)
     if outside_links and not recursive:
         raise click.UsageError("--outside-links needs -r")
     if not recursive:
         refuse_folders(names[0])
-    # Only -o names a file that may be replaced: a last argument may have been meant as a key.
-    policy = if_exists or (IfExists.FAIL.value if output is None else None)
+    if if_exists is None and output is None:
+        if_exists = IfExists.FAIL.value  # a DEST is not replaced by default, because it may have been meant as a key
 
-    async def one(client: Client, job: RunningJob, download: Download) -> int:
-        key, path = download.key, download.output
+    async def retrieve_one(client: Client, job: RunningJob, download: Download) -> int:
+        key = download.key
+        path = download.output
         if download.is_folder:
-            return await _retrieve_folder(client, job, key, path, policy, at, outside_links, verbose=verbose)
+            return await _retrieve_folder(client, job, key, path, if_exists, at, outside_links, verbose=verbose)
         if path == STDOUT:
             return await _to_stdout(client, job, key, version or 0, at, part)
         if path and path.endswith("/") and path != output:  # a DEST directory is created, as in rclone
             await asyncio.to_thread(Path(path).mkdir, parents=True, exist_ok=True)
-        return await _retrieve_file(client, job, key, _destination(key, path, policy), version or 0, at, part)
+        return await _retrieve_file(client, job, key, _destination(key, path, if_exists), version or 0, at, part)
 
     async def run(client: Client) -> int:
         downloads = await plan_download(client, names, output, KeyOptions(recursive, version or 0, at))
         job = _job_of(downloads)
-        async with _shown(client, job, downloads, version or 0, at, part):
-            codes = {await one(client, job, download) for download in downloads} - {OK}
-        return codes.pop() if len(codes) == 1 else PARTIAL if codes else OK
+        async with _progress_bar(client, job, downloads, version or 0, at, part):
+            failure_codes = {await retrieve_one(client, job, download) for download in downloads} - {OK}
+        if not failure_codes:
+            return OK
+        return failure_codes.pop() if len(failure_codes) == 1 else PARTIAL
 
     try:
         return with_client(where, run)
-    except NoMajority as error:  # only replacing a file needs one
+    except NoMajority as error:  # a download needs a majority only if it replaces a file
         advise_stale_download(error, *names, is_folder=recursive)
         raise
 
@@ -168,7 +176,7 @@ def cat(
     async def run(client: Client) -> int:
         downloads = await plan_download(client, names, STDOUT, KeyOptions(version=version or 0, at=at))
         job = _job_of(downloads)
-        async with _shown(client, job, downloads, version or 0, at, part):
+        async with _progress_bar(client, job, downloads, version or 0, at, part):
             for download in downloads:
                 await _to_stdout(client, job, download.key, version or 0, at, part)
         return 0
@@ -177,12 +185,13 @@ def cat(
 
 
 def _job_of(downloads: Sequence[Download]) -> RunningJob:
-    names = [f"{one.key.rstrip('/')}/" if one.is_folder else one.key for one in downloads]
-    places = dict.fromkeys("standard output" if one.output == STDOUT else one.output or "." for one in downloads)
-    return RunningJob("retrieve", job_name(names), job_name([*places]))
+    names = [f"{download.key.rstrip('/')}/" if download.is_folder else download.key for download in downloads]
+    outputs = [download.output or "." for download in downloads]
+    places = ["standard output" if output == STDOUT else output for output in outputs]
+    return RunningJob("retrieve", job_name(names), place=job_name(list(dict.fromkeys(places))))
 
 
-def _shown(
+def _progress_bar(
     client: Client,
     job: RunningJob,
     downloads: Sequence[Download],
@@ -190,23 +199,28 @@ def _shown(
     at: datetime | None,
     part: ByteRange | None,
 ) -> contextlib.AbstractAsyncContextManager[None]:
-    async def count() -> tuple[int, int]:
+    """Return a context that shows the progress of `job`, on the terminal and in dashboards."""
+
+    async def count_total() -> tuple[int, int]:
         size = files = 0
         for download in downloads:
-            key = download.key
-            totals = (await client.folder_totals(key, at=at)).totals if download.is_folder else []
-            if any(one.files for one in totals):
-                size, files = size + sum(one.bytes for one in totals), files + sum(one.files for one in totals)
+            totals = (await client.folder_totals(download.key, at=at)).totals if download.is_folder else []
+            if any(total.files for total in totals):
+                size += sum(total.bytes for total in totals)
+                files += sum(total.files for total in totals)
                 continue
-            async with client.retrieve_stream(key, version=version, at=at, start=0, end=0) as file:
-                whole = file.entry.size
-            start, end = await _bounds(client, key, file.entry.version, part)
-            size, files = size + max((whole if end < 0 else min(end, whole)) - start, 0), files + 1
+            # The key names one file, which is possible with -r too. An empty range fetches only its metadata.
+            async with client.retrieve_stream(download.key, version=version, at=at, start=0, end=0) as file:
+                file_size = file.entry.size
+            start, end = await _bounds(client, download.key, file.entry.version, part)
+            end = file_size if end < 0 else min(end, file_size)
+            size += max(end - start, 0)
+            files += 1
         return size, files
 
-    to_stdout = any(one.output == STDOUT for one in downloads)
-    what = f"retrieving {'everything' if job.name == '/' else escaped(job.name)}"
-    return shown_job(client, job, what, count, data_on_stdout=to_stdout)
+    to_stdout = any(download.output == STDOUT for download in downloads)
+    label = f"retrieving {'everything' if job.name == '/' else escaped(job.name)}"
+    return shown_job(client, job, label, count_total, data_on_stdout=to_stdout)
 
 
 def _check_version_or_time(version: int | None, at: datetime | None) -> None:
@@ -220,15 +234,19 @@ def _destination(name: str, output: str | None, if_exists: str | None) -> Place:
     By default, a file that the user named with -o is replaced. A file whose name comes from the key is not, because it
     may be an unrelated file.
     """
-    last = file_name(name.rpartition("/")[2] or name)
+    base_name = file_name(name.rpartition("/")[2] or name)
     policy = IfExists(if_exists) if if_exists else None
-    path = Path(output) if output is not None else Path(last)
-    if output is not None and not (output.endswith("/") or path.is_dir()):
-        return Place(path, policy or IfExists.REPLACE)
-    path = path / last if output is not None else path
+    if output is None:
+        path = Path(base_name)
+    elif output.endswith("/") or Path(output).is_dir():
+        path = Path(output) / base_name
+    else:
+        return Place(Path(output), policy or IfExists.REPLACE)
     from dfs_core.client.local_files.substitute_names import SupportedNames  # `cat` starts faster without it
 
-    return Place(SupportedNames().of(path) if path.parent.is_dir() else path, policy or IfExists.FAIL)
+    if path.parent.is_dir():
+        path = SupportedNames().of(path)  # the file system may not support the name of the key
+    return Place(path, policy or IfExists.FAIL)
 
 
 async def _bounds(client: Client, name: str, version: int, part: ByteRange | None) -> tuple[int, int]:
@@ -247,15 +265,22 @@ async def _bounds(client: Client, name: str, version: int, part: ByteRange | Non
 async def _retrieve_file(
     client: Client, job: RunningJob, name: str, target: Place, version: int, at: datetime | None, part: ByteRange | None
 ) -> int:
-    exact = version  # `retrieve_path` looks up `at` itself, so that it replaces no file with a stale result
-    if at:
-        version = (await client.version_at(name, at)).version
+    """Download one file or range to `target`, print the result, and return the exit code."""
+    resolved_version = (await client.version_at(name, at)).version if at else version
     progress = job.file_progress()
     job.started(name)
-    start, end = await _bounds(client, name, version, part)
+    start, end = await _bounds(client, name, resolved_version, part)
     try:
-        done = await client.retrieve_path(
-            name, target.path, version=exact, at=at, start=start, end=end, progress=progress, if_exists=target.if_exists
+        # `retrieve_path` gets `at` and resolves it again, so that it replaces no file with a stale result.
+        result = await client.retrieve_path(
+            name,
+            target.path,
+            version=version,
+            at=at,
+            start=start,
+            end=end,
+            progress=progress,
+            if_exists=target.if_exists,
         )
     except FileThere as error:
         job.file_failed(name, error)
@@ -263,28 +288,33 @@ async def _retrieve_file(
         replacing = retyped(name, add=("-o", str(target.path)), drop=("--if-exists", "-r"))
         say(f"to replace it: {replacing}")
         return exit_code_of(error)
-    size = done.entry.size if done.skipped else done.length
+    size = result.entry.size if result.skipped else result.length
     progress(size)
-    job.file_done(name, size, unchanged=done.skipped)
-    numbered = target.if_exists is IfExists.NUMBER  # otherwise print the given path, not a symlink's target
-    path = printable(str(target.path.with_name(done.path.name) if numbered else target.path))
-    key = printable(done.entry.key)
-    if done.skipped:
-        same = target.if_exists is IfExists.FAIL
-        differs = ", but a different mtime or permissions" if done.differs else ""
-        reason = f"the local file {path} has the same content{differs}" if same else f"{path} exists"
-        out_routine(f"skipped {key}: {reason}")
-    else:
-        resumed = f", {format_size(done.resumed)} of it from an earlier run" if done.resumed else ""
-        replaced = ", existing file replaced" if done.replaced else ""
-        out_routine(f"retrieved {key} to {path} ({format_size(done.length)}{resumed}){replaced}")
-        from dfs_core.client.units.sqlite.stored_journals import (
-            missing_journal_warning,  # `cat` starts faster without it
-        )
+    job.file_done(name, size, unchanged=result.skipped)
+    out_routine(_result_line(result, target))
+    if not result.skipped and not resolved_version:
+        # Imported late, because `cat` starts faster without it.
+        from dfs_core.client.units.sqlite.stored_journals import missing_journal_warning
 
-        if not version and (warning := await missing_journal_warning(client, done.entry, done.path)):
+        if warning := await missing_journal_warning(client, result.entry, result.path):
             say(warning)
     return 0
+
+
+def _result_line(result: Retrieved, target: Place) -> str:
+    shown_path = target.path  # as the user gave it, whereas `result.path` may be the target of a symlink
+    if target.if_exists is IfExists.NUMBER:
+        shown_path = shown_path.with_name(result.path.name)
+    path = printable(str(shown_path))
+    key = printable(result.entry.key)
+    if not result.skipped:
+        resumed = f", {format_size(result.resumed)} of it from an earlier run" if result.resumed else ""
+        replaced = ", existing file replaced" if result.replaced else ""
+        return f"retrieved {key} to {path} ({format_size(result.length)}{resumed}){replaced}"
+    if target.if_exists is IfExists.FAIL:  # a file with other content would have raised FileThere
+        differs = ", but a different mtime or permissions" if result.differs else ""
+        return f"skipped {key}: the local file {path} has the same content{differs}"
+    return f"skipped {key}: {path} exists"
 
 
 async def _to_stdout(
@@ -296,8 +326,10 @@ async def _to_stdout(
     write = functools.partial(os.write, sys.stdout.fileno())
     start, end = await _bounds(client, name, version, part)
     job.started(name)
-    done = await client.retrieve_into(name, write, version=version, start=start, end=end, progress=job.file_progress())
-    job.file_done(name, done.length)
+    result = await client.retrieve_into(
+        name, write, version=version, start=start, end=end, progress=job.file_progress()
+    )
+    job.file_done(name, result.length)
     return 0
 
 
@@ -312,6 +344,7 @@ async def _retrieve_folder(
     *,
     verbose: bool,
 ) -> int:
+    """Download everything below `name`, print a summary, and return the exit code."""
     from dfs_core.client import retrieve_folder  # `cat` starts faster without it
     from dfs_core.util.malloc import use_one_heap
 
@@ -335,14 +368,22 @@ async def _retrieve_folder(
             leave_base=True,
         )
     except KeyNotFound:
-        try:
-            if not prefix:
-                raise
-            return await _retrieve_file(client, job, name, _destination(name, output, if_exists), 0, at, None)
+        if not prefix:  # the cluster has no files at all
+            if at:
+                raise empty_at_time_error("") from None
+            raise
+        try:  # there is no such folder, but `name` may be a file
+            place = _destination(name, output, if_exists)
+            return await _retrieve_file(client, job, name, place, version=0, at=at, part=None)
         except KeyNotFound:
             if at:
-                raise empty_at_time_error(f"{prefix}/" if prefix else "") from None
+                raise empty_at_time_error(f"{prefix}/") from None
             raise
+    _print_folder_summary(report, target, policy)
+    return exit_code_of_all(report.errors)
+
+
+def _print_folder_summary(report: RetrieveReport, target: Path, policy: IfExists) -> None:
     skipped = f"; {report.existing:,} existed already" if report.existing else ""
     if report.differing:
         skipped += f", {report.differing:,} of them with a different mtime or permissions"
@@ -357,7 +398,6 @@ async def _retrieve_folder(
         say(f"and {len(report.renamed) - RENAMED_SHOWN:,} more were renamed for the same reason")
     if any(isinstance(error, FileThere) for error in report.errors):
         say(OTHER_PLACE_HINT if policy is IfExists.NUMBER else IF_EXISTS_HINT)
-    return exit_code_of_all(report.errors)
 
 
 class RetrieveReport(Report):
@@ -376,7 +416,8 @@ class RetrieveReport(Report):
         if outcome.skipped:
             self.job.moved(outcome.entry.size)
             self.existing += 1
-            self.differing += outcome.differs
+            if outcome.differs:
+                self.differing += 1
             return
         if self._verbose:
             out_routine(f"retrieved {printable(outcome.entry.key)} to {printable(str(outcome.path))}")

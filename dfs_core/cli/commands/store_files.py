@@ -1,4 +1,9 @@
-"""`dfs-core put` and `store`: upload files, directories or standard input to the cluster."""
+"""`dfs-core put` and `store`: upload files, directories or standard input to the cluster.
+
+`store` checks the options and connects. `_store` decides which arguments are sources and which keys they get, and turns
+each source into a `Root`. `_store_roots` passes the roots to the client's `store_chosen`, which reports each file to
+`StoreReport`. Standard input goes through `_store_stdin` instead.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +16,7 @@ import sys
 import threading
 from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import partial
+from itertools import chain
 from typing import NamedTuple
 
 import click
@@ -49,7 +55,7 @@ from dfs_core.client import (
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders.omissions import own_data_note
-from dfs_core.client.folders.store import store_chosen
+from dfs_core.client.folders.store import files_to_store, store_chosen
 from dfs_core.client.progress.job_progress import job_name
 from dfs_core.client.progress.jobs import RunningJob, unread_text
 from dfs_core.client.texts.missing_space import SpaceForCopies
@@ -133,62 +139,88 @@ def store(
 
     Example: dfs-core put notes.txt plan.pdf Documents/
     """
-    if excluded != Excluded() and not recursive:
-        raise click.UsageError("--exclude, --include and --exclude-caches only apply to directories: add -r")
-    if key and prefix:
-        raise click.UsageError("--key and --prefix cannot be combined: --key is the whole key")
-    if key and len(paths) > 1:
-        raise click.UsageError("--key is for one PATH; use --prefix for several")
-    if key.endswith("/") and not recursive:
-        into = (
-            {"store into a folder": retyped(*paths, add=("--prefix", plain_key(key) or "/"), drop=["--key"])}
-            if STDIN not in paths
-            else {}
-        )
-        raise with_commands(InvalidInput("the key of a file cannot end with '/'"), into)
-    if prefix.rstrip("/") and (problem := slash_error(prefix.rstrip("/"))):
-        raise InvalidInput(f"--prefix {prefix}: {problem}")
-    if dry_run and (queue or as_json):
-        raise click.UsageError("--dry-run cannot be combined with --queue or --json")
     options = StoreOptions(
-        key, prefix, recursive, min_copies or 0, as_json, links == "keep", excluded, dry_run, verbose
+        key=key,
+        prefix=prefix,
+        recursive=recursive,
+        min_copies=min_copies or 0,
+        as_json=as_json,
+        keep_links=links == "keep",
+        excluded=excluded,
+        dry_run=dry_run,
+        verbose=verbose,
     )
+    _check_options(paths, options, queue=queue)
     if STDIN in paths:
-        if queue:
-            raise click.UsageError("'-' (standard input) cannot be queued: store a file")
-        if not key and (prefix or len(paths) != 2 or paths[1] == STDIN or paths[1].endswith("/")):
-            raise click.UsageError("'-' (standard input) needs --key")
-    if queue and not (key or prefix):
-        refuse_queued_destination(paths)
-    for path in paths if queue else ():
-        if not os.path.lexists(path):
-            raise FileUnusable(path, "no such file or directory")
-    is_queued = queue or QUEUED_FOR in os.environ
+        _check_stdin(paths, options, queue=queue)
+    if queue:
+        _check_queued_paths(paths, options)
+    is_queued = queue or QUEUED_FOR in os.environ  # the variable is set when the queue runs the command later
     is_put = click.get_current_context().info_name == "put"
     return with_client(where, lambda client: _store(client, paths, options, is_put=is_put, is_queued=is_queued))
 
 
+def _check_options(paths: Sequence[str], options: StoreOptions, *, queue: bool) -> None:
+    if options.excluded != Excluded() and not options.recursive:
+        raise click.UsageError("--exclude, --include and --exclude-caches only apply to directories: add -r")
+    if options.key and options.prefix:
+        raise click.UsageError("--key and --prefix cannot be combined: --key is the whole key")
+    if options.key and len(paths) > 1:
+        raise click.UsageError("--key is for one PATH; use --prefix for several")
+    if options.key.endswith("/") and not options.recursive:
+        commands = {}
+        if STDIN not in paths:
+            prefix = plain_key(options.key) or "/"
+            commands["store into a folder"] = retyped(*paths, add=("--prefix", prefix), drop=["--key"])
+        raise with_commands(InvalidInput("the key of a file cannot end with '/'"), commands)
+    folder = options.prefix.rstrip("/")
+    if folder and (problem := slash_error(folder)):
+        raise InvalidInput(f"--prefix {options.prefix}: {problem}")
+    if options.dry_run and (queue or options.as_json):
+        raise click.UsageError("--dry-run cannot be combined with --queue or --json")
+
+
+def _check_stdin(paths: Sequence[str], options: StoreOptions, *, queue: bool) -> None:
+    """Standard input has no name, so its key must come from --key, or from the form `put - KEY`."""
+    if queue:
+        raise click.UsageError("'-' (standard input) cannot be queued: store a file")
+    has_key_argument = not options.prefix and len(paths) == 2 and paths[1] != STDIN and not paths[1].endswith("/")
+    if not options.key and not has_key_argument:
+        raise click.UsageError("'-' (standard input) needs --key")
+
+
+def _check_queued_paths(paths: Sequence[str], options: StoreOptions) -> None:
+    """Refuse mistakes now, because a queued command runs later, when nobody sees its errors."""
+    if not (options.key or options.prefix):
+        refuse_queued_destination(paths)
+    for path in paths:
+        if not os.path.lexists(path):
+            raise FileUnusable(path, "no such file or directory")
+
+
 async def _store(client: Client, paths: Sequence[str], options: StoreOptions, *, is_put: bool, is_queued: bool) -> int:
     """Decide what `paths` mean, store them, and return the exit code."""
-    key, prefix = options.key, options.prefix
-    await refuse_marked_destination(client, paths, key, prefix)
-    uploads = [UploadArgument(path, key, prefix) for path in paths]
-    if not (key or prefix or is_queued):
+    await refuse_marked_destination(client, paths, options.key, options.prefix)
+    if options.key or options.prefix or is_queued:
+        uploads = [UploadArgument(path, options.key, options.prefix) for path in paths]
+    else:  # the last argument may be the destination, which depends on what the cluster has
         with confirmed_reads():
             uploads = await plan_upload(client, paths, recursive=options.recursive, is_put=is_put)
     if uploads[0].path == STDIN:
         return await _store_stdin(client, options._replace(key=check_key(uploads[0].key)))
     # A backup script must store the other files if one has vanished.
-    goes_on = is_queued or not (is_put or is_interactive() or len(uploads) < len(paths))
+    has_destination = len(uploads) < len(paths)
+    is_script = is_queued or not (is_put or is_interactive() or has_destination)
     roots, problems = _roots(uploads, options)
-    if problems and not goes_on:
+    if problems and not is_script:
         return _refuse_sources(uploads, problems, recursive=options.recursive)
     return await _store_roots(client, roots, problems, options)
 
 
 def _roots(uploads: Sequence[UploadArgument], options: StoreOptions) -> tuple[list[Root], list[Problem]]:
-    """Return the uploads that are possible, and the problems of the others. Raises InvalidInput if two share a key."""
-    roots, problems = [], []
+    """Return a root for each usable source, and the problems of the others. Raises InvalidInput if two share a key."""
+    roots: list[Root] = []
+    problems: list[Problem] = []
     for path, key, prefix in uploads:
         try:
             roots.append(
@@ -200,7 +232,8 @@ def _roots(uploads: Sequence[UploadArgument], options: StoreOptions) -> tuple[li
         check_distinct(roots)
     except InvalidInput as error:
         paths = list(dict.fromkeys(root.path for root in roots))
-        if len(paths) == len(roots) <= _COMMANDS_SHOWN:
+        has_repeated_path = len(paths) < len(roots)
+        if not has_repeated_path and len(paths) <= _COMMANDS_SHOWN:
             with_commands(error, {"store them with their directories": one_by_one(paths, uploads[0].prefix)})
         raise
     return roots, problems
@@ -210,13 +243,18 @@ def _refuse_sources(uploads: Sequence[UploadArgument], problems: Sequence[Proble
     """Report the arguments that cannot be stored, and the command that works. Return the exit code."""
     for problem in problems:
         say(problem.text)
-    directories = {problem.name for problem in problems if os.path.isdir(problem.name)}  # noqa: PTH112 - "" is none
-    unusable = {problem.name for problem in problems} - directories
+    failed = {problem.name for problem in problems}
+    directories = {path for path in failed if os.path.isdir(path)}  # noqa: PTH112 - Path("") is "."
+    unusable = failed - directories
     paths = [upload.path for upload in uploads if upload.path not in unusable]
+    # Adding -r makes a directory usable, unless the command had -r already.
     if paths and not (directories and recursive):
-        key, prefix = uploads[0].key, uploads[0].prefix
-        target = ("--key", key) if key else ("--prefix", prefix or "/") if prefix or len(paths) > 1 else ()
-        command = retyped(*paths, add=[*["-r"] * bool(directories), *target])
+        added_options = ["-r"] if directories else []
+        if uploads[0].key:
+            added_options += ["--key", uploads[0].key]
+        elif uploads[0].prefix or len(paths) > 1:  # with --prefix, the last path cannot be taken for a destination
+            added_options += ["--prefix", uploads[0].prefix or "/"]
+        command = retyped(*paths, add=added_options)
         say(f"nothing was stored; to store {'the others' if unusable else 'directories too'}: {command}")
     return exit_code_of_all(problem.error for problem in problems)
 
@@ -225,15 +263,15 @@ async def _store_stdin(client: Client, options: StoreOptions) -> int:
     if options.dry_run:
         out(f"would store standard input as {printable(options.key)}")
         return 0
-    targets, space = await _targets_and_space(client)
+    target_copies, space = await _target_copies_and_space(client)
     job = RunningJob("store", options.key, "standard input")
     async with shown_job(client, job, f"storing {escaped(options.key)}"):
         outcome = await client.store_stream(
             _read_stdin(), options.key, min_copies=options.min_copies, progress=job.file_progress()
         )
         job.file_done(outcome.key, outcome.size)
-    _print_stored(outcome, STDIN, options, targets, space)
-    space.add(outcome, copies_at(targets, outcome.key))
+    _print_stored(outcome, STDIN, options, target_copies, space)
+    space.add(outcome, copies_at(target_copies, outcome.key))
     if warning := space.warning():
         say(warning)
     return 0
@@ -242,10 +280,10 @@ async def _store_stdin(client: Client, options: StoreOptions) -> int:
 async def _read_stdin() -> AsyncIterator[bytes]:
     """Yield standard input in blocks. A pipe is awaited in the event loop, so that Ctrl-C takes effect immediately."""
     descriptor = sys.stdin.fileno()
-    waits = not stat.S_ISREG(os.fstat(descriptor).st_mode)
+    may_block = not stat.S_ISREG(os.fstat(descriptor).st_mode)
     while True:
-        if waits:
-            await _readable(descriptor)
+        if may_block:
+            await _wait_until_readable(descriptor)
             block = os.read(descriptor, _STDIN_BLOCK_BYTES)
         else:
             block = await asyncio.to_thread(os.read, descriptor, _STDIN_BLOCK_BYTES)
@@ -254,7 +292,7 @@ async def _read_stdin() -> AsyncIterator[bytes]:
         yield block
 
 
-async def _readable(descriptor: int) -> None:
+async def _wait_until_readable(descriptor: int) -> None:
     loop = asyncio.get_running_loop()
     ready = asyncio.Event()
     try:
@@ -270,29 +308,32 @@ async def _readable(descriptor: int) -> None:
 
 
 async def _store_roots(client: Client, roots: list[Root], problems: Sequence[Problem], options: StoreOptions) -> int:
-    name = job_name([root.key + "/" * root.folder for root in roots] or [problem.name for problem in problems])
-    report = StoreReport(
-        RunningJob("store", name, job_name([root.path for root in roots])), options, *await _targets_and_space(client)
-    )
+    """Upload `roots` with a progress bar, and return the exit code. `problems` are those of the unusable sources."""
+    keys = [f"{root.key}/" if root.folder else root.key for root in roots]
+    name = job_name(keys or [problem.name for problem in problems])
+    job = RunningJob("store", name, place=job_name([root.path for root in roots]))
+    target_copies, space = await _target_copies_and_space(client)
+    report = StoreReport(job, options, target_copies, space)
     for problem in problems:
         report.failed(problem)
     if options.dry_run:
         await _preview(client, roots, report, options)
         return exit_code_of_all(report.errors)
     use_one_heap()
+    count_total = partial(_count_total, roots, options, len(problems))
     try:
-        async with shown_job(client, report.job, "storing", partial(_count, roots, options, len(problems))):
+        async with shown_job(client, job, "storing", count_total):
             await store_chosen(
                 client,
                 roots,
                 report,
-                None,
+                choices=None,
                 min_copies=options.min_copies,
                 keep_links=options.keep_links,
                 excluded=options.excluded,
             )
     except NotEnoughCopies:
-        if report.errors:  # the files that did not fit
+        if report.errors:  # some files did not fit, but the run went on with the others
             report.print_summary(roots)
         raise
     report.print_summary(roots)
@@ -301,50 +342,53 @@ async def _store_roots(client: Client, roots: list[Root], problems: Sequence[Pro
 
 async def _preview(client: Client, roots: Sequence[Root], report: StoreReport, options: StoreOptions) -> None:
     """List the files that an upload would store, by the same comparison."""
-    from dfs_core.client.folders.store import files_to_store
-
     files = size = 0
     async for found in files_to_store(client, roots, report, keep_links=options.keep_links, excluded=options.excluded):
         out(f"would store {printable(found.path)} as {printable(found.key)}")
-        files, size = files + 1, size + found.facts.st_size
+        files += 1
+        size += found.facts.st_size
     say_routine(f"{counted(files, 'file')} ({format_size(size)}) would be stored; nothing was changed")
 
 
-async def _count(roots: Sequence[Root], options: StoreOptions, refused: int) -> tuple[int, int]:
-    """Return the size and the number of the files in `roots`, and of `refused` arguments that have failed already."""
-    is_over = threading.Event()
+async def _count_total(roots: Sequence[Root], options: StoreOptions, unusable_sources: int) -> tuple[int, int]:
+    """Return the total size and number of files for the progress bar. Each unusable source counts as a file."""
+    should_stop = threading.Event()
 
     def count() -> tuple[int, int]:
-        size_bytes, files = 0, refused
-        for item in (
-            each for root in roots for each in walk(root, Walked(options.keep_links, excluded=options.excluded))
-        ):
-            if is_over.is_set():
+        size_bytes = 0
+        files = unusable_sources
+        walk_options = Walked(options.keep_links, excluded=options.excluded)
+        for item in chain.from_iterable(walk(root, walk_options) for root in roots):
+            if should_stop.is_set():
                 break
-            size_bytes += item.facts.st_size if isinstance(item, Found) else 0
-            files += not isinstance(item, SpecialFile)
+            if isinstance(item, Found):
+                size_bytes += item.facts.st_size
+            if not isinstance(item, SpecialFile):  # an unreadable file counts too, since it is reported as failed
+                files += 1
         return size_bytes, files
 
     try:
         return await asyncio.to_thread(count)
     finally:
-        is_over.set()  # the process would wait for the thread before it exits
+        should_stop.set()  # the process would wait for the thread before it exits
 
 
 class StoreReport(Report):
     """Progress reporter of `store`: prints failures and single files immediately, and a summary for directories."""
 
     def __init__(
-        self, job: RunningJob, options: StoreOptions, targets: Mapping[str, int], space: SpaceForCopies
+        self, job: RunningJob, options: StoreOptions, target_copies: Mapping[str, int], space: SpaceForCopies
     ) -> None:
         super().__init__(job, names_special_files=options.verbose or options.dry_run or options.as_json)
-        self._options, self._targets, self._space = options, targets, space
+        self._options = options
+        self._target_copies = target_copies
+        self._space = space
         self._files = self._bytes = self._sent = self._unchanged = 0
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         if self._options.as_json or self._options.verbose or not self._options.recursive:
-            _print_stored(outcome, found.path, self._options, self._targets, self._space)
-        self._space.add(outcome, copies_at(self._targets, outcome.key))
+            _print_stored(outcome, found.path, self._options, self._target_copies, self._space)
+        self._space.add(outcome, copies_at(self._target_copies, outcome.key))
         self.job.file_done(outcome.key, outcome.size)
         self._files += 1
         self._bytes += outcome.size
@@ -352,7 +396,16 @@ class StoreReport(Report):
 
     def unchanged(self, found: Found, entry: KeyEntry) -> None:
         if self._options.as_json:
-            outcome = FileStored(entry.key, entry.version, entry.size, "", entry.chunks, 0, 0, entry.copies)
+            outcome = FileStored(
+                entry.key,
+                entry.version,
+                entry.size,
+                hash="",
+                chunks=entry.chunks,
+                new_chunks=0,
+                sent_bytes=0,
+                copies=entry.copies,
+            )
             out_json(outcome, path=found.path, unchanged=True)
         self.job.file_done(entry.key, entry.size, unchanged=True)
         self._unchanged += 1
@@ -372,28 +425,30 @@ class StoreReport(Report):
         parts = [f"stored {counted(self._files, 'file')}, {sizes}"]
         if self._unchanged:
             parts.append(f"{counted(self._unchanged, 'file')} unchanged")
-        if files := len(self.errors) - self.job.folders_failed:
-            parts.append(f"{counted(files, 'file')} not stored")
+        if failed_files := len(self.errors) - self.job.folders_failed:
+            parts.append(f"{counted(failed_files, 'file')} not stored")
         if self.job.folders_failed:
             parts.append(unread_text(self.job.folders_failed))
         parts += self.skipped_parts()
         out_routine(f"{keys}: {'; '.join(parts)}")
 
 
-async def _targets_and_space(client: Client) -> tuple[Mapping[str, int], SpaceForCopies]:
-    """Return the numbers of copies in the form that `copies_at` takes, and the nodes' free space, as far as known."""
-    targets, peers = {"": 0}, []
+async def _target_copies_and_space(client: Client) -> tuple[Mapping[str, int], SpaceForCopies]:
+    """Return the target number of copies by folder, and the nodes' free space. The report warns of missing copies."""
+    target_copies = {"": 0}  # the number for the top folder is unknown unless the node responds
+    peers = []
     with contextlib.suppress(DfsError):  # the upload reports any real problem
-        targets |= {each.path: each.copies for each in (await client.copies(sizes=False)).folders}
+        listing = await client.copies(sizes=False)
+        target_copies |= {folder.path: folder.copies for folder in listing.folders}
         peers = await client.peers()
-    return targets, SpaceForCopies(peers)
+    return target_copies, SpaceForCopies(peers)
 
 
 def _print_stored(
-    outcome: FileStored, path: str, options: StoreOptions, targets: Mapping[str, int], space: SpaceForCopies
+    outcome: FileStored, path: str, options: StoreOptions, target_copies: Mapping[str, int], space: SpaceForCopies
 ) -> None:
     if options.as_json:
         out_json(outcome, path=path, unchanged=False)
         return
-    copies = space.copies_text(outcome, copies_at(targets, outcome.key))
+    copies = space.copies_text(outcome, copies_at(target_copies, outcome.key))
     out_routine(f"stored {printable(outcome.key)} ({format_size(outcome.size)}, {copies}, version {outcome.version})")

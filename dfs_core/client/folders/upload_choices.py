@@ -77,7 +77,7 @@ async def _placed(candidate: UploadCandidate, choices: UploadChoices, scanner: C
     while key := await choices.key_for(candidate.found, candidate.entry):
         if key == candidate.found.key:
             return [candidate]
-        renamed = [one async for one in scanner.files([candidate.found._replace(key=key)])]
+        renamed = [one async for one in scanner.scan_files([candidate.found._replace(key=key)])]
         if not any(choices.is_taken(key, one.entry) for one in renamed):
             return renamed
     return []
@@ -90,9 +90,9 @@ async def _writable(client: Client, candidate: UploadCandidate, choices: UploadC
     if same is ContentMatch.SURE and not is_renewed:
         return candidate
     if choices.may_write(found, entry):
-        return candidate._replace(same=ContentMatch.NO) if is_renewed else candidate
+        return candidate._replace(content_match=ContentMatch.NO) if is_renewed else candidate
     if same is ContentMatch.SURE:
         return candidate
     if entry is not None and same is ContentMatch.LIKELY and await has_stored_content(client, found, entry):
-        return candidate._replace(same=ContentMatch.SURE)
+        return candidate._replace(content_match=ContentMatch.SURE)
     raise VersionChanged(f"{found.key!r} has changed in the cluster")

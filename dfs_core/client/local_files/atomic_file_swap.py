@@ -42,7 +42,7 @@ def rename_if_free(source: StrPath, target: StrPath) -> bool:
 
 def _rename(one: StrPath, other: StrPath, flags: int) -> bool:
     call = _load_swap_function()
-    with disk.located(one) as (first_in, first), disk.located(other, shares=False) as (second_in, second):
+    with disk.located(one) as (first_in, first), disk.located(other, uses_batch=False) as (second_in, second):
         source = _AT_FDCWD if first_in is None else first_in, os.fsencode(first)
         target = _AT_FDCWD if second_in is None else second_in, os.fsencode(second)
         return call is not None and call(*source, *target, flags) == 0

@@ -11,7 +11,8 @@ itself (`retrieve KEY FILE`), and the system resolves its parent directory.
 No descriptor outlives a call or a `batch`. A directory that was moved out of the root is thus not used again, and an
 idle sync does not keep a disk from being unmounted.
 
-The functions are named like those of `os`, do blocking I/O, and raise OSError. For anything else, such as extended
+The functions are named like those of `os`, do blocking I/O, and raise OSError. Each one opens the parent directory of
+its path with `located`, and then makes one system call relative to that directory. For anything else, such as extended
 attributes and locks, use the descriptor that `open` returns. Import the module as `disk`.
 """
 
@@ -47,27 +48,38 @@ class _RootDirectory(NamedTuple):
     real: Path
 
 
+class _RouteFromRoot(NamedTuple):
+    """The way to a path: its root, and the names that lead from the root to the path."""
+
+    root: _RootDirectory
+    names: tuple[str, ...]
+
+
 class _ConfinedRoots:
     """The roots of one `confined_to` block."""
 
     def __init__(self, paths: Iterable[StrPath]) -> None:
-        roots = [_RootDirectory(Path(path).absolute(), Path(os.path.realpath(path))) for path in paths]
-        self._roots = {spelling.parts: root for root in roots for spelling in root}
+        self._roots: dict[tuple[str, ...], _RootDirectory] = {}  # by the components of either spelling
+        for path in paths:
+            root = _RootDirectory(Path(path).absolute(), Path(os.path.realpath(path)))
+            self._roots[root.path.parts] = root
+            self._roots[root.real.parts] = root
         self._depths = sorted({len(parts) for parts in self._roots}, reverse=True)
         self.find = lru_cache(maxsize=64)(self._find)
 
-    def _find(self, path: str) -> tuple[_RootDirectory, tuple[str, ...]] | None:
-        """Return the innermost root at or above `path` and the names that lead from it to `path`, or None."""
+    def _find(self, path: str) -> _RouteFromRoot | None:
+        """Return the route from the innermost root at or above `path`, or None if `path` may lie outside all roots."""
         parts = Path(path).absolute().parts
         for depth in self._depths:
             if (root := self._roots.get(parts[:depth])) is not None:
-                return None if os.pardir in parts[depth:] else (root, parts[depth:])
+                names = parts[depth:]
+                return None if os.pardir in names else _RouteFromRoot(root, names)
         return None
 
-    def require(self, path: str) -> tuple[_RootDirectory, tuple[str, ...]]:
-        if (found := self.find(path)) is None:
+    def require(self, path: str) -> _RouteFromRoot:
+        if (route := self.find(path)) is None:
             raise PermissionError(errno.EACCES, "is outside of the directory that dfs is working on", path)
-        return found
+        return route
 
 
 _scope: ContextVar[_ConfinedRoots | None] = ContextVar("confined_disk_scope", default=None)
@@ -112,7 +124,7 @@ def split(path: StrPath) -> tuple[Path, tuple[str, ...]]:
     return root.real, names
 
 
-def _open_inner(name: str, flags: int, directory: int | None, *, follow: bool = False) -> int:
+def _open_subdirectory(name: str, flags: int, directory: int | None, *, follow: bool = False) -> int:
     """Open a subdirectory. Raises NotADirectoryError for a symlink, on every system."""
     try:
         return os.open(name, flags if follow else flags | os.O_NOFOLLOW, dir_fd=directory)
@@ -123,10 +135,10 @@ def _open_inner(name: str, flags: int, directory: int | None, *, follow: bool = 
 
 
 def _descend(descriptor: int, names: tuple[str, ...]) -> int:
-    """Return a descriptor of the directory that `names` lead to from the directory `descriptor`, which is closed."""
+    """Follow `names` from the directory `descriptor`, and return the last directory's descriptor. Closes the others."""
     for name in names:
         try:
-            inner = _open_inner(name, _SEARCH, descriptor)
+            inner = _open_subdirectory(name, _SEARCH, descriptor)
         finally:
             os.close(descriptor)
         descriptor = inner
@@ -141,20 +153,27 @@ class _BatchDirectory(threading.local):
     """The directory that a thread keeps open during a `batch`."""
 
     is_active = False
-    directory: tuple[_ConfinedRoots, str] | None = None  # as the caller spelled it; None if no directory is open
-    place: tuple[_RootDirectory, tuple[str, ...]]
+    directory: tuple[_ConfinedRoots, str] | None = (
+        None  # the scope and the caller's spelling; None if no directory is open
+    )
+    route: _RouteFromRoot
     descriptor: int
 
-    def enter(self, directory: tuple[_ConfinedRoots, str], root: _RootDirectory, names: tuple[str, ...]) -> int:
-        """Open another directory instead, starting from the open one if that lies above it."""
-        if self.directory is not None and self.place == (root, names[: len(self.place[1])]):
-            self.directory = None
-            self.descriptor = _descend(self.descriptor, names[len(self.place[1]) :])
+    def switch_to(self, directory: tuple[_ConfinedRoots, str], route: _RouteFromRoot) -> int:
+        """Open `directory` in place of the open one, and return its descriptor."""
+        if self.directory is not None and self._is_at_or_above(route):
+            self.directory = None  # `_descend` closes the old descriptor even if it fails
+            self.descriptor = _descend(self.descriptor, route.names[len(self.route.names) :])
         else:
             self.release()
-            self.descriptor = _open_directory(root, names)
-        self.directory, self.place = directory, (root, names)
+            self.descriptor = _open_directory(route.root, route.names)
+        self.directory = directory
+        self.route = route
         return self.descriptor
+
+    def _is_at_or_above(self, route: _RouteFromRoot) -> bool:
+        depth = len(self.route.names)
+        return route.root == self.route.root and route.names[:depth] == self.route.names
 
     def release(self) -> None:
         if self.directory is not None:
@@ -163,8 +182,8 @@ class _BatchDirectory(threading.local):
 
 
 _batch = _BatchDirectory()
-_turn = threading.Lock()
-_TURN_S = 0.1
+_batch_lock = threading.Lock()
+_BATCH_LOCK_WAIT_S = 0.1  # a batch waits this long for the lock, and then runs without it
 
 
 @contextlib.contextmanager
@@ -179,25 +198,27 @@ def batch() -> Iterator[None]:
     if _batch.is_active:
         yield
         return
-    has_turn = _turn.acquire(timeout=_TURN_S)
+    has_lock = _batch_lock.acquire(timeout=_BATCH_LOCK_WAIT_S)
     _batch.is_active = True
     try:
         yield
     finally:
         _batch.is_active = False
-        if has_turn:
-            _turn.release()
+        if has_lock:
+            _batch_lock.release()
         _batch.release()
 
 
 class located:  # noqa: N801 - named like a function; a generator would be three times slower
     """A context manager that yields the `dir_fd` and the name with which a system call reaches `path`."""
 
-    __slots__ = ("_owned", "_path", "_shares")
+    __slots__ = ("_own_descriptor", "_path", "_uses_batch")
 
-    def __init__(self, path: StrPath, *, shares: bool = True) -> None:
-        """Pass `shares=False` for the second path of a call, so that it does not close the first one's directory."""
-        self._path, self._shares, self._owned = os.fspath(path), shares, -1
+    def __init__(self, path: StrPath, *, uses_batch: bool = True) -> None:
+        """Pass `uses_batch=False` for the second path of a call, or it would close the first path's directory."""
+        self._path = os.fspath(path)
+        self._uses_batch = uses_batch
+        self._own_descriptor = -1  # a directory that `__exit__` must close
 
     def __enter__(self) -> tuple[int | None, str]:
         scope = _scope.get()
@@ -205,26 +226,26 @@ class located:  # noqa: N801 - named like a function; a generator would be three
             return None, self._path
         directory, slash, name = self._path.rpartition("/")
         directory += slash
-        is_name = name not in ("", os.curdir, os.pardir)
-        if is_name and _batch.directory == (scope, directory):
+        is_plain_name = name not in ("", os.curdir, os.pardir)
+        if is_plain_name and _batch.directory == (scope, directory):
             return _batch.descriptor, name
-        parent = scope.find(directory) if is_name else None
-        if parent is None:
+        parent = scope.find(directory) if is_plain_name else None
+        if parent is None:  # the path is a root, lies outside all roots, or ends in "/", "." or ".."
             root, names = scope.require(self._path)
             if not names:
                 return None, f"{root.path}/"  # the slash makes the system follow a root that is a symlink
-            self._owned = _open_directory(root, names[:-1])
-            return self._owned, names[-1]
-        if self._shares and _batch.is_active:
-            return _batch.enter((scope, directory), *parent), name
-        self._owned = _open_directory(*parent)
-        return self._owned, name
+            self._own_descriptor = _open_directory(root, names[:-1])
+            return self._own_descriptor, names[-1]
+        if self._uses_batch and _batch.is_active:
+            return _batch.switch_to((scope, directory), parent), name
+        self._own_descriptor = _open_directory(parent.root, parent.names)
+        return self._own_descriptor, name
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        if self._owned >= 0:
-            os.close(self._owned)
+        if self._own_descriptor >= 0:
+            os.close(self._own_descriptor)
         if isinstance(error, OSError) and error.filename is not None and error.filename2 is None:
-            error.filename = self._path
+            error.filename = self._path  # the system call knew only one component of the path
 
 
 def lstat(path: StrPath, *, follow: bool = False) -> os.stat_result:
@@ -285,9 +306,10 @@ def reader(path: StrPath) -> io.FileIO:
 def entries(path: StrPath) -> Iterator[tuple[str, bool]]:
     """Yield the name of each entry of a directory, and whether it is a directory (and not a symlink to one)."""
     scope = _scope.get()
-    is_named = scope is None or not scope.require(os.fspath(path))[1]  # by the user, so it may be a symlink
+    # Only a path that the user has named may be a symlink: a root, or any path if there is no confinement.
+    follow = scope is None or not scope.require(os.fspath(path)).names
     with located(path) as (directory, name):
-        descriptor = _open_inner(name, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC, directory, follow=is_named)
+        descriptor = _open_subdirectory(name, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC, directory, follow=follow)
     try:
         with os.scandir(descriptor) as scan:
             for entry in scan:
@@ -336,13 +358,13 @@ def unlink(path: StrPath) -> None:
 
 def replace(source: StrPath, target: StrPath) -> None:
     """Rename `source` to `target`, replacing a file of that name."""
-    with located(source) as (old_directory, old), located(target, shares=False) as (new_directory, new):
+    with located(source) as (old_directory, old), located(target, uses_batch=False) as (new_directory, new):
         os.replace(old, new, src_dir_fd=old_directory, dst_dir_fd=new_directory)
 
 
 def link(source: StrPath, target: StrPath) -> None:
     """Create a hard link to `source` itself, even if it is a symlink."""
-    with located(source) as (old_directory, old), located(target, shares=False) as (new_directory, new):
+    with located(source) as (old_directory, old), located(target, uses_batch=False) as (new_directory, new):
         os.link(old, new, src_dir_fd=old_directory, dst_dir_fd=new_directory, follow_symlinks=False)
 
 
@@ -351,7 +373,7 @@ def chmod(path: StrPath, mode: int) -> None:
     with located(path) as (directory, name), contextlib.suppress(NotImplementedError, ValueError):
         os.chmod(name, mode, dir_fd=directory, follow_symlinks=False)
         return
-    descriptor = open(path)  # it is a symlink, or the C library cannot do the above
+    descriptor = open(path)  # the C library lacks `follow_symlinks=False`, or `path` is a symlink and this fails
     try:
         os.fchmod(descriptor, mode)
     finally:

@@ -5,6 +5,10 @@ either the old file or the complete new one. The temporary name contains the con
 resume an interrupted one. A download locks its temporary file; a concurrent download of the same file then uses a
 different name.
 
+A download calls `PartialFile.open`, `append`, `check` and `finish`, in this order. A node on the same machine can write
+the data itself; `accept_written` or `hash_appended` then takes the place of `append`. After the rename, `Afterwards`
+fsyncs the directory and deletes the temporary files of earlier attempts.
+
 Blocks of zeros become holes. Operations that the file system does not support (permissions, times, locks, fsync of a
 directory) are skipped.
 """
@@ -39,9 +43,9 @@ _WRITEBACK_STEP_BYTES = 4 * MIB
 EARLY_WRITEBACK_BYTES = 256 * KIB  # smaller files wait for the batch's fsync
 
 
-def partial_name(target_name: str, content: str) -> str:
-    """Return the short, hidden name of the temporary file for a target. `content` is the file's hexadecimal hash."""
-    return f".{_name_hash(target_name)}-{content[:32]}{_SUFFIX}"
+def partial_name(target_name: str, content_hash: str) -> str:
+    """Return the short, hidden name of the temporary file for a target. `content_hash` is in hexadecimal."""
+    return f".{_name_hash(target_name)}-{content_hash[:32]}{_SUFFIX}"
 
 
 def random_partial_name(target_name: str) -> str:
@@ -66,28 +70,31 @@ class PartialFile:
     """
 
     def __init__(self, target: Path, path: Path, descriptor: int) -> None:
-        self.target, self.path = target, path
+        self.target = target
+        self.path = path
         self._descriptor = descriptor
         self._hasher = blake3()
         self._hash_from_node = ""  # replaces `_hasher` if the node has written and hashed all data
         self._lock = threading.Lock()  # after a cancellation, a worker thread may still be writing
         self._aborted = False
-        self._locked = True
-        self.size = self._writeback_offset = 0
+        self._has_file_lock = True  # false if the file system does not support locks
+        self._writeback_offset = 0
+        self.size = 0
 
     @classmethod
-    def open(cls, target: Path, content: str) -> PartialFile:
-        """Open or create the temporary file for `target` and the content hash `content`.
+    def open(cls, target: Path, content_hash: str) -> PartialFile:
+        """Open or create the temporary file for `target` and the hexadecimal `content_hash`.
 
         Data from an interrupted download is kept, and `size` is its length.
         """
         with translate_write_errors(target):
-            path = target.with_name(partial_name(target.name, content))
+            path = target.with_name(partial_name(target.name, content_hash))
             opened = _open_locked(path)
-            if opened is None:
+            if opened is None:  # another download is using the file, or it is read-only
                 return cls.create(target)
-            partial = cls(target, path, opened[0])
-            partial._locked = opened[1]
+            descriptor, has_file_lock = opened
+            partial = cls(target, path, descriptor)
+            partial._has_file_lock = has_file_lock
             partial._hash_existing_data()
             return partial
 
@@ -106,8 +113,10 @@ class PartialFile:
             if self._descriptor < 0:
                 return
             self._hasher.update(data)
-            for part, zeros in split_zero_blocks(data, self.size):
-                if not (zeros and leave_hole(self._descriptor, self.size + len(part))):
+            for part, is_zeros in split_zero_blocks(data, self.size):
+                is_hole = is_zeros and leave_hole(self._descriptor, self.size + len(part))
+                if not is_hole:
+                    # Direct I/O writes as much as it can, without moving the file position. The rest is buffered.
                     if written := write_direct(self._descriptor, part, self.size):
                         os.lseek(self._descriptor, written, os.SEEK_CUR)
                     write_all(self._descriptor, part[written:])
@@ -119,8 +128,8 @@ class PartialFile:
         """The file descriptor, to pass to the node so that it appends the data itself."""
         return self._descriptor
 
-    def accept_written(self, size: int, content: str) -> None:
-        """Record that the node has written the first `size` bytes, and that they have the hexadecimal hash `content`.
+    def accept_written(self, size: int, content_hash: str) -> None:
+        """Record that the node has written the first `size` bytes, and that they have the hash `content_hash`.
 
         Raises IntegrityError if the file is shorter than that.
         """
@@ -130,7 +139,7 @@ class PartialFile:
             if os.fstat(self._descriptor).st_size < size:
                 raise self._too_short()
             self.size = size
-            self._hash_from_node = content
+            self._hash_from_node = content_hash
             self._start_writeback()
 
     def hash_appended(self, size: int) -> None:
@@ -138,7 +147,8 @@ class PartialFile:
 
         Raises IntegrityError if the file is shorter than that.
         """
-        block = memoryview(bytearray(min(CLIENT_BLOCK_BYTES, max(size - self.size, 1))))
+        block_bytes = min(CLIENT_BLOCK_BYTES, max(size - self.size, 1))
+        block = memoryview(bytearray(block_bytes))
         with self._lock, translate_write_errors(self.target):
             while self.size < size and self._descriptor >= 0:
                 count = os.readv(self._descriptor, [block[: size - self.size]])
@@ -168,15 +178,15 @@ class PartialFile:
             os.ftruncate(self._descriptor, 0)
             self._rewind()
 
-    def check(self, content: str) -> None:
-        """Raise IntegrityError unless the data has the hexadecimal hash `content`."""
-        if not self._locked:  # without a lock, another process may have written to the file
+    def check(self, content_hash: str) -> None:
+        """Raise IntegrityError unless the data has the hexadecimal hash `content_hash`."""
+        if not self._has_file_lock:  # without a lock, another process may have written to the file
             self._hash_existing_data()
-        found = self._hash_from_node or self._hasher.hexdigest()
-        if found != content:
+        actual = self._hash_from_node or self._hasher.hexdigest()
+        if actual != content_hash:
             raise IntegrityError(
-                f"{self.target}: the received data has the hash {found[:16]}…, expected {content[:16]}…; nothing was "
-                "written. Retrieve it again, and run 'dfs-core stat' on its key if the error repeats"
+                f"{self.target}: the received data has the hash {actual[:16]}…, expected {content_hash[:16]}…; "
+                "nothing was written. Retrieve it again, and run 'dfs-core stat' on its key if the error repeats"
             )
 
     def finish(
@@ -204,7 +214,8 @@ class PartialFile:
             else:
                 self.target = put(self.path)
             self._close()
-            (afterwards or Afterwards()).named(self.target)
+            afterwards = afterwards or Afterwards()
+            afterwards.named(self.target)
 
     def discard(self) -> None:
         """Close and delete the file."""
@@ -219,8 +230,8 @@ class PartialFile:
         """Close the file, keeping its data so that the download can be resumed. An empty file is deleted."""
         self._aborted = True
         with self._lock:
-            empty = self._descriptor >= 0 and os.fstat(self._descriptor).st_size == 0
-        if empty:
+            is_empty = self._descriptor >= 0 and os.fstat(self._descriptor).st_size == 0
+        if is_empty:
             self.discard()
         with self._lock:
             self._close()
@@ -259,14 +270,14 @@ def _lock(descriptor: int) -> bool:
 def _open_locked(path: Path) -> tuple[int, bool] | None:
     """Open and lock `path`, creating it if necessary. Return the descriptor and whether it is locked.
 
-    It is left unlocked if the file system does not support locks. Returns None if another process holds the lock, or
-    if the file cannot be written.
+    The file is left unlocked if the file system does not support locks. Returns None if another process holds the
+    lock, or if the file cannot be written.
     """
     while True:
         try:
             descriptor = disk.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         except PermissionError:
-            return None  # it may have its final, read-only mode already; `Afterwards` deletes it if it is unused
+            return None  # the file may have its final, read-only mode already; `Afterwards` deletes it if unused
         try:
             locked = _lock(descriptor)
         except BlockingIOError:
@@ -291,7 +302,8 @@ class Afterwards:
     def __init__(self, *, together: bool = False) -> None:
         """Create the helper. With `together`, directories are not fsynced until `settle` is called."""
         self._defer_fsync = together
-        self._unsynced: set[str] = set()
+        self._unsynced: set[str] = set()  # the directories that wait for `settle`
+        # The names of leftover temporary files, by directory and then by the hash of their target's name.
         self._leftovers: dict[str, dict[str, list[str]]] = {}
         self._lock = threading.Lock()
 
@@ -311,7 +323,8 @@ class Afterwards:
         """Fsync all directories in which files were created since the last call."""
         if len(self._unsynced) >= SYNCFS_FILES_MIN:
             folders = self._unsynced.copy()
-            with contextlib.suppress(OSError):  # the single calls below tell a fault from a file system without fsync
+            # If this fails, the loop below tries each directory, and tells a real fault from a lack of support.
+            with contextlib.suppress(OSError):
                 fsync_files([f"{folder}/{os.curdir}" for folder in folders], fsync_opener())
                 self._unsynced -= folders
         while self._unsynced:
@@ -329,10 +342,10 @@ class Afterwards:
 
     def _clear(self, folder: str, name: str) -> None:
         self.search(folder)
-        if left := self._leftovers[folder]:
-            for old in left.pop(_name_hash(name), ()):
+        if leftovers := self._leftovers[folder]:
+            for leftover in leftovers.pop(_name_hash(name), ()):
                 with contextlib.suppress(OSError):
-                    remove_unused_partial(Path(folder, old))
+                    remove_unused_partial(Path(folder, leftover))
 
 
 def _partial_files(folder: str) -> dict[str, list[str]]:
@@ -341,7 +354,8 @@ def _partial_files(folder: str) -> dict[str, list[str]]:
     with contextlib.suppress(OSError):
         for name, _ in disk.entries(folder):
             if name.startswith(".") and name.endswith(_SUFFIX):
-                found.setdefault(name[1:].partition("-")[0], []).append(name)
+                target_hash, _, _ = name.removeprefix(".").partition("-")
+                found.setdefault(target_hash, []).append(name)
     return found
 
 
@@ -351,7 +365,7 @@ def remove_unused_partial(path: Path) -> None:
         disk.unlink(path)
         return
     with contextlib.ExitStack() as stack:
-        # A download sets the final mode before the rename. Write access comes first, because NFS needs it for the lock.
+        # NFS needs write access for the lock, but the file may already have its final, read-only mode.
         for flags in (os.O_RDWR, disk.READ):
             with contextlib.suppress(PermissionError):
                 descriptor = disk.open(path, flags)
@@ -382,16 +396,18 @@ def _fsync_directory(folder: str) -> None:
 
 
 def fsync_opener() -> Callable[[Path | str], int]:
-    """Return a function that opens a path for an fsync. It keeps the current confinement in any thread."""
-    context, follow = contextvars.copy_context(), not disk.is_confined()
+    """Return a function that opens a path for an fsync, within the caller's `confined_to` even in another thread."""
+    context = contextvars.copy_context()
+    follow = not disk.is_confined()
     return lambda path: context.copy().run(disk.open, path, follow=follow)
 
 
 @contextlib.contextmanager
 def translate_write_errors(target: Path) -> Iterator[None]:
+    """Convert an OSError to FileUnusable for `target`."""
     try:
         yield
     except OSError as error:
-        missing = isinstance(error, FileNotFoundError) and not disk.lexists(target.parent)
-        text = "its directory does not exist; create it first" if missing else error.strerror or str(error)
+        lacks_directory = isinstance(error, FileNotFoundError) and not disk.lexists(target.parent)
+        text = "its directory does not exist; create it first" if lacks_directory else error.strerror or str(error)
         raise FileUnusable(str(target), text) from error

@@ -1,4 +1,14 @@
-"""Read and hash the content of an upload, and notice if its file changes meanwhile."""
+"""Read and hash the content of an upload, and notice if its file changes meanwhile.
+
+An upload takes its data from a `Source`: a `StreamSource` for an iterable of blocks, or a `FileSource` for a file. A
+source raises an error at the end of its data if that data is incomplete or has changed, so the upload is not committed.
+
+`open_file` opens a file and reads its first block. The rest is read in one of three ways, and each ends in `_check`:
+
+- `blocks` yields the data, which the client sends to the node.
+- `read_whole` reads a small file into memory, for a batch.
+- A node on the same machine reads from `descriptor`, and the client then calls `check_read`.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +33,11 @@ from dfs_core.errors import (
 from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB
 from dfs_core.model.history.file_version import stored_mode
 
-_UNSIZED_READS_MAX = 10_000
+_UNSIZED_READS_MAX = 10_000  # a file with a wrong `st_size` counts as endless after this many reads
 _HASH_SECTION_BYTES = 16 * CLIENT_BLOCK_BYTES  # hashed in one call of a thread, which cannot be cancelled
-_END_BYTES = 64 * KIB  # more than the zeros at the end of a tar archive, which look the same after an insertion
+# The last bytes of a file are hashed to tell an append from an insertion. They must be more than the zeros at the end
+# of a tar archive, which look the same after an insertion.
+_END_BYTES = 64 * KIB
 
 
 class Source(Protocol):
@@ -54,7 +66,9 @@ class StreamSource:
     """An upload source that reads from an async iterable of blocks. `size` is -1 if it is unknown."""
 
     def __init__(self, stream: AsyncIterable[bytes], *, size: int, mtime_ns: int, mode: int) -> None:
-        self.size, self.mtime_ns, self.mode = size, mtime_ns, mode
+        self.size = size
+        self.mtime_ns = mtime_ns
+        self.mode = mode
         self._stream = stream
 
     async def blocks(self) -> AsyncIterator[bytes]:
@@ -66,9 +80,9 @@ class StreamSource:
             raise FileChanged(f"the upload's stream ended after {sent} of {self.size} bytes; nothing was stored")
 
     async def close(self) -> None:
-        closing = getattr(self._stream, "aclose", None)
-        if closing is not None:
-            await closing()
+        close_stream = getattr(self._stream, "aclose", None)
+        if close_stream is not None:
+            await close_stream()
 
 
 class FileSource:
@@ -88,21 +102,24 @@ class FileSource:
     """
 
     def __init__(
-        self, path: Path | str, descriptor: int, file_stat: os.stat_result, first: bytes, *, began_ns: int
+        self, path: Path | str, descriptor: int, file_stat: os.stat_result, first_block: bytes, *, began_ns: int
     ) -> None:
-        """Wrap an open file. If `descriptor` is -1, `first` is the whole content. Does blocking I/O."""
-        self.size = file_stat.st_size if descriptor >= 0 else len(first)
+        """Wrap an open file. If `descriptor` is -1, `first_block` is the whole content. Does blocking I/O."""
+        self.size = file_stat.st_size if descriptor >= 0 else len(first_block)
         self.mtime_ns = mtime_of(file_stat)
         self.mode = stored_mode(file_stat.st_mode)
-        self.file_stat, self.began_ns = file_stat, began_ns
+        self.file_stat = file_stat
+        self.began_ns = began_ns
         self.touched = self.grown = False
-        self._path = path  # most small files never need a `Path`, which takes as long to build as the file to read
+        self._path = path  # may be a str, since building a `Path` takes as long as reading a small file
         self.similar_key = ""  # a stored file that can be the base of a delta if the upload's own key has none
         self._descriptor = descriptor
-        self.first_block = self._beginning = first
-        self._end_hash = _hash_end(descriptor, self.size) if self._open and self.size >= CLIENT_BLOCK_BYTES else None
-        self._earlier_hash: bytes | None = None  # from `hash_ahead`
-        self._on_hash: Callable[[str], None] = lambda content: None
+        self.first_block = first_block
+        self._first_block_for_rewind = first_block  # `blocks` clears `first_block`
+        is_large = self._is_open and self.size >= CLIENT_BLOCK_BYTES
+        self._end_hash = _hash_end(descriptor, self.size) if is_large else None
+        self._earlier_hash: bytes | None = None  # the result of `hash_ahead`, if that was called
+        self._on_hash: Callable[[str], None] = lambda content_hash: None
         self._running_hash: blake3 | None = None  # created lazily, since the hash is often not needed
         self._lock = threading.Lock()  # after a cancellation, a worker thread may still be reading
 
@@ -115,12 +132,13 @@ class FileSource:
         self._path = path
 
     async def blocks(self) -> AsyncIterator[bytes]:
-        if not self._open:  # `first_block` is the whole file, and has already been checked
+        if not self._is_open:  # `first_block` is the whole file, and has already been checked
             if self.first_block:
                 yield self.first_block
             return
         hasher = self._hasher()
-        block, self.first_block = self.first_block, b""
+        block = self.first_block
+        self.first_block = b""
         sent = len(block)
         while block:
             next_block = asyncio.ensure_future(asyncio.to_thread(self._read, sent, hasher))  # read ahead
@@ -148,7 +166,7 @@ class FileSource:
 
         Raises FileChanged if the file changed while it was read.
         """
-        if not self._open:
+        if not self._is_open:
             return
         parts = [self.first_block]
         done = len(self.first_block)
@@ -161,12 +179,12 @@ class FileSource:
     def read_at(self, offset: int, length: int) -> bytes:
         """Read a range of the file without affecting `blocks`. Does blocking I/O."""
         with self._lock, translate_read_errors(self._path):
-            if not self._open:
+            if not self._is_open:
                 return self.first_block[offset : offset + length]
             return os.pread(self._descriptor, min(length, self.size - offset), offset)
 
     async def hash_ahead(self) -> str:
-        """Return the file's BLAKE3 hash in hexadecimal, without affecting `blocks`. See also `check_read`."""
+        """Read the file ahead of the upload and return its BLAKE3 hash in hexadecimal, without affecting `blocks`."""
         hasher = blake3()
 
         def hash_section(start: int) -> None:
@@ -180,13 +198,14 @@ class FileSource:
 
     def rewind(self) -> None:
         """Make the next call of `blocks` start at the beginning, with the block that was read on opening."""
-        if self._open:
-            self.first_block, self._running_hash = self._beginning, None
+        if self._is_open:
+            self.first_block = self._first_block_for_rewind
+            self._running_hash = None
 
     def release(self) -> None:
         """Close the file. Idempotent."""
         with self._lock:
-            if self._open:
+            if self._is_open:
                 os.close(self._descriptor)
                 self._descriptor = -1
 
@@ -199,7 +218,7 @@ class FileSource:
 
         The call is made at once if the file has been read already, and otherwise in a worker thread. It may block.
         """
-        if self._open:
+        if self._is_open:
             self._on_hash = on_hash
         else:
             on_hash(self.content_hash())
@@ -218,41 +237,52 @@ class FileSource:
         """
         return self._descriptor
 
-    async def check_read(self, content: str) -> None:
+    async def check_read(self, content_hash: str) -> None:
         """Check that the file did not change while the node read it through a passed descriptor.
 
-        `content` is the BLAKE3 hash of the data that the node read. Raises FileChanged if the file now differs from it.
+        `content_hash` is the BLAKE3 hash of the data that the node read. Raises FileChanged if the file now differs.
         """
-        await asyncio.to_thread(self._finish, self.size, lambda: bytes.fromhex(content))
+        await asyncio.to_thread(self._finish, self.size, lambda: bytes.fromhex(content_hash))
 
     @property
-    def _open(self) -> bool:
+    def _is_open(self) -> bool:
         return self._descriptor >= 0
 
     def _read(self, offset: int, hasher: blake3 | None) -> bytes:
-        """Read and hash a block. Both are arguments, because a cancelled read may still run after `rewind`."""
+        """Read the block at `offset`, and add it to `hasher`.
+
+        The two are arguments and not attributes, because a cancelled read may still run after `rewind`.
+        """
         block = self.read_at(offset, CLIENT_BLOCK_BYTES)
         if hasher is not None:
             hasher.update(block)
         return block
 
-    def _finish(self, sent: int, content: Callable[[], bytes]) -> None:
-        self._check(sent, content)
-        self._on_hash(content().hex())
+    def _finish(self, bytes_read: int, digest: Callable[[], bytes]) -> None:
+        self._check(bytes_read, digest)
+        self._on_hash(digest().hex())
 
-    def _check(self, sent: int, content: Callable[[], bytes]) -> None:
+    def _check(self, bytes_read: int, digest: Callable[[], bytes]) -> None:
+        """Raise FileChanged unless the file still begins with the data that was read. Does blocking I/O.
+
+        `digest` returns the hash of that data. It is a function, because the hash is needed only for a modified file.
+        """
         with self._lock, translate_read_errors(self._path):
-            now = os.fstat(self._descriptor)
-            if sent != self.size or now.st_size < self.size:
+            current_stat = os.fstat(self._descriptor)
+            if bytes_read != self.size or current_stat.st_size < self.size:
                 raise file_changed_error(self.path)
-            if _stat_unchanged(self.file_stat, now):
+            if _stat_unchanged(self.file_stat, current_stat):
                 return
+            has_grown = current_stat.st_size > self.size
             # A file that was rewritten before the upload read it has not merely grown, and would be stored cut off.
-            if now.st_size > self.size and self._end_hash not in (None, _hash_end(self._descriptor, self.size)):
+            if has_grown and self._end_hash is not None and self._end_hash != _hash_end(self._descriptor, self.size):
                 raise file_changed_error(self.path)
-            if self._earlier_hash not in (None, content()) or _hash_beginning(self._descriptor, self.size) != content():
+            if self._earlier_hash is not None and self._earlier_hash != digest():
                 raise file_changed_error(self.path)
-            self.touched, self.grown = True, now.st_size > self.size
+            if _hash_beginning(self._descriptor, self.size) != digest():
+                raise file_changed_error(self.path)
+            self.touched = True
+            self.grown = has_grown
 
 
 def _stat_unchanged(before: os.stat_result, now: os.stat_result) -> bool:
@@ -262,10 +292,10 @@ def _stat_unchanged(before: os.stat_result, now: os.stat_result) -> bool:
 
 def _hash_beginning(descriptor: int, size: int) -> bytes:
     hasher = blake3()
-    at = 0
-    while block := os.pread(descriptor, min(CLIENT_BLOCK_BYTES, size - at), at):
+    offset = 0
+    while block := os.pread(descriptor, min(CLIENT_BLOCK_BYTES, size - offset), offset):
         hasher.update(block)
-        at += len(block)
+        offset += len(block)
     return hasher.digest()
 
 
@@ -324,7 +354,7 @@ async def open_file(path: Path) -> FileSource:
 
     Raises FileUnusable if it cannot be read or is not a regular file. A fifo or socket is rejected without blocking.
     """
-    with disk.confined_to():
+    with disk.confined_to():  # no confinement, because the user has named this path
         return await asyncio.to_thread(open_file_blocking, path)
 
 
@@ -340,7 +370,10 @@ def open_found_blocking(found: Found) -> FileSource:
 
 
 def open_file_blocking(path: Path | str, expected: os.stat_result | None = None) -> FileSource:
-    """Open a regular file for upload, like `open_file`; see `open_followed` for `expected`. Does blocking I/O."""
+    """Open a regular file for upload, like `open_file`. Does blocking I/O.
+
+    `expected` is an earlier stat result of the file. Within `confined_to`, a symlink must still lead to that file.
+    """
     began_ns = time.time_ns()
     with translate_read_errors(path):
         descriptor = open_followed(path, expected=expected)
@@ -362,14 +395,15 @@ def _read_beginning(path: Path | str, descriptor: int, began_ns: int) -> FileSou
     if not stat.S_ISREG(file_stat.st_mode):
         is_directory = stat.S_ISDIR(file_stat.st_mode)
         raise FileUnusable(str(path), "is a directory; store it with -r" if is_directory else "not a regular file")
-    length = min(file_stat.st_size, CLIENT_BLOCK_BYTES)
-    first = os.read(descriptor, length or CLIENT_BLOCK_BYTES)
-    if first and len(first) != length:
-        content = _read_rest(path, descriptor, first)
-        now = os.fstat(descriptor).st_size
-        if len(content) != now == file_stat.st_size:  # st_size is not the real length, as in /proc and /sys
+    expected_length = min(file_stat.st_size, CLIENT_BLOCK_BYTES)
+    block = os.read(descriptor, expected_length or CLIENT_BLOCK_BYTES)  # a file of size 0 may have content too
+    if block and len(block) != expected_length:
+        # Either the file is changing, which `_check` will notice, or st_size is not its length, as in /proc and /sys.
+        content = _read_rest(path, descriptor, block)
+        current_size = os.fstat(descriptor).st_size
+        if current_size == file_stat.st_size and current_size != len(content):
             return FileSource(path, -1, file_stat, content, began_ns=began_ns)
-    return FileSource(path, descriptor, file_stat, first[:length], began_ns=began_ns)
+    return FileSource(path, descriptor, file_stat, block[:expected_length], began_ns=began_ns)
 
 
 def _open_symlink(path: Path) -> FileSource:

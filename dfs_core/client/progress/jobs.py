@@ -1,7 +1,12 @@
 """Count the files and bytes of a job, and decide its outcome.
 
-The program that runs a job counts in a `RunningJob`. Its snapshots (`Job`) go to the progress bar, and through the node
-to dashboards (`job_reporter.py`). Both display them with `job_progress.py`, so their figures agree.
+A *job* is a set of transfers that the user has asked for at once, such as one command. The program that runs it keeps a
+`RunningJob`. For each file, it calls `started`, `moved`, and then `file_done` or `file_failed`. Finally it calls `end`.
+The job's snapshots (`Job`) go to the progress bar, and through the node to dashboards (`job_reporter.py`). Both display
+them with `job_progress.py`, so their figures agree.
+
+An interrupted job can be continued by a new attempt, whose progress must not fall back to zero. The files that the
+earlier attempt finished are therefore *carried* over: each counts as done until the new attempt reaches it again.
 """
 
 from __future__ import annotations
@@ -20,21 +25,27 @@ class RunningJob:
 
     def __init__(self, direction: str = "", name: str = "", place: str = "", *, syncs: bool = False) -> None:
         self.id = os.urandom(8).hex()
-        self.direction, self.name, self.place, self.syncs = direction, name, place, syncs
-        self.state, self.error, self.is_command = "active", "", False
-        self.files = self.size = -1
+        self.direction = direction  # "store" or "retrieve"
+        self.name = name  # the key or folder in the cluster
+        self.place = place  # the local path
+        self.syncs = syncs  # files may also travel in the other direction
+        self.state = "active"
+        self.error = ""
+        self.is_command = False
+        self.files = self.size = -1  # the totals, or -1 until they have been counted
         self.files_done = self.files_unchanged = self.files_failed = self.files_skipped = self.folders_failed = 0
-        self.bytes_done = self.bytes_complete = 0
+        self.bytes_done = 0  # includes the files in progress
+        self.bytes_complete = 0  # the size of the files that are done
         self.problems: list[JobProblem] = []
         self.is_shown = asyncio.Event()  # set once somebody can see the job, so that counting its total is worthwhile
         self.on_progress: Callable[[], None] = lambda: None
         self.on_end: Callable[[], None] = lambda: None
-        self.done: dict[str, int] | None = None  # the size of each file that is done, if the job can be continued
-        self.carried: set[str] = set()  # those of `done` that only an earlier attempt has reached
-        self._bytes_before = 0  # `bytes_done` of the earlier attempt
-        self._moved = 0  # falls behind `bytes_done` if bytes are sent again
-        self._in_progress: dict[str, None] = {}
-        self._last = ""
+        self.done: dict[str, int] | None = None  # the sizes of finished files by key, if the job can be continued
+        self.carried: set[str] = set()  # the keys in `done` that this attempt has not reached yet
+        self._earlier_bytes_done = 0  # `bytes_done` of the earlier attempt
+        self._bytes_moved = 0  # drops when a transfer restarts, whereas `bytes_done` waits until it has caught up
+        self._in_progress: dict[str, None] = {}  # a set of keys, in the order in which they were started
+        self._last_key = ""
         self._began = time.monotonic()
 
     @property
@@ -43,36 +54,40 @@ class RunningJob:
 
     @property
     def current(self) -> str:
-        """The file that has been in progress longest, or else the last: those of a batch are known when done."""
-        return next(iter(self._in_progress), self._last)
+        """The key of the file that has been in progress longest, or else of the file that was finished last."""
+        return next(iter(self._in_progress), self._last_key)
 
     def set_total(self, size: int, files: int) -> None:
-        self.size, self.files = size, files
+        self.size = size
+        self.files = files
 
     def add_to_total(self, size: int, files: int) -> None:
         self.set_total(max(self.size, 0) + size, max(self.files, 0) + files)
 
     def continue_from(self, done: Mapping[str, int], bytes_done: int = 0) -> None:
-        """Begin with the counts of an earlier attempt. Each file of `done` counts until this attempt has reached it."""
-        self.done, self.carried, self.files_done = dict(done), set(done), len(done)
-        self._moved = self.bytes_complete = sum(done.values())
-        self.bytes_done = self._bytes_before = max(bytes_done, self._moved)
+        """Begin with the counts of an earlier attempt. `done` has the sizes of its finished files by key."""
+        self.done = dict(done)
+        self.carried = set(done)
+        self.files_done = len(done)
+        self._bytes_moved = self.bytes_complete = sum(done.values())
+        self.bytes_done = self._earlier_bytes_done = max(bytes_done, self._bytes_moved)
 
     def carry(self, key: str) -> None:
-        """Count a file that an earlier attempt has stored without counting it. Its bytes count when it is reached."""
+        """Carry over a file that an earlier attempt stored but did not count. Its bytes count once it is reached."""
         if self.done is not None and key not in self.done:
             self.done[key] = 0
             self.carried.add(key)
             self.files_done += 1
 
-    def _uncarry(self, key: str) -> None:
+    def _drop_carried(self, key: str) -> None:
+        """Take a carried file out of the counts, so that it is not counted twice."""
         if self.done is not None and key in self.carried:
             self.carried.remove(key)
             size = self.done.pop(key)
             self.files_done -= 1
             self.bytes_complete -= size
-            self._moved -= size
-            self.bytes_done = max(self._bytes_before, self._moved)
+            self._bytes_moved -= size
+            self.bytes_done = max(self._earlier_bytes_done, self._bytes_moved)
 
     def started(self, key: str) -> None:
         self._in_progress[key] = None
@@ -83,39 +98,41 @@ class RunningJob:
 
     def moved(self, count: int) -> None:
         """Count `count` more bytes that were transferred, or did not have to be."""
-        self._moved += count
-        self.bytes_done = max(self.bytes_done, self._moved)
+        self._bytes_moved += count
+        self.bytes_done = max(self.bytes_done, self._bytes_moved)
         self.on_progress()
 
     def file_progress(self) -> Callable[[int], None]:
-        """Return a callback that takes the position in one file."""
-        before = 0
+        """Return the progress callback for one file. It takes the number of bytes transferred so far."""
+        previous_position = 0
 
         def advance(position: int) -> None:
-            nonlocal before
-            count, before = position - before, position
+            nonlocal previous_position
+            count = position - previous_position
+            previous_position = position
             self.moved(count)
 
         return advance
 
     def file_done(self, key: str, size: int, *, unchanged: bool = False) -> None:
-        self._uncarry(key)
+        self._drop_carried(key)
         if self.done is not None:
             self.done[key] = size
         self.files_done += 1
-        self.files_unchanged += unchanged
+        if unchanged:
+            self.files_unchanged += 1
         self.bytes_complete += size
         self._finish(key)
 
     def file_failed(self, name: str, why: Exception | str, key: str = "") -> None:
-        """Count a failed file. `name` is its path or key; give `key` too if it is a path."""
-        self._uncarry(key or name)
+        """Count a failed file. `name` is its path or key; if `name` is a path, give `key` too."""
+        self._drop_carried(key or name)
         self.files_failed += 1
         self.problems.append(JobProblem(name, plain_message(why)))
         self._finish(key or name)
 
     def folder_failed(self, path: str, why: str) -> None:
-        """Count a directory that could not be read. Its files are in no count, but the job cannot be done.
+        """Count a directory that could not be read. Its files are unknown and not counted, but the job will fail.
 
         `why` must name the directory.
         """
@@ -124,7 +141,7 @@ class RunningJob:
         self.error = self.error or why
 
     def file_skipped(self, name: str, why: str) -> None:
-        self._uncarry(name)
+        self._drop_carried(name)
         self.files_skipped += 1
         self.problems.append(JobProblem(name, why, skipped=True))
 
@@ -136,28 +153,33 @@ class RunningJob:
 
     def _finish(self, key: str) -> None:
         self.stopped(key)
-        self._last = key
+        self._last_key = key
         self.on_progress()
 
     def end(self, error: BaseException | str | None = None) -> None:
         """Decide the outcome. Without an `error`, the job must have reached all its files."""
         if error is None:
-            for key in [*self.carried]:  # no longer part of the job
-                self._uncarry(key)
-            if self.folders_failed:
-                self.error = f"{unread_text(self.folders_failed)}: {self.error}"
-            reached = self.files_done + self.files_failed
-            if self.size < 0 or self.files != reached:  # they were not counted, or have changed since
-                self.set_total(self.bytes_complete, reached)
-            self.state = "failed" if self.files_failed or self.folders_failed else "done"
-            self.bytes_done = self.bytes_complete
+            self._complete()
         elif isinstance(error, BrokenPipeError):  # the reader of the output wants no more, as `head` does
             self.state = "cancelled"
         elif isinstance(error, Exception | str):
-            self.state, self.error = "failed", plain_message(error)
-        else:
+            self.error = plain_message(error)
+            self.state = "failed"
+        else:  # CancelledError or KeyboardInterrupt
             self.state = "cancelled"
         self.on_end()
+
+    def _complete(self) -> None:
+        """Set the final counts and the state of a job that has reached all its files."""
+        for key in list(self.carried):  # this attempt has not met these files, so they are no longer part of the job
+            self._drop_carried(key)
+        if self.folders_failed:
+            self.error = f"{unread_text(self.folders_failed)}: {self.error}"
+        files_reached = self.files_done + self.files_failed
+        if self.size < 0 or self.files != files_reached:  # the totals were never counted, or are out of date
+            self.set_total(self.bytes_complete, files_reached)
+        self.state = "failed" if self.files_failed or self.folders_failed else "done"
+        self.bytes_done = self.bytes_complete
 
     def stop(self) -> None:
         """End a job that nobody has cancelled, because its program ends."""
@@ -170,6 +192,7 @@ class RunningJob:
         self.on_end()
 
     def snapshot(self, problems_max: int | None = PROBLEMS_MAX) -> Job:
+        """Return the current counts as a message, with the first `problems_max` problems, or with all for None."""
         return Job(
             id=self.id,
             direction=self.direction,
@@ -188,8 +211,8 @@ class RunningJob:
             current=_encodable(self.current),
             error=_encodable(self.error),
             problems=[
-                JobProblem(_encodable(one.name), _encodable(one.why), one.skipped)
-                for one in self.problems[:problems_max]
+                JobProblem(_encodable(problem.name), _encodable(problem.why), problem.skipped)
+                for problem in self.problems[:problems_max]
             ],
             elapsed_s=time.monotonic() - self._began,
             is_command=self.is_command,

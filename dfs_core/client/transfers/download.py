@@ -1,12 +1,16 @@
 """Download one file or symlink, either as a verified stream or to a local path.
 
-The node verifies the hash of every chunk. The client also verifies the BLAKE3 hash of the whole file against the hash
-recorded at upload; a local node that writes the whole file calculates it for the client.
-A byte range has no hash, so only its length is checked.
+`Retrieval` is one download request and its stream of bytes. Two things build on it:
 
-Unless the user allows others, a stored symlink is recreated only if it stays inside the target directory, even when it
-leads through other symlinks. Otherwise a program could later write through it to some other location.
-`dfs-core cat` shows the target of a symlink that was refused.
+- `retrieve_to` downloads to a path. It chooses the final name, and `_retrieve_file` opens a temporary file. `_receive`
+  fills that file, and `_finish` verifies and renames it. `_resume` continues a temporary file that has data already.
+- `PipeDownload` writes into a pipe or device, from which nothing can be taken back.
+
+The node verifies every chunk. The client also verifies the BLAKE3 hash of the whole file against the hash recorded at
+upload; a local node that writes the whole file calculates it for the client. A byte range has no hash, so only its
+length is checked.
+
+A remote node can send a file as a delta. It then leaves out the blocks that a local file, the *base*, has already.
 """
 
 from __future__ import annotations
@@ -15,8 +19,8 @@ import asyncio
 import contextlib
 import os
 import stat
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
-from itertools import cycle, takewhile
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from itertools import cycle
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, NamedTuple, Self
@@ -27,12 +31,11 @@ from blake3 import blake3
 from dfs_core.client.connections.connection import uses_deltas
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.download_destination import IfExists, Place
-from dfs_core.client.local_files.file_metadata import where_supported
-from dfs_core.client.local_files.partial_files import Afterwards, PartialFile, random_partial_name
+from dfs_core.client.local_files.partial_files import Afterwards, PartialFile
 from dfs_core.client.local_files.safe_renames import FinalName
 from dfs_core.client.local_files.sqlite_files import has_database_size, is_database
-from dfs_core.client.local_files.symlink_following import SYMLINK_DEPTH_MAX, mark_from_cluster
 from dfs_core.client.transfers.download_blocks import DownloadBlocks
+from dfs_core.client.transfers.download_symlinks import CreatedSymlink, make_symlink
 from dfs_core.client.transfers.download_target import Target, has_content, has_metadata, resolve_target
 from dfs_core.encoding.control_messages import FileFollows, FileMoved, KeyEntry, RetrieveFile
 from dfs_core.errors import (
@@ -57,177 +60,7 @@ if TYPE_CHECKING:
 
 
 SYMLINK_TARGET_BYTES_MAX = 4095  # the longest symlink target, which is the maximum length of a path
-
-
-class CreatedSymlink(NamedTuple):
-    """The result of creating a symlink at `path`. `existed` is true if an existing file or symlink was kept instead."""
-
-    path: Path
-    existed: bool = False
-    replaced: bool = False
-
-
-def escapes_root(root: str, path: str, text: str, planned: Mapping[str, str]) -> bool:
-    """Return whether a symlink at `path` with the target `text` would point outside the directory `root`.
-
-    `planned` maps the paths of symlinks that are about to be created to their targets; they are treated as existing.
-    `root` must be a real path, with no symlink between it and `path`. Also returns True if the target has `..` after a
-    component that does not exist, since it is unknown where that will lead later.
-    """
-    at, followed = os.path.dirname(path), 0
-    parts = _parts(text)
-    while parts:
-        part = parts.pop()
-        if part == "/" or (part == ".." and (at == root or not disk.is_dir(at))):
-            return True
-        if part == "..":
-            at = os.path.dirname(at)
-            continue
-        at_part = os.path.join(at, part)
-        link = planned[at_part] if at_part in planned else _read_symlink(at_part)
-        if not link:
-            at = at_part
-            continue
-        followed += 1
-        if followed > SYMLINK_DEPTH_MAX:
-            return ".." in parts  # a loop leads nowhere, but some programs resolve ".." lexically first
-        parts += _parts(link)
-    return False
-
-
-def may_lead_outside(root: str, path: str, text: str, planned: Mapping[str, str]) -> bool:
-    """Return whether a symlink points outside `root` (see `escapes_root`), or other symlinks could make it do so later.
-
-    That is possible if its target has `..` after a name, since that name can become a symlink.
-    """
-    steps = list(reversed(_parts(text)))
-    upward = len(list(takewhile(lambda part: part == "..", steps)))
-    above = Path(path).parent.relative_to(root).parts
-    if ".." in steps[upward:] or upward > len(above):
-        return True
-    # The directories above `path` need not exist yet, so the leading `..` are resolved by name.
-    start = os.path.join(root, *above[: len(above) - upward], os.path.basename(path))
-    return text.startswith("/") or escapes_root(root, start, "/".join(steps[upward:]), planned)
-
-
-def _parts(text: str) -> list[str]:
-    """Split a path into its components, in reverse order. The component "/" stands for the root."""
-    steps = [part for part in reversed(text.split("/")) if part not in ("", ".")]
-    return [*steps, "/"] if text.startswith("/") else steps
-
-
-def _read_symlink(path: str) -> str:
-    with contextlib.suppress(OSError):
-        return disk.readlink(path)
-    return ""
-
-
-def is_symlink_target(text: str) -> bool:
-    """Return whether a symlink can have the target `text`."""
-    return bool(text) and "\0" not in text
-
-
-@disk.batch()
-def make_symlink(
-    place: Place, text: str, *, mtime_ns: int, planned: Mapping[str, str] | None = None, outside_links: bool = False
-) -> CreatedSymlink:
-    """Create a symlink with the target `text`.
-
-    Unless `outside_links` is set, it must stay inside the root of `confined_disk`, or without a root inside its own
-    directory. Raises FileUnusable if it does not or the file system does not support symlinks, and FileThere if the
-    name is taken.
-    """
-    root, names = disk.split(place.path)
-    if text and _read_symlink(str(place.path)) == text:
-        return CreatedSymlink(place.path, existed=True)
-    if not is_symlink_target(text):
-        raise FileUnusable(str(place.path), f"is stored as a symlink, but {text!r} is not a path; it was not created")
-    if not outside_links and may_lead_outside(str(root), str(root.joinpath(*names)), text, planned or {}):
-        raise _escape_error(place.path, text, str(root))
-    try:
-        return _create_symlink(place, text, mtime_ns)
-    except OSError as error:
-        raise FileUnusable(
-            str(place.path), f"cannot create a symlink to {text!r}: {error.strerror or error}"
-        ) from error
-
-
-def _escape_error(path: Path, text: str, root: str) -> FileUnusable:
-    return FileUnusable(
-        str(path),
-        f"is a symlink to {text!r}, which leads out of {root} or could do so later; it was not created. To create such"
-        " symlinks, use 'dfs-core get -r --outside-links'",
-    )
-
-
-class PlannedSymlink(NamedTuple):
-    """A symlink to be created at `path` with the target `text`."""
-
-    path: Path
-    text: str
-    mtime_ns: int
-    replaces: os.stat_result | None = None  # see `Place`
-
-
-def make_symlinks(
-    folder: Path, links: Sequence[PlannedSymlink], if_exists: IfExists, *, outside_links: bool = False
-) -> list[CreatedSymlink | FileUnusable]:
-    """Create symlinks under `folder` as `make_symlink` does. Return the result or error of each."""
-    root = os.path.realpath(folder)
-    places = [Path(root, link.path.relative_to(folder)) for link in links]
-    planned = {str(place): link.text for place, link in zip(places, links, strict=True)}
-    results: list[CreatedSymlink | FileUnusable] = []
-    with disk.confined_to(folder):
-        for path, text, mtime_ns, replaces in links:
-            try:
-                place = Place(path, if_exists, replaces)
-                results.append(
-                    make_symlink(place, text, mtime_ns=mtime_ns, planned=planned, outside_links=outside_links)
-                )
-            except FileUnusable as error:
-                results.append(error)
-        # Deleting one symlink may change where another one points.
-        while not outside_links and _delete_escaping(root, places, links, results):
-            pass
-    return results
-
-
-def _delete_escaping(
-    root: str, places: Sequence[Path], links: Sequence[PlannedSymlink], results: list[CreatedSymlink | FileUnusable]
-) -> bool:
-    """Delete the newly created symlinks that point outside `root`, and return whether there were any.
-
-    This is checked after all symlinks exist, because one may lead through another. Their `results` become errors.
-    """
-    before = list(results)
-    for index, (place, link, made) in enumerate(zip(places, links, before, strict=True)):
-        if isinstance(made, CreatedSymlink) and not made.existed:
-            path = place.with_name(made.path.name)
-            if escapes_root(root, str(path), link.text, {}):
-                with contextlib.suppress(FileNotFoundError):
-                    disk.unlink(path)
-                results[index] = _escape_error(link.path, link.text, root)
-    return results != before
-
-
-def _create_symlink(place: Place, text: str, mtime_ns: int) -> CreatedSymlink:
-    """Create a symlink under a temporary name and rename it, so that it never has its name without its mark."""
-    new = place.path.with_name(random_partial_name(place.path.name))
-    try:
-        final_name = FinalName.choose(place.path, place)
-        disk.symlink(text, new)
-        with where_supported():
-            mark_from_cluster(new, mtime_ns)
-        return CreatedSymlink(final_name.put(new), replaced=final_name.replaced)
-    except FileThere:
-        if place.if_exists is IfExists.SKIP:
-            return CreatedSymlink(place.path, existed=True)
-        raise FileThere(str(place.path), "it differs from the stored symlink") from None
-    finally:
-        if disk.is_link(new):
-            disk.unlink(new)
-
-
+_INLINE_HASH_BYTES_MAX = 64 * 1024  # up to this size, hashing inline is faster than handing the block to a thread
 _HASH_PREFIX = "b3:"
 _HASH_DIGITS = 64
 
@@ -258,16 +91,13 @@ def request_for(name: str, *, version: int = 0, start: int = 0, end: int = -1) -
     if not isinstance(name, str):
         raise TypeError(f"the key must be a str, not {name!r}")
     digits = name.removeprefix(_HASH_PREFIX)
-    if digits != name and len(digits) == _HASH_DIGITS and all(digit in "0123456789abcdef" for digit in digits.lower()):
+    if name.startswith(_HASH_PREFIX) and len(digits) == _HASH_DIGITS and set(digits.lower()) <= set("0123456789abcdef"):
         return RetrieveFile(hash=digits.lower(), start=start, end=end)
     return RetrieveFile(key=name, version=version, start=start, end=end)
 
 
-SHORT_BYTES = 64 * 1024  # up to this size, hashing inline is faster than handing the block to a thread
-
-
 async def open_stream(exchange: Exchange, *, delta: bool, base: LocalBase | None = None) -> Exchange | DeltaDecoder:
-    """Return the object from which a download's bytes are read. `delta` is the field of its request."""
+    """Return the object from which a download's bytes are read. `delta` says whether a delta was requested."""
     if not delta:
         return exchange
     from dfs_core.client.transfers.delta_download import open_decoder  # imported late: local clients do not need zstd
@@ -306,10 +136,12 @@ class Retrieval:
         """
         if uses_deltas(link):
             request = msgspec.structs.replace(request, delta=True, base_size=base.size if base else 0)
-        self._link, self._request, self.base = link, request, base
+        self._link = link
+        self._request = request
+        self.base = base
         self._stream: Exchange | DeltaDecoder | None = None
         self._exchange: Exchange | None = None
-        self._remaining = 0
+        self._remaining = 0  # the announced bytes that have not arrived yet
         self._unread = memoryview(b"")  # the part of `content` that has not been read yet
         self._node_waiting = False  # the node is waiting for the client to choose between a passed file and the stream
 
@@ -321,8 +153,11 @@ class Retrieval:
         except BaseException:
             await self.stop()
             raise
-        self.entry, self.stale, self._node_waiting = reply.entry, reply.stale, reply.waits
-        self.start, self.length = reply.start, reply.length
+        self.entry = reply.entry
+        self.stale = reply.stale
+        self.start = reply.start
+        self.length = reply.length
+        self._node_waiting = reply.waits
         self._remaining = reply.length
         if reply.content:
             self._remaining -= len(reply.content)
@@ -349,19 +184,19 @@ class Retrieval:
         assert self._exchange is not None
         if self._unread:
             size = min(len(buffer), len(self._unread))
-            buffer[:size], self._unread = self._unread[:size], self._unread[size:]
+            buffer[:size] = self._unread[:size]
+            self._unread = self._unread[size:]
             return size
         if self._node_waiting:
             self._node_waiting = False
-            await self._exchange.finish()
+            await self._exchange.finish()  # no file is passed, so the node sends the stream
         self._stream = self._stream or await open_stream(self._exchange, delta=self._request.delta, base=self.base)
         self._exchange.widen_window(2 * len(buffer))
         size = await self._stream.read_into(buffer)
         self._remaining -= size
-        if self._remaining < 0 or (size < len(buffer) and self._remaining):
-            raise RemoteProtocolError(
-                f"malformed reply: the node announced {self.length} bytes and sent {self.length - self._remaining}"
-            )
+        has_ended = size < len(buffer)
+        if self._remaining < 0 or (has_ended and self._remaining):
+            raise self._wrong_length_error()
         return size
 
     async def append_to(self, partial: PartialFile, progress: Progress | None) -> bool:
@@ -379,11 +214,11 @@ class Retrieval:
             self._node_waiting = False
             end = partial.size + self.length
             await self._exchange.send(token + partial.size.to_bytes(OFFSET_BYTES), last=True)
-            while isinstance(moved := await self._exchange.interim(), FileMoved):
-                if moved.hash:
-                    await asyncio.to_thread(partial.accept_written, moved.done, moved.hash)
+            while isinstance(report := await self._exchange.interim(), FileMoved):
+                if report.hash:  # the node has hashed the data, so the client need not read it back
+                    await asyncio.to_thread(partial.accept_written, report.done, report.hash)
                 else:
-                    await asyncio.to_thread(partial.hash_appended, min(moved.done, end))
+                    await asyncio.to_thread(partial.hash_appended, min(report.done, end))
                 if progress is not None:
                     progress(partial.size)
         if partial.size != end:
@@ -407,7 +242,8 @@ class Retrieval:
         buffer = bytearray(min(CLIENT_BLOCK_BYTES, max(self.length, 1)))
         while size := await self.read_into(memoryview(buffer)):
             block = bytes(memoryview(buffer)[:size])
-            if hasher is not None and (hashing := _hash(hasher, block)) is not None:
+            hashing = None if hasher is None else _start_hashing(hasher, block)
+            if hashing is not None:
                 await hashing
             yield block
         if hasher is not None:
@@ -425,22 +261,25 @@ class Retrieval:
             return
         hasher = blake3() if self.whole else None
         buffers = _reused_buffers(lambda: min(block_bytes(), max(self.length, 1)))
-        arriving, held = next(buffers), memoryview(b"")
+        # While one block arrives, the block before it is hashed, and the one before that is with the caller.
+        arriving = next(buffers)
+        previous_block = memoryview(b"")
         reading = asyncio.ensure_future(self.read_into(arriving))
         try:
             while size := await reading:
-                block, arriving = arriving[:size], next(buffers)
+                block = arriving[:size]
+                arriving = next(buffers)
                 reading = asyncio.ensure_future(self.read_into(arriving))
-                hashing = None if hasher is None else _hash(hasher, block)
-                if held:
-                    yield held
+                hashing = None if hasher is None else _start_hashing(hasher, block)
+                if previous_block:
+                    yield previous_block
                 if hashing is not None:
                     await hashing
-                held = block
+                previous_block = block
             if hasher is not None:
                 check_received(self.entry, hasher.hexdigest())
-            if held:
-                yield held
+            if previous_block:
+                yield previous_block
         finally:
             reading.cancel()
             await asyncio.gather(reading, return_exceptions=True)
@@ -451,16 +290,18 @@ class Retrieval:
         Raises RemoteProtocolError if its length is wrong, and IntegrityError if a whole file has the wrong hash.
         """
         if self._remaining:
-            raise RemoteProtocolError(
-                f"malformed reply: the node announced {self.length} bytes and sent {self.length - self._remaining}"
-            )
+            raise self._wrong_length_error()
         if self.whole:
             check_received(self.entry, hasher.hexdigest())
 
+    def _wrong_length_error(self) -> RemoteProtocolError:
+        received = self.length - self._remaining
+        return RemoteProtocolError(f"malformed reply: the node announced {self.length} bytes and sent {received}")
 
-def _hash(hasher: blake3, block: bytes | memoryview) -> asyncio.Future[blake3] | None:
+
+def _start_hashing(hasher: blake3, block: bytes | memoryview) -> asyncio.Future[blake3] | None:
     """Add `block` to the hash. A large block is hashed in a thread, and the caller must await the returned future."""
-    if len(block) <= SHORT_BYTES:
+    if len(block) <= _INLINE_HASH_BYTES_MAX:
         hasher.update(block)
         return None
     return asyncio.get_running_loop().run_in_executor(None, hasher.update, block)
@@ -503,27 +344,29 @@ async def retrieve_to(
     """
     follow = follow and place.if_exists is IfExists.REPLACE
     afterwards = afterwards or Afterwards()
-    whole = request.start == 0 and request.end == -1
-    wanted = msgspec.structs.replace(request, lends=can_pass_file(link), hashes=True)
-    base_path = (place.similar or place.path) if whole and uses_deltas(link) else None
-    async with _local_base(base_path, follow) as base, Retrieval(link, wanted, base=base) as retrieval:
+    is_whole = request.start == 0 and request.end == -1
+    # Offer to pass the temporary file to a local node, which then writes and hashes the data itself.
+    file_request = msgspec.structs.replace(request, lends=can_pass_file(link), hashes=True)
+    base_path = (place.similar or place.path) if is_whole and uses_deltas(link) else None
+    async with _local_base(base_path, follow) as base, Retrieval(link, file_request, base=base) as retrieval:
         is_link = request.key and stat.S_ISLNK(retrieval.entry.mode)  # a request by hash always returns the content
-        if whole and is_link and await asyncio.to_thread(_may_create_symlink, place.path):
+        if is_whole and is_link and await asyncio.to_thread(_may_create_symlink, place.path):
             return await _retrieve_symlink(retrieval, place)
-        (target, special), final_name = await asyncio.to_thread(_choose_target, place, follow, afterwards)
+        target, final_name = await asyncio.to_thread(_choose_target, place, follow, afterwards)
         if final_name is not None:
             with contextlib.suppress(FileThere):  # the file appeared during the download
-                if whole:
-                    return await _retrieve_file(link, wanted, retrieval, final_name, progress)
+                if is_whole:
+                    return await _retrieve_file(link, file_request, retrieval, final_name, progress)
                 return await _retrieve_range(retrieval, final_name, progress)
         await retrieval.stop()
-    if special:
-        return await retrieve_special(request, target, progress, resume)
+    # Nothing was written, because the target is a device or fifo, or a file that must be kept.
+    if target.special:
+        return await _retrieve_special(request, target.path, progress, resume)
     if place.if_exists is IfExists.SKIP:
-        return Retrieved(retrieval.entry, target, 0, 0, retrieval.stale, skipped=True)
-    if not whole:
-        raise FileThere(str(target))
-    return await existing_file_result(retrieval.entry, target, stale=retrieval.stale, afterwards=afterwards)
+        return Retrieved(retrieval.entry, target.path, length=0, resumed=0, stale=retrieval.stale, skipped=True)
+    if not is_whole:
+        raise FileThere(str(target.path))
+    return await existing_file_result(retrieval.entry, target.path, stale=retrieval.stale, afterwards=afterwards)
 
 
 @contextlib.asynccontextmanager
@@ -559,7 +402,7 @@ async def existing_file_result(entry: KeyEntry, target: Path, *, stale: bool, af
         raise FileThere(str(target), "it differs from the stored file")
     await asyncio.to_thread(afterwards.clear, target)
     differs = not await asyncio.to_thread(has_metadata, target, entry)
-    return Retrieved(entry, target, 0, 0, stale, skipped=True, differs=differs)
+    return Retrieved(entry, target, length=0, resumed=0, stale=stale, skipped=True, differs=differs)
 
 
 def _may_create_symlink(path: Path) -> bool:
@@ -577,15 +420,15 @@ def _may_create_symlink(path: Path) -> bool:
 async def _retrieve_symlink(retrieval: Retrieval, place: Place) -> Retrieved:
     """Download and create a single symlink, which must not point outside its own directory."""
     text = await read_symlink_target(retrieval)
-    entry, stale = retrieval.entry, retrieval.stale
-    made = await asyncio.to_thread(make_symlink, place, text, mtime_ns=entry.mtime_ns)
-    return symlink_result(entry, made, stale=stale)
+    symlink = await asyncio.to_thread(make_symlink, place, text, mtime_ns=retrieval.entry.mtime_ns)
+    return symlink_result(retrieval.entry, symlink, stale=retrieval.stale)
 
 
-def symlink_result(entry: KeyEntry, made: CreatedSymlink, *, stale: bool) -> Retrieved:
+def symlink_result(entry: KeyEntry, symlink: CreatedSymlink, *, stale: bool) -> Retrieved:
     """Return the download result for a symlink that was created or already existed."""
+    length = 0 if symlink.existed else entry.size
     return Retrieved(
-        entry, made.path, 0 if made.existed else entry.size, 0, stale, skipped=made.existed, replaced=made.replaced
+        entry, symlink.path, length, resumed=0, stale=stale, skipped=symlink.existed, replaced=symlink.replaced
     )
 
 
@@ -603,20 +446,25 @@ async def _retrieve_file(
     final_name: FinalName,
     progress: Progress | None,
 ) -> Retrieved:
+    """Download a whole file through its temporary file, which may have data from an interrupted download."""
     entry = retrieval.entry
     if not entry.hash:
         raise RemoteProtocolError("malformed reply: the node did not send the file's hash")
     partial = await asyncio.to_thread(PartialFile.open, final_name.path, entry.hash)
     try:
-        if not 0 < partial.size <= entry.size:
-            if partial.size:
-                await asyncio.to_thread(partial.restart)
-            await _receive(retrieval, partial, progress)
-            with contextlib.suppress(IntegrityError) if retrieval.base else contextlib.nullcontext():
-                return await _finish(partial, final_name, entry, resumed=0, stale=retrieval.stale)
-            return await _restart(link, request, partial, final_name, entry, progress)  # the base has changed
-        await retrieval.stop()  # otherwise the node would read ahead for both requests
-        return await _resume(link, request, partial, final_name, entry, progress, retrieval.base)
+        if 0 < partial.size <= entry.size:
+            await retrieval.stop()  # `_resume` sends a new request, and the node would read ahead for both
+            return await _resume(link, request, partial, final_name, entry, progress, retrieval.base)
+        if partial.size > entry.size:
+            await asyncio.to_thread(partial.restart)
+        await _receive(retrieval, partial, progress)
+        try:
+            return await _finish(partial, final_name, entry, resumed=0, stale=retrieval.stale)
+        except IntegrityError:
+            if not retrieval.base:
+                raise
+        # The base of the delta has changed during the download.
+        return await _restart(link, request, partial, final_name, entry, progress)
     except (IntegrityError, FileThere):
         partial.discard()
         raise
@@ -684,11 +532,12 @@ async def _finish(
         if final_name.replaces is None and has_database_size(entry.size) and is_database(partial.path):
             from dfs_core.client.units.sqlite.journals import database_putter  # other files need no SQLite
 
-            put = database_putter(final_name)
+            put = database_putter(final_name)  # the journals of a replaced database must not stay beside the new one
         try:
             partial.finish(mode=mode, mtime_ns=entry.mtime_ns, put=put, afterwards=final_name.afterwards)
         except FileUnusable:
-            if final_name.replaces is None:  # a sync tries again by itself, and then needs no second download
+            # A sync sets `replaces` and tries again by itself, so the kept file saves it a second download.
+            if final_name.replaces is None:
                 partial.discard()
             raise
 
@@ -711,7 +560,9 @@ async def _retrieve_range(retrieval: Retrieval, final_name: FinalName, progress:
         )
     finally:
         partial.discard()
-    return Retrieved(entry, partial.target, retrieval.length, 0, retrieval.stale, replaced=final_name.replaced)
+    return Retrieved(
+        entry, partial.target, retrieval.length, resumed=0, stale=retrieval.stale, replaced=final_name.replaced
+    )
 
 
 async def _receive(retrieval: Retrieval, partial: PartialFile, progress: Progress | None) -> None:
@@ -755,16 +606,19 @@ class PipeDownload:
 
     def __init__(self, request: RetrieveFile, write: Callable[[memoryview], int], progress: Progress | None) -> None:
         self.done = 0  # bytes written so far
-        self._request, self._write, self._progress = request, write, progress
+        self._request = request
+        self._write = write
+        self._progress = progress
         self._hasher = blake3()
-        self._first: Retrieval | None = None
+        self._first: Retrieval | None = None  # the first attempt, which has fixed the version and the range
 
     async def run(self, link: Link) -> Retrieved:
         """Download and write all data that earlier runs have not written yet."""
         first = self._first
         if first is None or self.done < first.length:
             async with Retrieval(link, self._remaining_request()) as retrieval:
-                first = self._first = first or retrieval
+                if first is None:
+                    first = self._first = retrieval
                 buffer = memoryview(bytearray(min(CLIENT_BLOCK_BYTES, max(retrieval.length, 1))))
                 while size := await retrieval.read_into(buffer):
                     await asyncio.to_thread(self._write_block, buffer[:size])
@@ -772,7 +626,7 @@ class PipeDownload:
                         self._progress(self.done)
         if first.whole:
             check_received(first.entry, self._hasher.hexdigest())
-        return Retrieved(first.entry, Path("-"), self.done, 0, first.stale)
+        return Retrieved(first.entry, Path("-"), self.done, resumed=0, stale=first.stale)
 
     def _remaining_request(self) -> RetrieveFile:
         first = self._first
@@ -789,7 +643,7 @@ class PipeDownload:
             block = block[written:]
 
 
-async def retrieve_special(
+async def _retrieve_special(
     request: RetrieveFile, path: Path, progress: Progress | None, resume: ReconnectingRunner
 ) -> Retrieved:
     """Download a file or range into the device or fifo at `path`."""
@@ -800,13 +654,14 @@ async def retrieve_special(
     except OSError as error:
         raise FileUnusable(str(path), error.strerror or str(error)) from error
     with file:
-        delivery = PipeDownload(request, file.write, progress)
+        pipe_download = PipeDownload(request, file.write, progress)
         try:
-            return (await resume(delivery.run))._replace(path=path)
+            result = await resume(pipe_download.run)
+            return result._replace(path=path)
         except (NodeNotRunning, PeerUnreachable, PeerTimeout) as error:
-            if not delivery.done:
+            if not pipe_download.done:
                 raise
             # Blame the path, not the node: callers retry errors of the node, and would write the beginning twice.
             raise PeerUnreachable(
-                str(path), f"the download stopped after the first {delivery.done:,} bytes ({error})"
+                str(path), f"the download stopped after the first {pipe_download.done:,} bytes ({error})"
             ) from error

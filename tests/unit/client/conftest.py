@@ -12,7 +12,7 @@ import pytest_asyncio
 from dfs_core.client import Client, IfExists, Root, retrieve_folder, store_roots
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.plan import ignore_file_saves
-from dfs_core.client.folders.store import leaving_base
+from dfs_core.client.folders.store import recording_directories
 from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR, Walked, needs_entry, walk
 from dfs_core.encoding.control_messages import FileFollows, SmallFile
 from dfs_core.model.history.file_version import stored_mode
@@ -113,7 +113,7 @@ async def retrieve_all(world, folder, if_exists=IfExists.FAIL):
 async def store_singly(world, folder, *, leaves_base=False):
     """Store each changed file by itself and remove nothing, like `store -r` up to 0.10.0."""
     stored = {entry.key: entry.mtime_ns async for entry in world.client.keys(world.key("k/"))}
-    async with leaving_base(world.client, Watcher(), [str(folder)] * leaves_base) as watcher:
+    async with recording_directories(world.client, Watcher(), [str(folder)] * leaves_base) as watcher:
         for found in walk(Root(str(folder), world.key("k"), folder=True), Walked(folders=True)):
             is_file, facts = not is_folder_key(found.key), found.facts
             if stored.get(found.key) != facts.st_mtime_ns if is_file else needs_entry(found):

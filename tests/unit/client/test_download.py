@@ -18,7 +18,8 @@ from hypothesis import strategies as st
 from dfs_core.client import FileThere, FileUnusable, IfExists, IntegrityError, PeerUnreachable
 from dfs_core.client.connections import connection
 from dfs_core.client.local_files.partial_files import partial_name
-from dfs_core.client.transfers.download import CreatedSymlink, PlannedSymlink, escapes_root, make_symlinks, request_for
+from dfs_core.client.transfers.download import request_for
+from dfs_core.client.transfers.download_symlinks import CreatedSymlink, PlannedSymlink, escapes_root, make_symlinks
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB
 from dfs_core.transport.exchange import Exchange

@@ -1,13 +1,16 @@
-"""Let the removals of a sync precede its uploads where a quota would refuse these.
+"""Let a sync remove keys before its uploads, if a folder's quota would otherwise refuse the uploads.
 
-Removals usually come last, because a deleted file may live on, renamed and edited, in a new one. In a full folder, each
-would then wait for the other. The executor therefore calls `QuotaRoom` twice:
+Removals usually come last, because a deleted file may have been renamed and edited, and its content must not be missing
+from the cluster meanwhile. The old file is then called the *predecessor* of the new one (`plan.predecessors`). In a
+full folder, however, the removals would wait for the uploads, and the uploads for the room that the removals free. The
+executor therefore calls `QuotaRoom` twice:
 
-1. Before the uploads, it predicts which of them will not fit even after the removals. It holds the removals of their
-   predecessors (`plan.predecessors`), and carries out all others. The history keeps those files.
-2. After the uploads, it releases the held removals whose new files were stored after all, and reports the rest.
+1. Before the uploads, `remove_early` predicts which uploads will not fit even after the removals. It holds back the
+   removals of their predecessors, and carries out all other removals. The history still keeps the removed files.
+2. After the uploads, `release_removals` releases each held removal whose new file was stored after all, and reports
+   the rest.
 
-A git repository keeps its own order, in which it is valid at every moment.
+The files of a git repository are never removed early, because their order keeps the repository valid at every moment.
 """
 
 from __future__ import annotations
@@ -32,90 +35,99 @@ OverQuota = dict[str, tuple[Step, QuotaExceeded]]  # uploads by key, each with i
 
 
 class QuotaRoom:
-    """Orders the removals and uploads of one wave of a pass."""
+    """Orders the removals and uploads of one group of sync steps."""
 
-    def __init__(self, run: Execution) -> None:
-        self._run = run
+    def __init__(self, execution: Execution) -> None:
+        self._execution = execution
         self.expected_refusals: OverQuota = {}  # only a prediction, since the node admits some files beyond a quota
         self._held_removals: list[Step] = []
 
     async def remove_early(self, steps: list[Step], waiting_uploads: Iterable[Step] = ()) -> list[Step]:
         """Carry out the removals that need not wait, if a quota would refuse uploads. Return the remaining steps.
 
-        `waiting_uploads` are those that a continuous sync leaves to a later pass.
+        `waiting_uploads` are the uploads that a continuous sync has postponed. They need room too.
         """
-        run = self._run
+        execution = self._execution
         removals = [step for step in steps if step.action is SyncAction.REMOVE and not step.repository]
         uploads = [step for step in steps if step.action is SyncAction.STORE]
         uploads += waiting_uploads
-        if not removals or not uploads or run.report.postpones_removals:
+        if not removals or not uploads or execution.report.postpones_removals:
             return steps
-        quotas = await quotas_by_folder(run.client)
+        quotas = await quotas_by_folder(execution.client)
         if not quotas or _all_fit(quotas, uploads):
             return steps
         predecessors = find_predecessors(uploads, removals)
         self.expected_refusals = _predict_refusals(quotas, uploads, removals, predecessors)
-        if not self.expected_refusals and not any(step.action is SyncAction.STORE for step in steps):
-            return steps  # only a later pass needs the room, so the scheduler may still delay a removal
+        has_uploads_now = any(step.action is SyncAction.STORE for step in steps)
+        if not self.expected_refusals and not has_uploads_now:
+            return steps  # only postponed uploads need the room, so the removals may still be postponed too
         held = [removal for key, removal in predecessors.items() if key in self.expected_refusals]
         self._held_removals = _with_folder_entries(held, removals)
-        await remove_keys(run, _without(removals, self._held_removals))
-        run.refusals.quotas.clear()  # their use is outdated now
+        await remove_keys(execution, _without(removals, self._held_removals))
+        execution.refusals.quotas.clear()  # earlier refusals no longer show how full the folders are
         return _without(steps, removals)
 
     def release_removals(self, removals: list[Step], refused: OverQuota) -> list[Step]:
-        """Return those of `removals` and of the held ones that may follow the uploads, and report the others."""
-        run = self._run
+        """Return the removals that may be carried out after the uploads, out of `removals` and the held ones.
+
+        `refused` has the uploads that a quota has refused. The predecessor of a file that was not stored stays in the
+        cluster, and is reported.
+        """
+        execution = self._execution
         removals = [*removals, *self._held_removals]
-        stored = run.recorder.transferred() if self.expected_refusals else set()
-        unstored = {key: one for key, one in self.expected_refusals.items() if key not in stored}
-        unstored |= refused
-        if not unstored:
+        stored_keys = execution.recorder.transferred() if self.expected_refusals else set()
+        not_stored = {key: expected for key, expected in self.expected_refusals.items() if key not in stored_keys}
+        not_stored |= refused
+        if not not_stored:
             return removals
-        uploads = [upload for upload, _ in unstored.values()]
-        predecessors = find_predecessors(uploads, (step for step in removals if not is_tidied_up(run.seen, step)))
+        uploads = [upload for upload, _ in not_stored.values()]
+        # A file that git has deleted by itself was not renamed, so it is nobody's predecessor.
+        candidates = (step for step in removals if not is_tidied_up(execution.seen, step))
+        predecessors = find_predecessors(uploads, candidates)
         for key, removal in sorted(predecessors.items()):
-            _, refusal = unstored[key]
-            report_old_name(run, removal, key, refusal)
-        return _without(removals, _with_folder_entries(list(predecessors.values()), removals))
+            _, refusal = not_stored[key]
+            report_old_name(execution, removal, key, refusal)
+        still_held = _with_folder_entries(list(predecessors.values()), removals)
+        return _without(removals, still_held)
 
 
 def _all_fit(quotas: Quotas, uploads: Iterable[Step]) -> bool:
     growth = Growth(quotas)
     for upload in uploads:
-        growth.add(upload.pair.key, _growth(upload))
+        growth.add(upload.pair.key, _added_bytes(upload))
     return growth.refusal() is None
 
 
 def _predict_refusals(
     quotas: Quotas, uploads: Sequence[Step], removals: Sequence[Step], predecessors: Predecessors
 ) -> OverQuota:
-    """Return the uploads that do not fit, if all `removals` come first except those of their own predecessors.
+    """Return the uploads that will not fit although `removals` come first. A refused upload keeps its predecessor.
 
-    The prediction starts with every step carried out. While a folder is above its quota, it then takes back the upload
-    that has added the most, together with the removal of its predecessor.
+    The prediction starts as if every step had been carried out. It then takes back each upload that does not fit beside
+    the others, the largest first, together with the removal of that upload's predecessor.
     """
     total = Growth(quotas)
     for removal in removals:
         total.add(removal.pair.key, -removal.size)
     for upload in uploads:
-        total.add(upload.pair.key, _growth(upload))
+        total.add(upload.pair.key, _added_bytes(upload))
 
-    def net_growth(upload: Step) -> int:
+    def net_added_bytes(upload: Step) -> int:
         predecessor = predecessors.get(upload.pair.key)
-        return _growth(upload) - (predecessor.size if predecessor else 0)
+        return _added_bytes(upload) - (predecessor.size if predecessor else 0)
 
     refusals: OverQuota = {}
-    accepted = sorted(uploads, key=net_growth)
+    accepted = sorted(uploads, key=net_added_bytes)
     while True:
         for upload in reversed(accepted):
             key = upload.pair.key
-            total.add(key, -_growth(upload))
-            own = Growth(quotas)
-            own.add(key, _growth(upload))
-            refusal = own.refusal(total.by_folder)
+            size = _added_bytes(upload)
+            total.add(key, -size)  # `total` now has the growth by all other steps
+            upload_growth = Growth(quotas)
+            upload_growth.add(key, size)
+            refusal = upload_growth.refusal(earlier=total.by_folder)
             if refusal is None:
-                total.add(key, _growth(upload))
+                total.add(key, size)
                 continue
             refusals[key] = upload, refusal
             if predecessor := predecessors.get(key):
@@ -127,9 +139,10 @@ def _predict_refusals(
         accepted = remaining
 
 
-def _growth(upload: Step) -> int:
-    """Return the bytes that an upload adds. A file that shrinks frees none, since it may be the last to be stored."""
-    return max(0, upload.size - (upload.pair.entry.size if upload.pair.entry else 0))
+def _added_bytes(upload: Step) -> int:
+    """Return the bytes that an upload adds. A file that shrinks counts as 0, since it may be stored last."""
+    stored_size = upload.pair.entry.size if upload.pair.entry else 0
+    return max(0, upload.size - stored_size)
 
 
 def _without(steps: Iterable[Step], others: Iterable[Step]) -> list[Step]:
@@ -138,43 +151,49 @@ def _without(steps: Iterable[Step], others: Iterable[Step]) -> list[Step]:
 
 
 def _with_folder_entries(held: list[Step], removals: Iterable[Step]) -> list[Step]:
-    """Return the `held` removals, and those of the folder entries above them."""
+    """Return the `held` removals, and the removals of the keys that represent their parent directories."""
     folders = {folder_key(above) for step in held for above in folders_above(step.pair.key)}
     return [*held, *(step for step in removals if step.pair.key in folders)]
 
 
-def report_old_name(run: Execution, removal: Step, new_key: str, refusal: QuotaExceeded) -> None:
-    """Report a removal that waits for `new_key`. As a failure, a continuous sync retries it along with that file."""
+def report_old_name(execution: Execution, removal: Step, new_key: str, refusal: QuotaExceeded) -> None:
+    """Report that a removal waits for `new_key`. It counts as a failure, so that a continuous sync retries it."""
     key = removal.pair.key
     problem = f"{key} stays in the cluster, because it may live on as {new_key}, for which the quota has no room"
-    command = shell_line(("dfs-core", "rm", key, *run.seen.options.node_arguments))
-    _report(run, key, refusal, problem, f"to remove it now, run: {command}")
+    command = shell_line(("dfs-core", "rm", key, *execution.seen.options.node_arguments))
+    _report(execution, key, refusal, problem, f"to remove it now, run: {command}")
 
 
-def report_stalled_repositories(run: Execution, steps: Sequence[Step], refused: OverQuota) -> None:
-    """Report the repositories whose removals among `steps` wait for one of the `refused` files, such as a new pack."""
-    done = set(run.recorder.forgotten)
-    left = [one for one in steps if one.action is SyncAction.REMOVE and not one.is_folder and one.pair.key not in done]
-    for repository, refusal in {step.repository: error for step, error in refused.values() if step.repository}.items():
-        if sizes := [step.size for step in left if step.repository == repository]:
+def report_stalled_repositories(execution: Execution, steps: Sequence[Step], refused: OverQuota) -> None:
+    """Report each git repository whose removals in `steps` wait for one of its `refused` files, such as a new pack."""
+    removed_keys = set(execution.recorder.forgotten)
+    waiting_removals = [
+        step
+        for step in steps
+        if step.action is SyncAction.REMOVE and not step.is_folder and step.pair.key not in removed_keys
+    ]
+    refusals = {upload.repository: refusal for upload, refusal in refused.values() if upload.repository}
+    for repository, refusal in refusals.items():
+        sizes = [step.size for step in waiting_removals if step.repository == repository]
+        if sizes:
             problem = (
                 f"{repository} keeps {counted(len(sizes), 'file')} ({format_size(sum(sizes))}) that git has deleted,"
                 " because it would be incomplete until its new files fit beside them"
             )
-            _report(run, repository, refusal, problem, "delete other files, or raise the quota for one run")
+            _report(execution, repository, refusal, problem, "delete other files, or raise the quota for one run")
 
 
-def _report(run: Execution, key: str, refusal: QuotaExceeded, problem: str, advice: str) -> None:
+def _report(execution: Execution, key: str, refusal: QuotaExceeded, problem: str, advice: str) -> None:
     error = QuotaExceeded(refusal.folder, refusal.quota_bytes, refusal.used_bytes, explained(problem, advice))
-    run.report.failed(Problem(key, error, key))
+    execution.report.failed(Problem(key, error, key))
 
 
-def advise_locally(run: Execution, refusal: QuotaExceeded) -> None:
-    """Replace the node's advice to delete stored files, which a sync would upload again."""
+def advise_locally(execution: Execution, refusal: QuotaExceeded) -> None:
+    """Reword a refusal for a sync. The node advises deleting stored files, but the sync would upload them again."""
     if refusal.is_for_history:  # deleting files would not help
         return
-    room = f"delete other files in {run.seen.root.path}"
-    if not run.seen.options.policy.removes:
-        room += " and in the cluster"
-    advice = f"exclude this file, {room}, or raise the quota with 'dfs-core quota'"
+    way_to_make_room = f"delete other files in {execution.seen.root.path}"
+    if not execution.seen.options.policy.removes:
+        way_to_make_room += " and in the cluster"
+    advice = f"exclude this file, {way_to_make_room}, or raise the quota with 'dfs-core quota'"
     refusal.reword(refusal.explanation._replace(advice=advice))

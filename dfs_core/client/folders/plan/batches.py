@@ -25,7 +25,7 @@ from dfs_core.client.folders.plan.content_index import has_lookalike_among
 from dfs_core.client.folders.plan.database_units import may_join_unit
 from dfs_core.client.folders.plan.moved_exclusions import has_moved_exclusion
 from dfs_core.client.folders.plan.returned_files import may_have_returned
-from dfs_core.client.folders.plan.similar_files import SourceFilter
+from dfs_core.client.folders.plan.similar_files import SourceSearchBudget
 from dfs_core.client.folders.plan.steps import Step, StepTest, SyncAction
 from dfs_core.client.folders.plan.transfer_modes import with_upload_mode
 from dfs_core.client.folders.tree_diff import is_at_or_below
@@ -83,7 +83,12 @@ def _with_files_that_pass(
 ) -> list[Step]:
     """Move to `draft` the `files` that pass a test of their side or of both sides. Does blocking I/O."""
     # The last test sees only the files that have failed all others.
-    tests = [*own_tests, may_join_unit(seen, draft), SourceFilter(seen, draft).selects, _first_of_its_directory()]
+    tests = [
+        *own_tests,
+        may_join_unit(seen, draft),
+        SourceSearchBudget(seen, draft).claim_search,
+        _first_of_its_directory(),
+    ]
 
     def is_concerned(pair: Pair) -> bool:
         step = _step_of(pair)

@@ -1,4 +1,15 @@
-"""Turn the draft of a pass into its plan, by applying the planning rules in order."""
+"""Turn the draft of a sync pass into its plan, by applying the planning rules in order.
+
+A *pass* is one run of a sync. It compares a directory with the cluster (`Observation`), and drafts a `Step` for each
+file that differs, without regard to other files. The planner then corrects that draft in four stages:
+
+1. It plans git repositories as a whole, and *holds* the steps that are unsafe now. A held step waits for a later pass.
+2. `_refine` applies the rules that concern several files, such as renames.
+3. The *guard* (`guard.judge`) looks for disasters such as a mass deletion. If it changes steps, stage 2 is repeated.
+4. `_prepare_steps` examines the local files, and adds what is needed to carry out each step.
+
+Planning only reads. It changes neither the directory nor the cluster.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +37,7 @@ from dfs_core.client.folders.plan.similar_files import with_local_sources
 from dfs_core.client.folders.plan.steps import DOWNLOADS, HoldReason, Judgement, Plan, Step, SyncAction, holding
 from dfs_core.client.folders.plan.transfer_modes import with_upload_mode
 from dfs_core.client.folders.plan.withheld_links import withhold_links, without_replacements
+from dfs_core.errors import Unconfirmed
 
 
 class Planner:
@@ -36,72 +48,109 @@ class Planner:
         self._returned_files = ReturnedFiles()
 
     async def plan(
-        self, seen: Observation, draft: list[Step], unsettled: Collection[str], without_symlinks: Container[str]
+        self, observation: Observation, draft: list[Step], unsettled: Collection[str], without_symlinks: Container[str]
     ) -> Plan:
         """Return the plan for the steps in `draft`. If the folder's own disk is missing, all its steps are held.
 
-        `unsettled` are the keys of the ignore files that are still being saved, and `without_symlinks` those whose disk
-        has no symlinks. The files that are still packed afterwards are the plan's `batches`.
+        `unsettled` has the keys of the ignore files that a program is still saving. `without_symlinks` has the keys
+        whose disk does not support symlinks.
         """
-        plan = await self._plan(seen, draft, unsettled, without_symlinks)
-        if plan.is_suspect and seen.new_files.file_count:
-            draft = await asyncio.to_thread(with_packed_files, seen, draft)
-            plan = await self._plan(seen, draft, unsettled, without_symlinks)
+        plan = await self._plan(observation, draft, unsettled, without_symlinks)
+        # To save memory, the draft lacks most new files (see `batches`). A question to the user must count them too.
+        if plan.is_suspect and observation.new_files.file_count:
+            full_draft = await asyncio.to_thread(with_packed_files, observation, draft)
+            plan = await self._plan(observation, full_draft, unsettled, without_symlinks)
         return plan
 
     async def _plan(
-        self, seen: Observation, draft: list[Step], unsettled: Collection[str], without_symlinks: Container[str]
+        self, observation: Observation, draft: list[Step], unsettled: Collection[str], without_symlinks: Container[str]
     ) -> Plan:
         plan = Plan(draft)
-        await plan_repositories(seen, plan)
-        draft = plan.steps
-        if seen.summary.stale:
-            # The listing may lack keys or show replaced versions, so it must not change a file that exists.
-            unsafe = {step.pair.key for step in draft if step.action is not SyncAction.RETRIEVE or step.pair.found}
-            plan.steps = holding(draft, unsafe, HoldReason.STALE_LISTING)
-        await withhold_links(seen, plan, without_symlinks)
-        if question := await asyncio.to_thread(MissingDisks(seen).hold, plan):
-            steps = [step.held(HoldReason.CONFIRMATION) for step in plan.steps]
-            return Plan(steps, Judgement(question), plan.problems, plan.notices, lacks_own_disk=True, is_suspect=True)
-        hold_formerly_excluded(seen, plan)
-        returned = await self._returned_files.find(seen, plan.steps)
-        finished = await _finish(seen, plan, returned.held(plan.steps), (), unsettled)
-        verdict = Verdict() if seen.summary.stale else await judge(seen, finished.steps, self._spoiled_files)
-        if verdict or returned.are_deleted:  # the guard must not ask about these deletions again
-            steps = verdict.applied_to(returned.answered(plan.steps))
-            finished = await _finish(seen, plan, steps, verdict.restored_rules, unsettled)
-        finished.judgement = verdict.judgement
-        finished.is_suspect = bool(verdict or plan.missing_disks) or verdict.judgement != Judgement()
-        returned.add_to(finished, seen)
+        await plan_repositories(observation, plan)
+        if observation.summary.stale:
+            _hold_for_stale_listing(plan)
+        await withhold_links(observation, plan, without_symlinks)
+        if question := await asyncio.to_thread(MissingDisks(observation).hold, plan):
+            return _plan_without_own_disk(plan, question)
+        hold_formerly_excluded(observation, plan)
+        plan = await self._refine_and_guard(observation, plan, unsettled)
+        await _prepare_steps(observation, plan)
+        return plan
+
+    async def _refine_and_guard(self, observation: Observation, unrefined: Plan, unsettled: Collection[str]) -> Plan:
+        """Return a refined copy of the plan, with the guard's verdict applied."""
+        # Local files that the cluster has deleted probably come from an old backup, so they wait for the user's answer.
+        returned_files = await self._returned_files.find(observation, unrefined.steps)
+        steps = returned_files.held(unrefined.steps)
+        plan = await _refine(observation, unrefined, steps, restored_rules=(), unsettled=unsettled)
+        verdict = Verdict() if observation.summary.stale else await judge(observation, plan.steps, self._spoiled_files)
+        # The user's answer is applied only now, so that the guard does not ask about those deletions again.
+        if verdict or returned_files.are_deleted:
+            steps = verdict.applied_to(returned_files.answered(unrefined.steps))
+            plan = await _refine(observation, unrefined, steps, verdict.restored_rules, unsettled)
+        plan.judgement = verdict.judgement
+        has_findings = bool(verdict) or verdict.judgement != Judgement()
+        plan.is_suspect = has_findings or bool(unrefined.missing_disks)
+        returned_files.add_to(plan, observation)
         if verdict.notice:
-            finished.notices.append((seen.root.path, verdict.notice))
-        await _add_preconditions(seen, finished)
-        return finished
+            plan.notices.append((observation.root.path, verdict.notice))
+        return plan
 
 
-async def _finish(
-    seen: Observation, begun: Plan, steps: list[Step], restored: Collection[str], unsettled: Collection[str]
+def _hold_for_stale_listing(plan: Plan) -> None:
+    """Hold all steps except the downloads of new files, since the listing may lack keys or show replaced versions."""
+    unsafe = {step.pair.key for step in plan.steps if step.action is not SyncAction.RETRIEVE or step.pair.found}
+    plan.steps = holding(plan.steps, unsafe, HoldReason.STALE_LISTING)
+
+
+def _plan_without_own_disk(plan: Plan, question: Unconfirmed) -> Plan:
+    """Return a plan in which every step waits for the answer to `question`."""
+    steps = [step.held(HoldReason.CONFIRMATION) for step in plan.steps]
+    return Plan(steps, Judgement(question), plan.problems, plan.notices, lacks_own_disk=True, is_suspect=True)
+
+
+async def _refine(
+    observation: Observation,
+    unrefined: Plan,
+    steps: list[Step],
+    restored_rules: Collection[str],
+    unsettled: Collection[str],
 ) -> Plan:
-    """Return a copy of the plan `begun` in which `steps` have their final actions, for the guard to judge."""
-    plan = replace(begun, steps=steps, problems=[*begun.problems], kept_copies=[], unsaved_rules={}, changing_rules=[])
-    await hold_moved_exclusions(seen, plan)
-    await hold_exposed(seen, plan, restored)
-    await protect_rules(seen, plan, restored, unsettled)
-    plan.steps = await asyncio.to_thread(hold_leftover_folders, seen, plan.steps)
-    plan.steps = await asyncio.to_thread(hold_unusable_databases, seen, plan.steps)
-    await plan_renames(seen, plan)
-    plan.steps = _with_returning_folders(plan.steps)
+    """Return a copy of the plan `unrefined` in which `steps` have their final actions.
+
+    `restored_rules` has the keys of the ignore files that seem to have been restored from a backup.
+    """
+    # The rules add to these fields, and a second call must not see the additions of the first.
+    plan = replace(
+        unrefined, steps=steps, problems=[*unrefined.problems], kept_copies=[], unsaved_rules={}, changing_rules=[]
+    )
+    await hold_moved_exclusions(observation, plan)
+    await hold_exposed(observation, plan, restored_rules)
+    await protect_rules(observation, plan, restored_rules, unsettled)
+    plan.steps = await asyncio.to_thread(hold_leftover_folders, observation, plan.steps)
+    plan.steps = await asyncio.to_thread(hold_unusable_databases, observation, plan.steps)
+    await plan_renames(observation, plan)
+    plan.steps = _with_recreated_folders(plan.steps)
     return plan
 
 
-async def _add_preconditions(seen: Observation, plan: Plan) -> None:
-    """Examine the local files that the steps change. This can only save files, so the guard need not see it."""
-    steps = await with_preconditions(seen, plan.steps)
-    steps = await with_local_sources(seen, await hold_open_files(steps))
-    steps = await with_inherited_acls(seen, steps)
-    steps = without_replacements(steps, plan.withheld_links) if plan.withheld_links else steps
+async def _prepare_steps(observation: Observation, plan: Plan) -> None:
+    """Give the steps their preconditions, local sources and permissions.
+
+    These rules can only prevent the loss of files, so the guard need not see their result.
+    """
+    steps = await with_preconditions(observation, plan.steps)
+    steps = await hold_open_files(steps)
+    steps = await with_local_sources(observation, steps)
+    steps = await with_inherited_acls(observation, steps)
+    if plan.withheld_links:
+        steps = without_replacements(steps, plan.withheld_links)
     uploads = (SyncAction.STORE, SyncAction.RENAME_KEY)
-    plan.steps = [with_upload_mode(seen, step) if step.action in uploads else step for step in steps]
+    plan.steps = [with_upload_mode(observation, step) if step.action in uploads else step for step in steps]
+    _add_notices_of_replaced_symlinks(plan)
+
+
+def _add_notices_of_replaced_symlinks(plan: Plan) -> None:
     for step in plan.steps:
         if step.expects is not None and step.action is SyncAction.RETRIEVE and stat.S_ISLNK(step.expects.st_mode):
             _, found, entry = step.pair
@@ -110,18 +159,18 @@ async def _add_preconditions(seen: Observation, plan: Plan) -> None:
                 plan.notices.append((found.path, f"{found.path}: {text}"))
 
 
-def _with_returning_folders(steps: list[Step]) -> list[Step]:
-    """Download a folder entry instead of removing it if a download creates its directory again.
+def _with_recreated_folders(steps: list[Step]) -> list[Step]:
+    """Download the key of a deleted directory instead of removing it, if a download creates the directory again.
 
-    The directory would otherwise get the permissions of the umask.
+    That key (a *folder entry*) has the permissions of the directory, which would otherwise get those of the umask.
     """
     if not any(step.action is SyncAction.REMOVE and step.is_folder for step in steps):
         return steps
-    downloads = (step.pair.key for step in steps if step.action in (*DOWNLOADS, SyncAction.CONFLICT))
-    keys = {folder_key(above) for key in downloads for above in folders_above(key)}
+    download_keys = (step.pair.key for step in steps if step.action in (*DOWNLOADS, SyncAction.CONFLICT))
+    recreated = {folder_key(above) for key in download_keys for above in folders_above(key)}
     return [
         step._replace(action=SyncAction.RETRIEVE)
-        if step.action is SyncAction.REMOVE and step.pair.key in keys
+        if step.action is SyncAction.REMOVE and step.pair.key in recreated
         else step
         for step in steps
     ]

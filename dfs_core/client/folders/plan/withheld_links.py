@@ -15,7 +15,7 @@ from dfs_core.client.filename_key_mapping import file_name
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.plan.steps import HoldReason, Plan, Step, SyncAction, holding
-from dfs_core.client.transfers.download import is_symlink_target, may_lead_outside
+from dfs_core.client.transfers.download_symlinks import is_symlink_target, may_lead_outside
 from dfs_core.util.format import counted
 
 _OUTSIDE = "which may lead out of the folder; the option --outside-links creates such symlinks"
