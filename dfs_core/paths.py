@@ -2,15 +2,17 @@
 
 Everything is below `DFS_HOME`, or the platform's directory for application data.
 
-A machine can have a node of its own (`dfs-core init` or `join`) and a "local cluster" of several nodes (`dfs-core local
-up`, the dashboard). If a command names no node, it uses the machine's own node, even if that is not running. Falling
-back to the local cluster would send files to the wrong cluster whenever the own node is stopped. The local cluster is
-therefore the default only on a machine without a node of its own. A machine with neither uses the cluster that it has
-joined as an operator.
+A command that names no node uses the first of these that exists (`default_node`, `meant_node`):
 
-The machine's node is the user's own one, or else the system node (`machine/node_record.py`, `machine/system_node.py`).
-A `DFS_HOME` other than the usual one hides the system node, and a user who may not use that node hides it with a local
-cluster or an operator's certificate.
+1. The user's *own node*, made by `dfs-core init` or `join`.
+2. The *system node*, which a system service runs for all users (`machine/system_node.py`). It is skipped if
+   `DFS_HOME` is not the usual one, or if the user may not use it and has 3 or 4.
+3. The *local cluster*, which has several nodes on this machine (`dfs-core local up`, the dashboard).
+4. The cluster that the user has joined as an *operator*, that is, with a certificate and without a node.
+
+A node is chosen even if it is not running. Falling back to the local cluster would send files to the wrong cluster
+whenever the node is stopped. A *record* (`machine/node_record.py`) says where the own node or the system node is, and
+which service runs it. The second half of this module words the advice for a chosen node that does not respond.
 """
 
 from __future__ import annotations
@@ -70,7 +72,8 @@ def expand_path(text: str | os.PathLike[str]) -> Path:
         raise InvalidInput("an empty path was given; is a shell variable unset?")
     path = Path(text)
     if not os.fspath(text).startswith("~"):
-        return path.absolute() if path.parts[:1] and path.parts[0].startswith("~") else path
+        # `Path` drops the "./" of "./~", and the rest would be expanded if it came here again.
+        return path.absolute() if str(path).startswith("~") else path
     try:
         return path.expanduser()
     except RuntimeError:
@@ -117,6 +120,11 @@ def local_root() -> Path:
     return home() / "local"
 
 
+def _usual_node_dir() -> Path:
+    """Return the data directory of the user's own node, unless a record or `DFS_DATA_DIR` names another."""
+    return home() / "node"
+
+
 def recorded_node(*, system: bool) -> RecordedNode | None:
     """Return the record of the system node or of this user's own node, or None if there is none.
 
@@ -124,7 +132,8 @@ def recorded_node(*, system: bool) -> RecordedNode | None:
     """
     if record := read_record(_record_path(system)):
         return record
-    if system or (is_default_home() and not _exists(home() / "node")):
+    # Releases before 0.10.0 wrote no record, so the service's file stands in for it.
+    if system or (is_default_home() and not _exists(_usual_node_dir())):
         return record_of_service(system=system)
     return None
 
@@ -138,16 +147,22 @@ def record_node(
     an additional node, which is recorded only if there is no other. Raises ConfigError if the record cannot be
     written.
     """
-    if service != DEFAULT_SERVICE:
-        known = recorded_node(system=system)
-        other = known.directory if known else None if system or not _exists(home() / "node") else home() / "node"
-        if other not in (None, data_dir) and (known is None or known.service != service):
-            return
+    if service != DEFAULT_SERVICE and _has_other_node(data_dir, service, system=system):
+        return
     record = RecordedNode(str(data_dir), service, str(service_file))
     if system:
-        user, prepared = user or str(data_dir.stat().st_uid), not _exists(data_dir / MARKER_NAME)
-        record = msgspec.structs.replace(record, user=user, cluster=cluster, prepared=prepared)
+        user = user or str(data_dir.stat().st_uid)
+        has_node = _exists(data_dir / MARKER_NAME)
+        record = msgspec.structs.replace(record, user=user, cluster=cluster, prepared=not has_node)
     write_record(_record_path(system), record)
+
+
+def _has_other_node(data_dir: Path, service: str, *, system: bool) -> bool:
+    """Return whether the system or the user already has a node that is neither in `data_dir` nor run by `service`."""
+    record = recorded_node(system=system)
+    if record is not None:
+        return record.directory != data_dir and record.service != service
+    return not system and _exists(_usual_node_dir()) and _usual_node_dir() != data_dir
 
 
 def record_own_node(data_dir: Path) -> None:
@@ -163,16 +178,18 @@ def forget_service(service: str, *, system: bool) -> Path | None:
     directory of a missing node that is forgotten in this way. Raises ConfigError if the record cannot be written.
     """
     try:
-        known = recorded_node(system=system)
+        record = recorded_node(system=system)
     except ConfigError:  # a damaged record is of no use
         write_record(_record_path(system), None)
         return None
-    if known is not None and known.service in (service, ""):
-        keep = not is_node_missing(known.directory) and (system or known.directory != home() / "node")
-        without_service = msgspec.structs.replace(known, service="", service_file="")
-        write_record(_record_path(system), without_service if keep else None)
-        if not known.prepared and is_node_missing(known.directory):
-            return known.directory
+    if record is None or record.service not in (service, ""):
+        return None
+    # A user's node in the usual directory is found without a record.
+    needs_record = not is_node_missing(record.directory) and (system or record.directory != _usual_node_dir())
+    without_service = msgspec.structs.replace(record, service="", service_file="")
+    write_record(_record_path(system), without_service if needs_record else None)
+    if not record.prepared and is_node_missing(record.directory):
+        return record.directory
     return None
 
 
@@ -192,7 +209,7 @@ def node_data_dir() -> Path:
     if chosen := _from_environment("DFS_DATA_DIR"):
         return chosen
     record = recorded_node(system=False)
-    return record.directory if record else home() / "node"
+    return record.directory if record else _usual_node_dir()
 
 
 def operator_dir() -> Path:
@@ -209,11 +226,11 @@ def own_node() -> Path | None:
     if chosen := _from_environment("DFS_DATA_DIR"):
         return chosen
     try:
-        usual = home() / "node"
+        usual_dir = _usual_node_dir()
     except ConfigError:  # the user has no home directory
         return None
-    if _exists(usual) and not _exists(_record_path(system=False)):
-        return usual
+    if _exists(usual_dir) and not _exists(_record_path(system=False)):
+        return usual_dir
     record = recorded_node(system=False)
     return record.directory if record else None
 
@@ -225,13 +242,16 @@ def default_node() -> Path | None:
     """
     if (own := own_node()) is not None:
         return own
-    record = recorded_node(system=True) if is_default_home() else None
-    if record is None:
+    if not is_default_home():
+        return None
+    system_node = recorded_node(system=True)
+    if system_node is None:
         return None
     with contextlib.suppress(ConfigError):  # an unreadable home directory does not hide the system node
-        if (_has_local_cluster() or is_operator()) and not may_use(record, os.getuid()):
+        has_other_cluster = _has_local_cluster() or is_operator()
+        if has_other_cluster and not may_use(system_node, os.getuid()):
             return None
-    return record.directory
+    return system_node.directory
 
 
 def uses_operator() -> bool:
@@ -280,17 +300,17 @@ def meant_node(data_dir: str | os.PathLike[str] | None = None) -> SelectedNode:
     Reads a few small files, and raises ConfigError or StoreError if they cannot be read.
     """
     if data_dir is not None:
-        return _node_in(expand_path(data_dir).absolute())
-    own = default_node()
-    if own is None:
-        return _local_node(local_root())
-    selected = _node_in(own)
+        return _select_node_in(expand_path(data_dir).absolute())
+    default_dir = default_node()
+    if default_dir is None:
+        return _select_local_cluster(local_root())
+    selected = _select_node_in(default_dir)
     if os.environ.get("DFS_DATA_DIR"):
         return selected
     with contextlib.suppress(ConfigError):  # errors of an unused local cluster do not matter
-        for node in _local_data_dirs(local_root())[:1]:
-            other = f"; to use the local cluster instead, add --data-dir {shell_word(str(node))}"
-            return selected._replace(advice=selected.advice + other)
+        if local_dirs := _local_data_dirs(local_root()):
+            alternative = f"; to use the local cluster instead, add --data-dir {shell_word(str(local_dirs[0]))}"
+            return selected._replace(advice=selected.advice + alternative)
     return selected
 
 
@@ -325,10 +345,10 @@ def _local_data_dirs(root: Path) -> list[Path]:
     if document is None:
         return []
     try:
-        known = msgspec.json.decode(document, type=_Cluster)
+        cluster = msgspec.json.decode(document, type=_Cluster)
     except msgspec.DecodeError:
         return [folder / DATA_NAME for folder in surviving_nodes(root, document).values()]
-    return [Path(node.folder or root / node.name) / DATA_NAME for node in known.nodes]
+    return [Path(node.folder or root / node.name) / DATA_NAME for node in cluster.nodes]
 
 
 def surviving_nodes(root: Path, document: bytes) -> dict[str, Path]:
@@ -361,18 +381,23 @@ def _is_node(directory: Path) -> bool:
         return False
 
 
-def _local_node(root: Path) -> SelectedNode:
+def _select_local_cluster(root: Path) -> SelectedNode:
+    """Select all nodes of the local cluster in `root`. Without a local cluster, the result has only advice."""
     from dfs_core.transport.control_socket import find_control_socket  # other callers need no sockets
 
     nodes = _local_data_dirs(root)
-    if not nodes and (user := _sudo_user_with_node()):
-        return SelectedNode((), f"root has no node, but {user} has one: run the same command without sudo")
-    if not nodes and is_operator():
-        return SelectedNode((), "this machine is an operator: reach its cluster with --connect or Client.connect_tls")
     if not nodes:
-        return SelectedNode((), f"{MAKE_NODE()}, or try dfs out with 'dfs-core local up'")
+        return SelectedNode(sockets=(), advice=_advice_without_node())
     sockets = tuple(find_control_socket(node) for node in nodes)
     return SelectedNode(sockets, "start the local cluster with 'dfs-core local up'", nodes[0])
+
+
+def _advice_without_node() -> str:
+    if user := _sudo_user_with_node():
+        return f"root has no node, but {user} has one: run the same command without sudo"
+    if is_operator():
+        return "this machine is an operator: reach its cluster with --connect or Client.connect_tls"
+    return f"{MAKE_NODE()}, or try dfs out with 'dfs-core local up'"
 
 
 def _sudo_user_with_node() -> str:
@@ -387,13 +412,14 @@ def _sudo_user_with_node() -> str:
     return user.pw_name if any(map(os.path.lexists, signs)) else ""
 
 
-def _node_in(data_dir: Path) -> SelectedNode:
+def _select_node_in(data_dir: Path) -> SelectedNode:
     from dfs_core.transport.control_socket import find_control_socket
 
     return SelectedNode((find_control_socket(data_dir),), _how_to_start(data_dir), data_dir)
 
 
 def _how_to_start(data_dir: Path) -> str:
+    """Return the advice for the case that the node in `data_dir` does not respond."""
     record = record_naming(data_dir)
     state = state_on_disk(data_dir, record)
     if state is State.UNFINISHED:
@@ -472,17 +498,23 @@ def is_recorded(data_dir: Path) -> bool:
 
 
 def record_naming(data_dir: Path) -> RecordedNode | None:
-    """Return the record of the node in `data_dir`, preferring one with a service, or None. `DFS_HOME` hides none."""
+    """Return the record of the node in `data_dir`, preferring one with a service, or None.
+
+    Unlike `default_node`, this also considers the services when `DFS_HOME` is not the usual one.
+    """
     records = [system_node_in(data_dir), record_of_service(system=False)]
     with contextlib.suppress(ConfigError):  # a command that names its node needs no record
         records.append(read_record(_record_path(system=False)))
-    naming = [record for record in records if record is not None and record.names(data_dir)]
-    return max(naming, key=lambda record: record.has_service, default=None)
+    matches = [record for record in records if record is not None and record.names(data_dir)]
+    return max(matches, key=lambda record: record.has_service, default=None)
 
 
 def _service_words(record: RecordedNode) -> dict[str, str]:
+    """Return the values for {sudo} and {options} in a `dfs-core service` command for the service of `record`."""
     unit = "" if record.service in ("", DEFAULT_SERVICE) else f" --unit {record.service}"
-    return {"sudo": "sudo ", "options": f" --system{unit}"} if record.user else {"sudo": "", "options": unit}
+    if record.user:  # only the system node has one
+        return {"sudo": "sudo ", "options": f" --system{unit}"}
+    return {"sudo": "", "options": unit}
 
 
 def local_cluster_of(data_dir: Path) -> Path | None:

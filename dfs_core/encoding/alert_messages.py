@@ -28,7 +28,7 @@ class Receiver(Message, frozen=True, tag="alert_receiver"):
 
 
 class Known(msgspec.Struct, frozen=True):
-    """A problem that receivers were alerted about.
+    """A problem that the receivers know of, because an alert has reported it. The class's name is part of the protocol.
 
     `level` is the severity that was reported. The field `over` holds the text to send when the problem ends.
     """

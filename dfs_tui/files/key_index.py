@@ -4,6 +4,9 @@ As Python objects, a hundred thousand entries take 50 MB, although the screen sh
 takes about 80 bytes: keys are grouped into pages, the names of a page share one string, and the numbers are stored in
 arrays. A `KeyEntry` is created only on access. Each page caches the extremes and the sum of its columns, so that the
 totals of a million keys take a millisecond.
+
+A key's *position* is its index in the whole table, and its *offset* is its index within its page. The pages are in key
+order, and none is empty. Every range from `start` to `end` excludes `end`.
 """
 
 from __future__ import annotations
@@ -25,7 +28,9 @@ PAGE_KEYS = 256  # kept small: changing a name rebuilds the page's string, and a
 NUMBERS = ("version", "size", "stored_ms", "copies", "mode", "chunks")  # the numeric fields that are kept
 _INT64_MAX = (1 << 63) - 1  # the largest value that fits an array; only a malicious node reports larger ones
 Aggregate = Callable[[Iterable[int]], int]  # sum, min or max
-_NAME, _WRITER, _WRITERS = attrgetter("key"), attrgetter("stored_by"), attrgetter("writers")
+_KEY_OF_ENTRY = attrgetter("key")
+_WRITER_OF_ENTRY = attrgetter("stored_by")
+_WRITERS_OF_PAGE = attrgetter("writers")
 
 
 def end_of(folder: str) -> str:
@@ -35,7 +40,8 @@ def end_of(folder: str) -> str:
 
 def row_in(folder: str, key: str) -> str:
     """Return the row of `folder` that stands for `key`: the key itself, or the subfolder that contains it."""
-    return key[: key.find("/", len(folder)) + 1] or key
+    slash = key.find("/", len(folder))
+    return key if slash < 0 else key[: slash + 1]
 
 
 class _Aggregates(dict[tuple[Aggregate, str], int]):
@@ -60,7 +66,9 @@ class _EntryPage:
     __slots__ = ("aggregates", "counts", "numbers", "text", "writers")
 
     def __init__(self, text: str, numbers: dict[str, array[int]], writers: list[str]) -> None:
-        self.text, self.numbers, self.writers = text, numbers, writers
+        self.text = text
+        self.numbers = numbers  # a column for each name in NUMBERS
+        self.writers = writers  # who has stored each key
         self.aggregates = _Aggregates(numbers)  # a cache, which every change must clear
         self.counts: Counter[tuple[int, bool]] | None = None  # likewise: the result of `count` for all keys
 
@@ -68,16 +76,16 @@ class _EntryPage:
         return len(self.writers)
 
     def count(self, start: int, end: int) -> Counter[tuple[int, bool]]:
-        """Count the keys from `start` to `end` by their number of copies, and by whether they have chunks."""
-        copies, chunks = self.numbers["copies"][start:end], self.numbers["chunks"][start:end]
+        """Count the keys from `start` to `end` by the pair (number of copies, whether the file has chunks)."""
+        copies = self.numbers["copies"][start:end]
+        chunks = self.numbers["chunks"][start:end]
         return Counter(zip(copies, map(bool, chunks), strict=True))
 
-    def forget(self) -> None:
-        """Clear all cached values."""
+    def clear_caches(self) -> None:
         self.aggregates.clear()
         self.counts = None
 
-    def forget_copies(self) -> None:
+    def clear_copies_caches(self) -> None:
         """Clear the cached values of the column "copies", which changes more often than the others."""
         self.counts = None
         self.aggregates.pop((min, "copies"), None)
@@ -91,7 +99,9 @@ class _EntryPage:
 
 def _page_of(entries: Sequence[KeyEntry]) -> _EntryPage:
     numbers = {name: _column(list(map(attrgetter(name), entries))) for name in NUMBERS}
-    return _EntryPage("\0".join(map(_NAME, entries)), numbers, list(map(sys.intern, map(_WRITER, entries))))
+    text = "\0".join(map(_KEY_OF_ENTRY, entries))
+    writers = list(map(sys.intern, map(_WRITER_OF_ENTRY, entries)))  # interned, because few values repeat very often
+    return _EntryPage(text, numbers, writers)
 
 
 def _column(values: list[int]) -> array[int]:
@@ -110,9 +120,10 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
 
     def __init__(self) -> None:
         self._pages: list[_EntryPage] = []
-        self._firsts: list[str] = []  # the first name of each page
+        self._first_names: list[str] = []  # the first name of each page
         self._starts: list[int] = []  # the start position of each page, then the end; empty if it needs recomputing
-        self._cached_page: tuple[_EntryPage | None, list[str]] = (None, [])  # the page accessed last, split into names
+        self._cached_page: _EntryPage | None = None  # the page that was accessed last
+        self._cached_names: list[str] = []  # its text, split into names
 
     # -- by key
 
@@ -123,71 +134,80 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         return chain.from_iterable(page.text.split("\0") for page in self._pages)
 
     def __getitem__(self, key: str) -> KeyEntry:
-        number, at = self._find(key)
-        if at < 0:
+        page_number, offset = self._find(key)
+        if offset < 0:
             raise KeyError(key)
-        return self._entry(number, at)
+        return self._entry(page_number, offset)
 
     def __contains__(self, key: object) -> bool:
-        return isinstance(key, str) and self._find(key)[1] >= 0
+        if not isinstance(key, str):
+            return False
+        _, offset = self._find(key)
+        return offset >= 0
 
     def sizes(self, keys: Iterable[str]) -> dict[str, int]:
         """Return the size of each of `keys` that exists, in key order. This is much faster than one lookup per key."""
-        wanted, found = sorted(keys), dict[str, int]()
-        start = bisect_left(wanted, self._firsts[0]) if self._pages else len(wanted)
-        while start < len(wanted):
-            number = bisect_right(self._firsts, wanted[start]) - 1
-            end = bisect_left(wanted, self._firsts[number + 1]) if number + 1 < len(self._pages) else len(wanted)
-            page = dict(zip(self._names(number), self._pages[number].numbers["size"], strict=True))
-            found |= {key: page[key] for key in wanted[start:end] if key in page}
+        sizes: dict[str, int] = {}
+        if not self._pages:
+            return sizes
+        wanted = sorted(keys)
+        start = bisect_left(wanted, self._first_names[0])
+        while start < len(wanted):  # each round looks up `wanted[start:end]`, which belong to one page
+            page_number = bisect_right(self._first_names, wanted[start]) - 1
+            is_last_page = page_number + 1 == len(self._pages)
+            end = len(wanted) if is_last_page else bisect_left(wanted, self._first_names[page_number + 1])
+            sizes_in_page = dict(zip(self._names(page_number), self._pages[page_number].numbers["size"], strict=True))
+            sizes |= {key: sizes_in_page[key] for key in wanted[start:end] if key in sizes_in_page}
             start = end
-        return found
+        return sizes
 
     def __setitem__(self, key: str, entry: KeyEntry) -> None:
         if "\0" in key:
             return  # no file can have this name
-        number, at = self._find(key)
-        if number < 0:
+        page_number, offset = self._find(key)
+        if page_number < 0:  # the table is empty
             self.add([entry])
             return
-        page, names = self._pages[number], self._names(number)
-        page.forget()
-        if at >= 0:
+        page = self._pages[page_number]
+        names = self._names(page_number)
+        page.clear_caches()
+        if offset >= 0:  # the key exists
             for name, column in page.numbers.items():
-                column[at] = min(getattr(entry, name), _INT64_MAX)
-            page.writers[at] = sys.intern(entry.stored_by)
+                column[offset] = min(getattr(entry, name), _INT64_MAX)
+            page.writers[offset] = sys.intern(entry.stored_by)
             return
-        at = bisect_left(names, key)
-        names.insert(at, key)
+        offset = bisect_left(names, key)
+        names.insert(offset, key)
         for name, column in page.numbers.items():
-            column.insert(at, min(getattr(entry, name), _INT64_MAX))
-        page.writers.insert(at, sys.intern(entry.stored_by))
-        self._write_back_names(number)
+            column.insert(offset, min(getattr(entry, name), _INT64_MAX))
+        page.writers.insert(offset, sys.intern(entry.stored_by))
+        self._write_back_names(page_number)
         if len(names) > 2 * PAGE_KEYS:
-            self._pages[number : number + 1] = [
-                page.part(names, 0, PAGE_KEYS),
-                page.part(names, PAGE_KEYS, len(names)),
-            ]
-            self._firsts.insert(number + 1, names[PAGE_KEYS])
+            self._split_page(page_number, PAGE_KEYS)
 
     def __delitem__(self, key: str) -> None:
-        number, at = self._find(key)
-        if at < 0:
+        page_number, offset = self._find(key)
+        if offset < 0:
             raise KeyError(key)
-        page, names = self._pages[number], self._names(number)
-        page.forget()
-        del names[at], page.writers[at]
+        page = self._pages[page_number]
+        names = self._names(page_number)
+        page.clear_caches()
+        del names[offset], page.writers[offset]
         for column in page.numbers.values():
-            del column[at]
+            del column[offset]
         if names:
-            self._write_back_names(number)
+            self._write_back_names(page_number)
         else:
-            del self._pages[number], self._firsts[number]
+            del self._pages[page_number], self._first_names[page_number]
             self._starts = []
 
     def values(self) -> Iterator[KeyEntry]:  # type: ignore[override] # callers only iterate
         """Return an iterator over all entries in key order. Each entry is created lazily."""
-        return (self._entry(number, at) for number, page in enumerate(self._pages) for at in range(len(page)))
+        return (
+            self._entry(page_number, offset)
+            for page_number, page in enumerate(self._pages)
+            for offset in range(len(page))
+        )
 
     def add(self, entries: Sequence[KeyEntry]) -> bool:
         """Insert a sorted run of new entries in bulk, and return True.
@@ -195,26 +215,25 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         Returns False and changes nothing if the keys are not strictly ascending, if one contains NUL, or if the table
         already has a key within their range.
         """
-        names = list(map(_NAME, entries))
+        names = list(map(_KEY_OF_ENTRY, entries))
         if sorted(set(names)) != names or "\0" in "".join(names):
             return False
         if not names:
             return True
-        place = bisect_right(self._firsts, names[0])
-        if place < len(self._firsts) and self._firsts[place] <= names[-1]:
+        last_name = names[-1]
+        next_page = bisect_right(self._first_names, names[0])  # the new pages go before this one
+        if next_page < len(self._first_names) and self._first_names[next_page] <= last_name:
             return False
-        if place:
-            known = self._names(place - 1)
-            cut = bisect_left(known, names[0])
-            if cut < len(known) and known[cut] <= names[-1]:
-                return False
-            if cut < len(known):  # the new keys fall inside this page, so split it
-                page = self._pages[place - 1]
-                self._pages[place - 1 : place] = [page.part(known, 0, cut), page.part(known, cut, len(known))]
-                self._firsts.insert(place, known[cut])
+        if next_page > 0:
+            previous_names = self._names(next_page - 1)
+            offset = bisect_left(previous_names, names[0])
+            if offset < len(previous_names):  # the new keys fall inside the previous page
+                if previous_names[offset] <= last_name:
+                    return False
+                self._split_page(next_page - 1, offset)
         pages = [_page_of(entries[start : start + PAGE_KEYS]) for start in range(0, len(entries), PAGE_KEYS)]
-        self._pages[place:place] = pages
-        self._firsts[place:place] = names[::PAGE_KEYS]
+        self._pages[next_page:next_page] = pages
+        self._first_names[next_page:next_page] = names[::PAGE_KEYS]
         self._starts = []
         return True
 
@@ -224,14 +243,17 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         """Remove the keys in a range of positions."""
         if not positions:
             return
-        first = bisect_right(self._page_starts, positions.start) - 1
-        parts, kept = list(self._parts(positions)), []
+        first_page = self._page_at(positions.start)
+        parts = list(self._parts(positions))
+        remainders = []  # the keys before and after the range in its first and last page
         for page, start, end in parts:
-            if start or end < len(page):
-                names = page.text.split("\0")
-                kept += [page.part(names, *part) for part in ((0, start), (end, len(page))) if part[0] < part[1]]
-        self._pages[first : first + len(parts)] = kept
-        self._firsts[first : first + len(parts)] = [page.text.partition("\0")[0] for page in kept]
+            if start > 0:
+                remainders.append(page.part(page.text.split("\0"), 0, start))
+            if end < len(page):
+                remainders.append(page.part(page.text.split("\0"), end, len(page)))
+        affected = slice(first_page, first_page + len(parts))
+        self._pages[affected] = remainders
+        self._first_names[affected] = [page.text.partition("\0")[0] for page in remainders]
         self._starts = []
 
     def position_after(self, name: str) -> int:
@@ -240,8 +262,10 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
 
     def position(self, name: str) -> int:
         """Return the position of the first key that is greater than or equal to `name`."""
-        number = max(bisect_right(self._firsts, name) - 1, 0)
-        return self._page_starts[number] + bisect_left(self._names(number), name) if self._pages else 0
+        if not self._pages:
+            return 0
+        page_number = max(bisect_right(self._first_names, name) - 1, 0)
+        return self._page_starts[page_number] + bisect_left(self._names(page_number), name)
 
     def below(self, folder: str) -> range:
         """Return the positions of all keys below `folder`, which ends in a slash, or of all keys if `folder` is ""."""
@@ -249,22 +273,24 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
 
     def name(self, position: int) -> str:
         """Return the key at `position`."""
-        number = bisect_right(self._page_starts, position) - 1
-        return self._names(number)[position - self._page_starts[number]]
+        page_number = bisect_right(self._page_starts, position) - 1
+        return self._names(page_number)[position - self._page_starts[page_number]]
 
     def first_deeper(self, positions: range, slashes: int) -> int:
         """Return the first of `positions` whose key has more than `slashes` slashes, or the end of the range.
 
         All keys in the range must have at least that many.
         """
-        base = positions.start
+        part_position = positions.start
         for page, start, end in self._parts(positions):
-            if end - start < len(page) or page.text.count("/") > slashes * len(page):
-                names = self._names(bisect_right(self._page_starts, base) - 1)
-                for at in range(start, end):
-                    if names[at].count("/") > slashes:
-                        return base + at - start
-            base += end - start
+            # For a whole page, the total number of slashes shows whether any key has more than the minimum.
+            is_whole_page = end - start == len(page)
+            if not is_whole_page or page.text.count("/") > slashes * len(page):
+                names = self._names(self._page_at(part_position))
+                for offset in range(start, end):
+                    if names[offset].count("/") > slashes:
+                        return part_position + offset - start
+            part_position += end - start
         return positions.stop
 
     def names(self, positions: range) -> list[str]:
@@ -279,75 +305,88 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
 
     def aggregate(self, function: Aggregate, name: str, positions: range) -> int:
         """Return the `sum`, `min` or `max` of the field `name` in a range of positions, which must not be empty."""
-        whole, edges = self._cover(positions)
-        key = function, name
-        values = [page.aggregates[key] for page in whole]
-        return function([*values, *(function(page.numbers[name][start:end]) for page, start, end in edges)])
+        whole_pages, edges = self._whole_pages_and_edges(positions)
+        cache_key = function, name
+        values = [page.aggregates[cache_key] for page in whole_pages]
+        values += [function(page.numbers[name][start:end]) for page, start, end in edges]
+        return function(values)
 
     def newest(self, count: int) -> list[tuple[int, int, str]]:
         """Return the time, the version and the name of the `count` keys that were stored last, newest first."""
-        found: list[tuple[int, int, int]] = []  # a heap of (time, version, position)
-        latest = [
-            (page.aggregates[max, "stored_ms"], page.aggregates[max, "version"], number)
-            for number, page in enumerate(self._pages)
+        if count <= 0:
+            return []
+        page_maxima = [
+            (page.aggregates[max, "stored_ms"], page.aggregates[max, "version"], page_number)
+            for page_number, page in enumerate(self._pages)
         ]
-        for *bound, number in sorted(latest, reverse=True):
-            if len(found) >= count and (not found or tuple(bound) < found[0][:2]):
-                break
-            columns, start = self._pages[number].numbers, self._page_starts[number]
-            for at, when in enumerate(zip(columns["stored_ms"], columns["version"], strict=True), start):
-                (heappush if len(found) < count else heappushpop)(found, (*when, at))
-        return [(stored_ms, version, self.name(at)) for stored_ms, version, at in sorted(found, reverse=True)]
+        heap: list[tuple[int, int, int]] = []  # (time, version, position) of the newest keys so far, the oldest first
+        for max_stored_ms, max_version, page_number in sorted(page_maxima, reverse=True):
+            if len(heap) == count and (max_stored_ms, max_version) < heap[0][:2]:
+                break  # neither this page nor a later one has a newer key
+            columns = self._pages[page_number].numbers
+            positions = range(self._page_starts[page_number], self._page_starts[page_number + 1])
+            for candidate in zip(columns["stored_ms"], columns["version"], positions, strict=True):
+                if len(heap) < count:
+                    heappush(heap, candidate)
+                else:
+                    heappushpop(heap, candidate)
+        heap.sort(reverse=True)
+        return [(stored_ms, version, self.name(position)) for stored_ms, version, position in heap]
 
     # -- copies
 
-    def set_copies(self, counted: KeyEntry) -> bool:
-        """Take over the number of copies of `counted` if the table has that version. Return whether it has changed."""
-        number, at = self._find(counted.key)
-        if at < 0:
+    def set_copies(self, entry: KeyEntry) -> bool:
+        """Take over the number of copies of `entry` if the table has that version. Return whether it has changed."""
+        page_number, offset = self._find(entry.key)
+        if offset < 0:
             return False
-        page, copies = self._pages[number], min(counted.copies, _INT64_MAX)
-        if page.numbers["version"][at] != counted.version or page.numbers["copies"][at] == copies:
+        page = self._pages[page_number]
+        copies = min(entry.copies, _INT64_MAX)
+        if page.numbers["version"][offset] != entry.version or page.numbers["copies"][offset] == copies:
             return False
-        page.numbers["copies"][at] = copies
-        page.forget_copies()
+        page.numbers["copies"][offset] = copies
+        page.clear_copies_caches()
         return True
 
     def fill_copies(self, positions: range, *, inline: int, chunked: int) -> None:
         """Set the number of copies of all keys in a range: to `chunked`, or to `inline` for files without chunks."""
         for page, start, end in self._parts(positions):
-            if page.aggregates[min, "chunks"] or not page.aggregates[max, "chunks"]:
-                values = array("q", [chunked if page.numbers["chunks"][0] else inline]) * (end - start)
+            is_uniform = page.aggregates[min, "chunks"] != 0 or page.aggregates[max, "chunks"] == 0
+            if is_uniform:  # all files of the page have chunks, or none has
+                copies = chunked if page.numbers["chunks"][0] else inline
+                values = array("q", [copies]) * (end - start)
             else:
                 values = array("q", [chunked if chunks else inline for chunks in page.numbers["chunks"][start:end]])
             page.numbers["copies"][start:end] = values
-            page.forget_copies()
+            page.clear_copies_caches()
 
     def count_by_copies(self, positions: range, *, chunked: bool = False) -> Counter[int]:
         """Return how many keys in a range of positions have each number of copies. `chunked` skips inline files."""
-        whole, edges = self._cover(positions)
-        counts = [page.count(start, end) for page, start, end in edges]
-        for page in whole:
-            page.counts = page.counts or page.count(0, len(page))
-            counts.append(page.counts)
-        found = Counter[int]()
-        for (copies, has_chunks), keys in chain.from_iterable(each.items() for each in counts):
+        whole_pages, edges = self._whole_pages_and_edges(positions)
+        page_counts = [page.count(start, end) for page, start, end in edges]
+        for page in whole_pages:
+            if page.counts is None:
+                page.counts = page.count(0, len(page))
+            page_counts.append(page.counts)
+        keys_by_copies = Counter[int]()
+        for (copies, has_chunks), key_count in chain.from_iterable(each.items() for each in page_counts):
             if has_chunks or not chunked:
-                found[copies] += keys
-        return found
+                keys_by_copies[copies] += key_count
+        return keys_by_copies
 
     def with_copies(self, wanted: range, positions: range, *, chunked: bool = False) -> Iterator[int]:
         """Iterate over those `positions` whose number of copies is in `wanted`. `chunked` skips inline files."""
-        base = positions.start
+        part_position = positions.start
         for page, start, end in self._parts(positions):
-            known = page.aggregates
-            has_files = not chunked or known[max, "chunks"]
-            if has_files and known[min, "copies"] < wanted.stop and known[max, "copies"] >= wanted.start:
-                copies, chunks = page.numbers["copies"], page.numbers["chunks"]
-                for at in range(start, end):
-                    if copies[at] in wanted and (not chunked or chunks[at]):
-                        yield base + at - start
-            base += end - start
+            extremes = page.aggregates  # they rule out most pages without a look at the keys
+            has_candidates = not chunked or extremes[max, "chunks"]
+            if has_candidates and extremes[min, "copies"] < wanted.stop and extremes[max, "copies"] >= wanted.start:
+                copies = page.numbers["copies"]
+                chunks = page.numbers["chunks"]
+                for offset in range(start, end):
+                    if copies[offset] in wanted and (not chunked or chunks[offset]):
+                        yield part_position + offset - start
+            part_position += end - start
 
     # -- searching
 
@@ -365,12 +404,12 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
             text = search_form(page.text)
             if all(word in text for word in words):
                 names = text.split("\0")
-                here: Sequence[int] = range(max(among.start - start, 0), min(among.stop - start, len(names)))
+                offsets: Sequence[int] = range(max(among.start - start, 0), min(among.stop - start, len(names)))
                 for word in words:
-                    here = [at for at in here if word in names[at]]
+                    offsets = [offset for offset in offsets if word in names[offset]]
                 for test in accepts:
-                    here = [at for at in here if test(names[at])]
-                found.extend([start + at for at in here])
+                    offsets = [offset for offset in offsets if test(names[offset])]
+                found.extend([start + offset for offset in offsets])
         return found
 
     # -- pages
@@ -378,54 +417,80 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
     @property
     def _page_starts(self) -> list[int]:
         if not self._starts:
-            self._starts = list(accumulate(map(len, map(_WRITERS, self._pages)), initial=0))
+            page_lengths = map(len, map(_WRITERS_OF_PAGE, self._pages))  # faster than each page's `__len__`
+            self._starts = list(accumulate(page_lengths, initial=0))
         return self._starts
+
+    def _page_at(self, position: int) -> int:
+        """Return the number of the page that has `position`."""
+        return bisect_right(self._page_starts, position) - 1
 
     def _parts(self, positions: range) -> Iterator[tuple[_EntryPage, int, int]]:
         """Yield each page that overlaps `positions`, with the start and end of the range relative to that page."""
-        number = bisect_right(self._page_starts, positions.start) - 1
-        starts, first, stop = self._page_starts, positions.start, positions.stop
-        while positions and number < len(self._pages) and (start := starts[number]) < stop:
-            yield self._pages[number], max(first - start, 0), min(stop, starts[number + 1]) - start
-            number += 1
-
-    def _cover(self, positions: range) -> tuple[list[_EntryPage], list[tuple[_EntryPage, int, int]]]:
-        """Return the pages that lie within `positions`, and the parts of the pages at its two ends, as in `_parts`."""
+        if not positions:
+            return
         starts = self._page_starts
-        first, end = bisect_left(starts, positions.start), bisect_right(starts, positions.stop) - 1
-        if first >= end:
+        page_number = self._page_at(positions.start)
+        while page_number < len(self._pages) and starts[page_number] < positions.stop:
+            page_start = starts[page_number]
+            start = max(positions.start - page_start, 0)
+            end = min(positions.stop, starts[page_number + 1]) - page_start
+            yield self._pages[page_number], start, end
+            page_number += 1
+
+    def _whole_pages_and_edges(self, positions: range) -> tuple[list[_EntryPage], list[tuple[_EntryPage, int, int]]]:
+        """Return the pages that lie wholly within `positions`, and the `_parts` of the pages at the two edges."""
+        starts = self._page_starts
+        first_page = bisect_left(starts, positions.start)
+        end_page = bisect_right(starts, positions.stop) - 1
+        if first_page >= end_page:
             return [], list(self._parts(positions))
-        edges = range(positions.start, starts[first]), range(starts[end], positions.stop)
-        return self._pages[first:end], [part for edge in edges for part in self._parts(edge)]
+        before = range(positions.start, starts[first_page])
+        after = range(starts[end_page], positions.stop)
+        return self._pages[first_page:end_page], [*self._parts(before), *self._parts(after)]
 
-    def _names(self, number: int) -> list[str]:
-        page = self._pages[number]
-        if self._cached_page[0] is not page:
-            self._cached_page = page, page.text.split("\0")
-        return self._cached_page[1]
-
-    def _find(self, key: str) -> tuple[int, int]:
-        """Return the number of the page where `key` is or belongs, and the key's index in that page.
-
-        The index is -1 if the key is absent. Both are -1 if the table is empty.
-        """
-        number = max(bisect_right(self._firsts, key) - 1, 0)
-        if not self._pages:
-            return -1, -1
-        names = self._names(number)
-        at = bisect_left(names, key)
-        return number, at if at < len(names) and names[at] == key else -1
-
-    def _write_back_names(self, number: int) -> None:
-        """Write the cached list of names back to page `number` after a name was inserted or deleted."""
-        names = self._cached_page[1]
-        self._pages[number].text, self._firsts[number] = "\0".join(names), names[0]
+    def _split_page(self, page_number: int, offset: int) -> None:
+        """Replace a page with two, the second of which begins with the key at `offset`."""
+        page = self._pages[page_number]
+        names = self._names(page_number)
+        self._pages[page_number : page_number + 1] = [page.part(names, 0, offset), page.part(names, offset, len(names))]
+        self._first_names.insert(page_number + 1, names[offset])
         self._starts = []
 
-    def _entry(self, number: int, at: int) -> KeyEntry:
-        page = self._pages[number]
-        version, size, stored_ms, copies, mode, chunks = (column[at] for column in page.numbers.values())
-        name, writer = self._names(number)[at], page.writers[at]
+    def _names(self, page_number: int) -> list[str]:
+        """Return the keys of a page. A caller that changes the list must then call `_write_back_names`."""
+        page = self._pages[page_number]
+        if self._cached_page is not page:
+            self._cached_page = page
+            self._cached_names = page.text.split("\0")
+        return self._cached_names
+
+    def _find(self, key: str) -> tuple[int, int]:
+        """Return the number of the page where `key` is or belongs, and the key's offset in that page.
+
+        The offset is -1 if the key is absent. Both are -1 if the table is empty.
+        """
+        if not self._pages:
+            return -1, -1
+        page_number = max(bisect_right(self._first_names, key) - 1, 0)
+        names = self._names(page_number)
+        offset = bisect_left(names, key)
+        if offset < len(names) and names[offset] == key:
+            return page_number, offset
+        return page_number, -1
+
+    def _write_back_names(self, page_number: int) -> None:
+        """Write the cached list of names back to its page after a name was inserted or deleted."""
+        names = self._cached_names
+        self._pages[page_number].text = "\0".join(names)
+        self._first_names[page_number] = names[0]
+        self._starts = []
+
+    def _entry(self, page_number: int, offset: int) -> KeyEntry:
+        page = self._pages[page_number]
+        version, size, stored_ms, copies, mode, chunks = (column[offset] for column in page.numbers.values())
+        name = self._names(page_number)[offset]
+        writer = page.writers[offset]
         return KeyEntry(name, version, size, 0, mode, stored_ms, chunks, stored_by=writer, copies=copies)
 
 
@@ -436,19 +501,20 @@ class KeySequence(Sequence[str]):
     """
 
     def __init__(self, table: KeyEntryTable, positions: Sequence[int]) -> None:
-        self._table, self._positions = table, positions
+        self._table = table
+        self._positions = positions
 
     def __len__(self) -> int:
         return len(self._positions)
 
     @overload
-    def __getitem__(self, at: int) -> str: ...
+    def __getitem__(self, index: int) -> str: ...
     @overload
-    def __getitem__(self, at: slice) -> Sequence[str]: ...
-    def __getitem__(self, at: int | slice) -> str | Sequence[str]:
-        if isinstance(at, slice):
-            return KeySequence(self._table, self._positions[at])
-        return self._table.name(self._positions[at])
+    def __getitem__(self, index: slice) -> Sequence[str]: ...
+    def __getitem__(self, index: int | slice) -> str | Sequence[str]:
+        if isinstance(index, slice):
+            return KeySequence(self._table, self._positions[index])
+        return self._table.name(self._positions[index])
 
     def __iter__(self) -> Iterator[str]:
         names = list(self._table)

@@ -75,7 +75,9 @@ class TakeAlong(Controller):
     def _ask(self, found: Sequence[CheckedFolder], then: Callable[[], object] = lambda: None) -> None:
         names = fmt.names_or_count([tilde(each.folder.path) for each in found], "folders")
         text = [fmt.sentence(each.warning) for each in found if each.warning]
-        text += [*[""] * bool(text), "The sync with the other cluster ends. No file is deleted, here or there."]
+        if text:
+            text.append("")
+        text.append("The sync with the other cluster ends. No file is deleted, here or there.")
         bridge, left = self.bridge, f"Not taken along: {names}. {_LATER}"
         take = Answer("Take along", lambda: self.run(_change(bridge, found), "take along"))
 

@@ -1,4 +1,12 @@
-"""Track the progress of one upload or folder download from the client's callbacks, and add advice to its errors."""
+"""Track the progress of one upload or folder download from the client's callbacks, and add advice to its errors.
+
+A job consists of *attempts*: a pause, a lost connection or an election ends one, and the next walks all files again.
+The trackers count each file once, however many attempts meet it. `tasks.py` calls a tracker's `run` once or more, and
+then its `end`. During `run`, the client calls the tracker as its `StoreWatcher` or `RetrieveWatcher`.
+
+A file is *in flight* from when it is sent until its outcome is known. To *settle* it is to ask the cluster for that
+outcome. The job's *record* is the file from which a later dashboard continues the job (`job_records.py`).
+"""
 
 from __future__ import annotations
 
@@ -47,8 +55,8 @@ if TYPE_CHECKING:
     from dfs_tui.transfers.state import DownloadRequest, RequestedUpload
     from dfs_tui.transfers.upload_plan import Plan
 
-SOURCE = "dashboard"  # as other dashboards name this one
-Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]
+SOURCE = "dashboard"  # the program's name in the reports of its jobs, which other dashboards show
+Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]  # kinds of errors, each with its hint
 ELECTIONS_MAX = 3  # how often an upload continues after an election has interrupted it
 CHANGED_BY_OTHERS = "changed in the cluster in the meantime"
 _RETRY_HINT = "R retries and sends only what is missing"
@@ -93,27 +101,27 @@ class UploadTracker:
     """
 
     def __init__(self, request: RequestedUpload, own: OwnJob, turn: Turn, names: Mapping[str, str]) -> None:
-        """`names` maps node ids to names, for error messages."""
+        """`turn` limits how many files are sent at once. `names` maps node ids to names, for error messages."""
         self.request = request
-        self.plan_again: Callable[[], Awaitable[None]] | None = None  # if set, the next attempt begins with it
-        self.choices = PlanChoices(request, own.history, turn)
+        self.recount: Callable[[], Awaitable[None]] | None = None  # if set, the next attempt calls it first
+        self.choices = PlanChoices(request, own.history, turn)  # decides which files are stored, and under which keys
         self.notes: list[str] = []  # for the log
         self.failures: dict[str, str] = {}  # error messages by key
-        self.hint = ""  # what the user can do about the first of them
+        self.hint = ""  # what the user can do about the first failure
         self.left_alone: set[str] = set()  # keys that were skipped because others have changed them
-        self.made: dict[str, int] = {}  # the versions that this upload has created, by key
-        self.over: dict[str, int] = {}  # the versions that they replace
-        self._names = names
-        self._own = own
+        self.new_versions: dict[str, int] = {}  # the versions that this upload has created, by key
+        self.replaced_versions: dict[str, int] = {}  # the versions that those keys had before
+        self._node_names = names
+        self._own_job = own
         self._job = own.job
         self._history = own.history
         self._unsaved: set[str] = set()  # keys whose outcome is not in the job's record yet
         self._unread_folders: dict[str, str] = {}  # error messages by path
         self._outcome_unknown = False  # of a file in the current attempt
-        self._moved = 0  # bytes of the current attempt that belong to no finished file
-        self.follow(request.plan)
+        self._partial_bytes = 0  # bytes that the current attempt has sent of files that are not done yet
+        self.set_plan(request.plan)
 
-    def follow(self, plan: Plan) -> None:
+    def set_plan(self, plan: Plan) -> None:
         """Take the totals of `plan`, and count the paths that it skips."""
         self._skipped = {one.path: one.why for one in plan.skipped if not one.unread}
         self._vanished = VanishedFiles(plan)
@@ -124,36 +132,43 @@ class UploadTracker:
 
     async def begin(self) -> list[Root]:
         """Reset the counters for a new attempt, and return its roots. Raises SourceError if it cannot begin."""
-        if self.plan_again is not None:
+        if self.recount is not None:
             self.choices.is_repeated = True
-            await self.plan_again()
-            self.plan_again = None
+            await self.recount()
+            self.recount = None
         self.failures.clear()
         self.left_alone.clear()
         self._unread_folders.clear()
-        self.moved(-self._moved)
-        job, plan = self._job, self.request.plan
+        self._uncount_partial_bytes()
+        job = self._job
+        plan = self.request.plan
         if self.choices.is_repeated:  # the walk meets all files again
             job.continue_from(job.done or {}, job.bytes_done)
             job.files_unchanged = 0
         roots, problems = await with_deadline(DISK_TIMEOUT_S, lambda: local_roots(plan.roots))
         for problem in problems:
-            if not self._keep_done(problem.name):
+            if not self._count_if_stored_earlier(problem.name):
                 self.failed(problem)
-        return placed(roots, plan.typed, is_single=len(plan.roots) == 1 and not any(root.folder for root in roots))
+        is_single_file = len(plan.roots) == 1 and not any(root.folder for root in roots)
+        return placed(roots, plan.typed, is_single=is_single_file)
 
-    def _keep_done(self, path: str) -> bool:
-        """Count the root `path`, which is gone, if it is a file that the job has stored. Return whether it is."""
+    def _uncount_partial_bytes(self) -> None:
+        """Take the bytes of unfinished files out of the job's progress, because they will be counted again."""
+        self.moved(-self._partial_bytes)
+
+    def _count_if_stored_earlier(self, path: str) -> bool:
+        """Count the chosen `path`, which is gone, as done if an earlier attempt has stored it. Return whether so."""
         from dfs_core.client import Root  # imported here for a faster start
 
-        plan, job = self.request.plan, self._job
+        plan = self.request.plan
+        job = self._job
         root = Root(path, key_part(Path(path).name), folder=False)
         usual_key = placed([root], plan.typed, is_single=len(plan.roots) == 1)[0].key
         key = next((one.key for one in plan.renamed if one.path == path), usual_key)
         if job.done is None or key not in job.done:
             return False
         self.moved(job.done[key])
-        self._count(key, job.done[key])
+        self._count_done(key, job.done[key])
         return True
 
     async def run(self, client: Client) -> None:
@@ -183,11 +198,12 @@ class UploadTracker:
         roots = await self.begin()
         if not self.choices.is_repeated:
             await self._history.begin(client)
-            self._own.save(history=self._history)
+            self._own_job.save(history=self._history)
         elif roots:
             keys = [root.key for root in roots] + [file.key for file in self.request.plan.renamed]
-            with confirmed_reads():
-                await self._history.note_removals(client, os.path.commonprefix(keys))  # noqa: RUF071 - of keys
+            prefix = os.path.commonprefix(keys)  # noqa: RUF071 - these are keys, not paths
+            with confirmed_reads():  # a stale listing could miss a deletion, and the file would be stored again
+                await self._history.note_removals(client, prefix)
         try:
             with track_uploads(self._save):
                 await store_chosen(client, roots, self, self.choices, excluded=self.request.excluded)
@@ -198,42 +214,72 @@ class UploadTracker:
 
     async def settle(self, client: Client) -> None:
         """Count the files in flight that the cluster has stored."""
-        self.moved(-self._moved)
-        await self._history.settle(client, self._settled)
-        self._save({})
+        self._uncount_partial_bytes()
+        await self._history.settle(client, self._on_settled)
+        self._save(sent={})
 
-    def _settled(self, key: str, outcome: StoreSettled) -> None:
+    def _on_settled(self, key: str, outcome: StoreSettled) -> None:
         self._note_outcome(key)
         if not outcome.stored:
             return
         pending = self.choices.pending.get(key)
         self._note_version(key, outcome.version)
-        if pending is not None and not is_folder_key(key):  # a file of an earlier run is compared first
-            self.failures.pop(key, None)
-            self.moved(pending.size_bytes)
-            self._count(key, pending.size_bytes)
-        elif not is_folder_key(key):
+        if is_folder_key(key):
+            return
+        if pending is None:  # an earlier run has sent the file; its bytes count once the walk has compared it
             self._job.carry(key)
+            return
+        self.failures.pop(key, None)
+        self.moved(pending.size_bytes)
+        self._count_done(key, pending.size_bytes)
 
     def _note_outcome(self, key: str) -> None:
+        """Note that `key` is no longer in flight."""
         self._history.in_flight.pop(key, None)
         self._unsaved.add(key)
 
     def _note_version(self, key: str, version: int) -> None:
+        """Note that the job has stored `key` as `version`, and which version an undo must bring back."""
         pending = self.choices.pending.pop(key, None)
-        if pending is not None and pending.over and key not in self.made:
-            self.over[key] = pending.over
-        self.made[key] = self._history.versions[key] = version
+        if pending is not None and pending.over and key not in self.new_versions:
+            self.replaced_versions[key] = pending.over
+        self.new_versions[key] = version
+        self._history.versions[key] = version
         self._note_outcome(key)
 
     def _save(self, sent: dict[str, bytes]) -> None:
-        """Add the outcomes so far to the job's record, and the ids of the uploads that are `sent` next."""
-        known = self._history.versions
-        versions = {key: known[key] for key in self._unsaved if key in known}
+        """Add the outcomes so far to the job's record. `sent` has the ids of the uploads that start next, by key.
+
+        The client calls this before it sends files, so that a later dashboard can settle them after a crash.
+        """
+        all_versions = self._history.versions
+        versions = {key: all_versions[key] for key in self._unsaved if key in all_versions}
         existing = self._history.note_replaced({key: self.choices.replaced_by(key) for key in sent})
-        self._own.save(versions=versions, settled=self._unsaved, sent=sent, existing=existing)
+        self._own_job.save(versions=versions, settled=self._unsaved, sent=sent, existing=existing)
         self._unsaved.clear()
         self._history.in_flight |= sent
+
+    def _count_done(self, key: str, size_bytes: int, *, is_unchanged: bool = False) -> None:
+        """Count a file as done. Its bytes must have been reported to `moved`."""
+        job = self._job
+        # A carried file is one that only an earlier attempt has met.
+        if key in (job.done or ()) and key not in job.carried:  # a second pass over its directory has met it again
+            self.moved(-size_bytes)
+            return
+        self._partial_bytes -= size_bytes
+        job.file_done(key, size_bytes, unchanged=is_unchanged)
+
+    def end(self) -> None:
+        """Save the last outcomes, and add the problems of the last attempt to the job."""
+        self._save(sent={})
+        for key in sorted(self.left_alone):
+            self._job.file_skipped(key, CHANGED_BY_OTHERS)
+        for path, why in self._unread_folders.items():
+            self._job.folder_failed(fmt.tilde(path), f"{fmt.tilde(path)}: {why}")
+        for key, why in self.failures.items():
+            self._job.file_failed(key, why)
+
+    # -- the client's callbacks (`StoreWatcher`)
 
     def noted(self, _path: str, text: str) -> None:
         self.notes.append(text)
@@ -243,35 +289,27 @@ class UploadTracker:
 
     def moved(self, count: int) -> None:
         """Record that `count` more bytes were sent or did not need to be sent, and report the progress."""
-        self._moved += count
+        self._partial_bytes += count
         self._job.moved(count)
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         """Record that a file was stored as a new version of its key."""
         self._vanished.reached(found.path)
         self._note_version(found.key, outcome.version)
-        self._count(found.key, found.facts.st_size)
+        self._count_done(found.key, found.facts.st_size)
 
     def stored_folder(self, found: Found, outcome: FileStored) -> None:
         self._note_version(found.key, outcome.version)
-
-    def _count(self, key: str, size_bytes: int, *, is_unchanged: bool = False) -> None:
-        job = self._job
-        if key in (job.done or ()) and key not in job.carried:  # a second pass over its directory has met it again
-            self.moved(-size_bytes)
-            return
-        self._moved -= size_bytes
-        job.file_done(key, size_bytes, unchanged=is_unchanged)
 
     def unchanged(self, found: Found, _: KeyEntry) -> None:
         """Count a file as done because its key already had the same content."""
         key = found.key
         self._vanished.reached(found.path)
         self.choices.pending.pop(key, None)
-        if not self._history.has_existed(key):
+        if not self._history.has_existed(key):  # somebody else has stored it since the job began
             self._history.versions[key] = NOT_OWN
             self._note_outcome(key)
-        self._count(key, found.facts.st_size, is_unchanged=key not in self.made)
+        self._count_done(key, found.facts.st_size, is_unchanged=key not in self.new_versions)
 
     def failed(self, problem: Problem) -> None:
         """Record the error of a file that could not be stored. The upload of the other files continues."""
@@ -292,18 +330,9 @@ class UploadTracker:
             if not is_folder_key(problem.key):
                 self.left_alone.add(problem.key)
             return
-        self.hint = self.hint if self.failures else hint_for(problem.error, UPLOAD_ADVICE)
-        self.failures[problem.key or problem.name] = with_names(plain_message(problem.error), self._names)
-
-    def end(self) -> None:
-        """Count the problems of the last attempt."""
-        self._save({})
-        for key in sorted(self.left_alone):
-            self._job.file_skipped(key, CHANGED_BY_OTHERS)
-        for path, why in self._unread_folders.items():
-            self._job.folder_failed(fmt.tilde(path), f"{fmt.tilde(path)}: {why}")
-        for key, why in self.failures.items():
-            self._job.file_failed(key, why)
+        if not self.failures:
+            self.hint = hint_for(problem.error, UPLOAD_ADVICE)
+        self.failures[problem.key or problem.name] = with_names(plain_message(problem.error), self._node_names)
 
 
 class FolderDownloadTracker:
@@ -311,12 +340,14 @@ class FolderDownloadTracker:
 
     def __init__(self, request: DownloadRequest, job: RunningJob, names: Mapping[str, str], *, is_new: bool) -> None:
         """`is_new` says that the job is not being continued."""
-        self.request, self._is_new = request, is_new
-        self.written: set[str] = set()
+        self.request = request
+        self.written: set[str] = set()  # the keys that are done
         self.notes: list[str] = []  # for the log
         self.failures: dict[str, DfsError] = {}  # of the last attempt, by key
-        self._job, self._names = job, names
-        self._moved = 0  # as in UploadTracker
+        self._job = job
+        self._node_names = names
+        self._is_new = is_new
+        self._partial_bytes = 0  # bytes that the current attempt has received of files that are not done yet
 
     async def run(self, client: Client) -> None:
         """Download everything below the folder, including permissions and empty directories."""
@@ -324,16 +355,21 @@ class FolderDownloadTracker:
 
         request = self.request
         client.jobs.add(self._job, SOURCE)
-        self.moved(-self._moved)
+        self.moved(-self._partial_bytes)  # this attempt counts those bytes again
         self.failures.clear()
-        # A numbered directory was empty at first, but the user may have changed its files before the job continues.
+        # With NUMBER, the download has a new directory such as "photos (2)". The user may have changed its files
+        # before the job continues, so a file that differs is an error.
         if_exists = IfExists.FAIL if request.if_exists is IfExists.NUMBER else request.if_exists
         at = datetime.fromtimestamp(request.at_s, UTC) if request.at_s else None
-        is_first, self._is_new = self._is_new, False
+        is_first_attempt = self._is_new
+        self._is_new = False
 
         def protects(facts: os.stat_result) -> bool:
+            """Return whether a local file must not be overwritten, because it has changed since the job began."""
+            if not request.has_changed(facts):
+                return False
             # Replacing a file changes the ctime of its other hard links, which must not fail an undisturbed download.
-            return request.has_changed(facts) and (not is_first or facts.st_mtime_ns > request.begun_ns)
+            return not is_first_attempt or facts.st_mtime_ns > request.begun_ns
 
         await retrieve_folder(
             client,
@@ -346,8 +382,10 @@ class FolderDownloadTracker:
             leave_base=True,
             protects=protects,
         )
-        for key, error in [*self.failures.items()] if request.if_exists in (IfExists.NUMBER, IfExists.REPLACE) else ():
-            if isinstance(error, FileThere) and at is None:
+        if at is not None or request.if_exists not in (IfExists.NUMBER, IfExists.REPLACE):
+            return
+        for key, error in list(self.failures.items()):
+            if isinstance(error, FileThere):
                 with suppress(DfsError, OSError):  # the first error stays
                     await self._replace_older_version(client, key, error.path)
 
@@ -361,6 +399,15 @@ class FolderDownloadTracker:
             self.retrieved(await client.retrieve_path(key, path, follow=False, replaces=facts))
             del self.failures[key]
 
+    def end(self) -> dict[str, str]:
+        """Add the failures of the last attempt to the job, and return their messages by key."""
+        texts = {key: with_names(plain_message(error), self._node_names) for key, error in self.failures.items()}
+        for key, why in texts.items():
+            self._job.file_failed(key, why)
+        return texts
+
+    # -- the client's callbacks (`RetrieveWatcher`)
+
     def noted(self, _path: str, text: str) -> None:
         self.notes.append(text)
 
@@ -372,8 +419,8 @@ class FolderDownloadTracker:
         entry = outcome.entry
         if entry.key not in self.written:
             self.written.add(entry.key)
-            self.moved(entry.size if outcome.skipped else 0)
-            self._moved -= entry.size
+            self.moved(entry.size if outcome.skipped else 0)  # the client has reported no bytes of a skipped file
+            self._partial_bytes -= entry.size
             self._job.file_done(entry.key, entry.size, unchanged=outcome.skipped)
 
     def failed(self, problem: Problem) -> None:
@@ -381,12 +428,5 @@ class FolderDownloadTracker:
         self.failures[problem.name] = problem.error
 
     def moved(self, count: int) -> None:
-        self._moved += count
+        self._partial_bytes += count
         self._job.moved(count)
-
-    def end(self) -> dict[str, str]:
-        """Count the failures of the last attempt, and return their messages by key."""
-        texts = {key: with_names(plain_message(error), self._names) for key, error in self.failures.items()}
-        for key, why in texts.items():
-            self._job.file_failed(key, why)
-        return texts

@@ -1,9 +1,13 @@
-"""Render transfers: table rows, the details dialog, the summary line, and the dock (a short list below other views)."""
+"""Render transfers: table rows, the summary line, the details dialog, and the dock (a short list below other views).
+
+The functions turn a `Transfer` (`state.py`) into cells, and have no side effects. A cell is a tuple of (text, tone)
+spans, so () is an empty line. A row maps column names to cells (`widgets/cells.py`). A cell under ">name" runs from
+that column to the end of the row, and one under "=name" is not drawn, but used for filtering and sorting.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from datetime import timedelta
 from typing import TYPE_CHECKING
 
 from dfs_core.client.progress.job_progress import amount_text, has_many_files, job_name
@@ -37,19 +41,21 @@ if TYPE_CHECKING:
 
 
 BAR_CELLS = 12
+PROGRESS_CELLS = BAR_CELLS + 5  # the bar, a space and the percentage
 RATE_CELLS = 10
+ALMOST_FULL = 0.999  # the bar of an unfinished transfer stops here, so that it never looks complete
 NODE_CELLS = 12  # a longer name of a node would displace that of the transfer
 DURATION_SHOWN_MIN_S = 1.0  # a transfer that fails sooner than this is shown without a duration
 TRANSFER_COLUMNS = (
     Column("name", "NAME", 24, flex=3),
     Column("what", "WHAT", 10, priority=6),  # dropped first: the arrow before the name shows the direction too
-    Column("progress", "PROGRESS", BAR_CELLS + 5),
+    Column("progress", "PROGRESS", PROGRESS_CELLS),
     Column("size", "DONE / SIZE", 22, align="right", priority=3),
     Column("rate", "RATE", RATE_CELLS, align="right", priority=2),
     Column("left", "TIME LEFT", 12, align="right", priority=1),
     Column("place", "FROM / TO", 16, flex=2, priority=5),
 )
-# Without room for DONE / SIZE, these two columns also show sizes. Unlike the rates, those begin at the left.
+# The headings for a table that is too narrow for DONE / SIZE. RATE and TIME LEFT then form one left-aligned column.
 INLINE_HEADINGS = {"rate": "DETAILS".ljust(RATE_CELLS), "left": ""}
 # The filter that each word after `:transfers` stands for. Each row has one of these texts in a hidden cell.
 STATE_FILTERS = {"all": "", **{word: f"is:{word}" for word in ("active", "queued", "done", "failed")}}
@@ -67,56 +73,64 @@ def transfer_cells(
 
     `now` is monotonic time, and `names` maps node ids to names. Widths are in terminal cells; 0 means unlimited.
     """
-    sign = {
-        Direction.STORE: glyphs.store,
-        Direction.RETRIEVE: glyphs.retrieve,
-        Direction.REPAIR: glyphs.repair,
-    }[transfer.direction]
     node = _node_name(transfer, names or {})
-    via = f" via {fmt.clip_middle(node, NODE_CELLS, glyphs.ellipsis)}" if node else ""
-    whole = name = fmt.printable(transfer.name)
-    if name_width:
-        if transfer.is_source and len(name + via) > name_width - 2:  # half an address says nothing
-            name = name.partition(" at ")[0]
-            via = via if len(name + via) <= name_width - 2 else ""
-        name = fmt.clip_middle(name, max(name_width - 2 - len(via), 4), glyphs.ellipsis)
-    head: Row = {
-        "name": (
-            (f"{sign} ", "dim" if transfer.ended else "accent"),
-            (name, ""),
-            (via, "dim"),
-        ),
+    common_cells: Row = {
+        "name": _name_cell(transfer, node, name_width, glyphs),
         "what": cell("sync" if transfer.job.syncs else transfer.direction, "dim"),
         "=state": cell(STATE_FILTERS[_state_group(transfer)]),
-        "=name": cell(whole),
+        "=name": cell(fmt.printable(transfer.name)),
         "=node": cell(node),
         "=size": cell(fmt.size(max(transfer.size_bytes, 0))),
     }
     if transfer.is_source:
-        return {**head, ">progress": _source_status(transfer, now)}
+        return {**common_cells, ">progress": _source_status(transfer, now)}
     if transfer.ended:
-        return {**head, **_outcome(transfer, glyphs)}
+        return {**common_cells, **_outcome_cells(transfer, glyphs)}
     return {
-        **head,
+        **common_cells,
         "progress": _progress(transfer, glyphs),
-        "size": cell(_amount(transfer), "dim"),
+        "size": cell(_done_of_size(transfer), "dim"),
         "rate": cell(_rate(transfer, now)),
         "left": time_left(transfer, now, glyphs),
         "place": cell(_place(transfer), "dim"),
     }
 
 
+def _name_cell(transfer: Transfer, node: str, width: int, glyphs: Glyphs) -> Cell:
+    """Return an arrow for the direction, the transfer's name, and its node. A `width` of 0 means unlimited."""
+    arrow = {
+        Direction.STORE: glyphs.store,
+        Direction.RETRIEVE: glyphs.retrieve,
+        Direction.REPAIR: glyphs.repair,
+    }[transfer.direction]
+    name = fmt.printable(transfer.name)
+    via = f" via {fmt.clip_middle(node, NODE_CELLS, glyphs.ellipsis)}" if node else ""
+    if width:
+        text_width = width - 2  # after the arrow and its space
+        if transfer.is_source and len(name + via) > text_width:
+            name = name.partition(" at ")[0]  # drop the source's address, because a clipped one is useless
+            if len(name + via) > text_width:
+                via = ""
+        name = fmt.clip_middle(name, max(text_width - len(via), 4), glyphs.ellipsis)
+    return (f"{arrow} ", "dim" if transfer.ended else "accent"), (name, ""), (via, "dim")
+
+
 def with_amount_inline(transfer: Transfer, row: Row) -> Row:
-    """Return `row` for a table with INLINE_HEADINGS. At rest, the amount replaces the rate and the time."""
+    """Return `row` for a table with INLINE_HEADINGS.
+
+    The progress is followed by the rate and the time left if the transfer is active, and otherwise by its size.
+    """
     if "size" not in row:
         return row
-    details = row["size"]
     if transfer.state is TransferState.ACTIVE:
-        left = row["left"]
-        unit = " left" if text_of(left)[:1].isdigit() else ""
-        details = (*row["rate"], (" " * GAP if text_of(row["rate"]) else "", ""), *left, (unit, "dim"))
-    gap = " " * (BAR_CELLS + 5 + GAP - len(text_of(row["progress"])))
-    return {**row, ">progress": (*row["progress"], (gap, ""), *details)}
+        separator = " " * GAP if text_of(row["rate"]) else ""
+        is_duration = text_of(row["left"])[:1].isdigit()  # and not a status such as "stalled"
+        suffix = " left" if is_duration else ""
+        details = (*row["rate"], (separator, ""), *row["left"], (suffix, "dim"))
+    else:
+        details = row["size"]
+    padding = " " * (PROGRESS_CELLS + GAP - len(text_of(row["progress"])))
+    return {**row, ">progress": (*row["progress"], (padding, ""), *details)}
 
 
 def _node_name(transfer: Transfer, names: Mapping[str, str]) -> str:
@@ -126,7 +140,7 @@ def _node_name(transfer: Transfer, names: Mapping[str, str]) -> str:
 
 
 def _source_status(source: Transfer, now: float) -> Cell:
-    rate = _source_rate(source, now).ljust(BAR_CELLS + 5 + GAP)
+    rate = _source_rate(source, now).ljust(PROGRESS_CELLS + GAP)
     return (rate, "dim" if source.ended else "accent"), ("last ", "dim"), (fmt.printable(source.job.current), "")
 
 
@@ -137,12 +151,14 @@ def _source_rate(source: Transfer, now: float) -> str:
 def failure_line(transfer: Transfer) -> str:
     """Return the line for the log about another program's job that has failed or stopped."""
     kind = "upload" if transfer.direction is Direction.STORE else "download"
-    what = f"{'sync' if transfer.job.syncs else kind} of {transfer.name} {transfer.state}"
-    return f"{what} ({transfer.job.source}): {transfer.text or 'its program has gone'}"
+    if transfer.job.syncs:
+        kind = "sync"
+    reason = transfer.text or "its program has gone"
+    return f"{kind} of {transfer.name} {transfer.state} ({transfer.job.source}): {reason}"
 
 
 def _place(transfer: Transfer) -> str:
-    """Return the local path of an own job, and the program of any other."""
+    """Return the text for FROM / TO: the local path if this dashboard runs the job, and otherwise the job's program."""
     return fmt.printable(transfer.place if transfer.own else transfer.job.source)
 
 
@@ -154,35 +170,36 @@ def _state_group(transfer: Transfer) -> str:
 
 def _progress(transfer: Transfer, glyphs: Glyphs) -> Cell:
     if transfer.state is TransferState.QUEUED:
-        return cell(f"{glyphs.queued} {'reading' if transfer.own and transfer.size_bytes < 0 else 'queued'}", "dim")
+        is_being_scanned = transfer.own and transfer.size_bytes < 0
+        return cell(f"{glyphs.queued} {'reading' if is_being_scanned else 'queued'}", "dim")
     if transfer.state is TransferState.PAUSED:
         return cell(f"{glyphs.stopped} paused {percent_done(transfer)}", "warn")
     if transfer.size_bytes < 0:
         return cell(fmt.size(transfer.done_bytes), "accent")
-    share = transfer.progress.total / transfer.work if transfer.work else 0.0
-    return (*_bar(transfer, min(share, 0.999), glyphs), (f" {percent_done(transfer):>4}", ""))
+    share = transfer.work_done.total / transfer.total_work if transfer.total_work else 0.0
+    return (*_bar(transfer, min(share, ALMOST_FULL), glyphs), (f" {percent_done(transfer):>4}", ""))
 
 
 def percent_done(transfer: Transfer) -> str:
     """Return the progress of an unfinished transfer, such as "51%", or "" if its size is unknown."""
-    return fmt.percent(transfer.progress.total, transfer.work)
+    return fmt.percent(transfer.work_done.total, transfer.total_work)
 
 
 def _bar(transfer: Transfer, share: float, glyphs: Glyphs) -> Cell:
     """Return the progress bar. For an upload it has three layers: fully replicated, durable and sent bytes."""
     if transfer.direction is not Direction.STORE or not transfer.size_bytes:
         return charts.bar(share, BAR_CELLS, glyphs)
-    sent = max(transfer.done_bytes, 1)
-    replicated, durable = (share * done / sent for done in (transfer.copied_bytes, transfer.durable_bytes))
+    sent_bytes = max(transfer.done_bytes, 1)  # `share` of the bar stands for these
     shares: list[tuple[float, str, Tone]] = [
-        (replicated, glyphs.full, "good"),
-        (durable, glyphs.durable, "accent"),
+        (share * transfer.copied_bytes / sent_bytes, glyphs.full, "good"),
+        (share * transfer.durable_bytes / sent_bytes, glyphs.durable, "accent"),
         (share, glyphs.sent, "dim"),
     ]
     return charts.stacked_bar(shares, BAR_CELLS, glyphs)
 
 
-def _amount(transfer: Transfer) -> str:
+def _done_of_size(transfer: Transfer) -> str:
+    """Return the text for the column DONE / SIZE."""
     if has_many_files(transfer.job):
         amount = amount_text(transfer.job)
         return amount if transfer.files < 100_000 else amount.removesuffix(" files")  # it would not fit the column
@@ -192,17 +209,13 @@ def _amount(transfer: Transfer) -> str:
 
 
 def _rate(transfer: Transfer, now: float) -> str:
-    return fmt.rate(transfer.rate.per_s) if _is_moving(transfer, now) and transfer.done_bytes else ""
-
-
-def _is_moving(transfer: Transfer, now: float) -> bool:
-    return transfer.state is TransferState.ACTIVE and transfer.progress.stalled_s(now) is None
+    return fmt.rate(transfer.rate.per_s) if transfer.is_moving(now) and transfer.done_bytes else ""
 
 
 def file_rate(transfer: Transfer, now: float) -> str:
     """Return a text such as "190 files/s", or "" if the transfer does not finish at least one file per second."""
-    is_shown = has_many_files(transfer.job) and _is_moving(transfer, now)
-    return format_file_rate(transfer.measured.file_rate.per_s) if is_shown else ""
+    is_shown = has_many_files(transfer.job) and transfer.is_moving(now)
+    return format_file_rate(transfer.job_progress.file_rate.per_s) if is_shown else ""
 
 
 def activity_line(transfer: Transfer, now: float, glyphs: Glyphs, width: int) -> Cell:
@@ -210,11 +223,9 @@ def activity_line(transfer: Transfer, now: float, glyphs: Glyphs, width: int) ->
     if transfer.state is not TransferState.ACTIVE or not has_many_files(transfer.job) or not transfer.job.current:
         return ()
     rate = file_rate(transfer, now)
-    before = f"{rate} {glyphs.dot} now " if rate else "now "
-    return (
-        (before, "dim"),
-        (fmt.clip_middle(fmt.printable(transfer.job.current), width - len(before), glyphs.ellipsis), ""),
-    )
+    label = f"{rate} {glyphs.dot} now " if rate else "now "
+    current_file = fmt.clip_middle(fmt.printable(transfer.job.current), width - len(label), glyphs.ellipsis)
+    return (label, "dim"), (current_file, "")
 
 
 def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
@@ -226,51 +237,49 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
         return cell("P resumes" if transfer.own else "", "dim")
     if transfer.state is TransferState.QUEUED:
         return ()
-    progress = transfer.progress
-    if transfer.measured.is_confirming and transfer.size_bytes >= 0:
+    if transfer.job_progress.is_confirming and transfer.size_bytes >= 0:
         return cell("confirming" if transfer.direction is Direction.STORE else "checking", "accent")
-    stalled = progress.stalled_s(now)
-    if stalled is not None:
-        return cell(f"stalled {fmt.age(stalled)}", "warn")
-    left = transfer.measured.remaining_s(now) if transfer.size_bytes >= 0 else None
-    if left is not None:
-        return cell(fmt.duration(left))
-    return cell(glyphs.dash, "dim") if progress.settled(now) else ()
+    stalled_s = transfer.work_done.stalled_s(now)
+    if stalled_s is not None:
+        return cell(f"stalled {fmt.age(stalled_s)}", "warn")
+    remaining_s = transfer.job_progress.remaining_s(now) if transfer.size_bytes >= 0 else None
+    if remaining_s is not None:
+        return cell(fmt.duration(remaining_s))
+    has_steady_rate = transfer.work_done.settled(now)  # until then, an estimate may still come
+    return cell(glyphs.dash, "dim") if has_steady_rate else ()
 
 
-def _outcome(transfer: Transfer, glyphs: Glyphs) -> Row:
-    """Return the cells of a finished transfer. Only a reason runs across the columns."""
-    job, took = transfer.job, transfer.ended_at - transfer.begun_at
+def _outcome_cells(transfer: Transfer, glyphs: Glyphs) -> Row:
+    """Return the cells of a finished transfer. The reason for a failure or a skip takes the rest of the row."""
+    job = transfer.job
     place = cell(_place(transfer), "dim")
     if transfer.state is TransferState.FAILED:
-        after = f" after {fmt.duration(took)}" if took >= DURATION_SHOWN_MIN_S else ""
+        elapsed_s = transfer.ended_at - transfer.begun_at
+        after = f" after {fmt.duration(elapsed_s)}" if elapsed_s >= DURATION_SHOWN_MIN_S else ""
         return {">progress": ((f"{glyphs.down} failed{after}: ", "bad"), (fmt.printable(transfer.text), "bad"))}
     if transfer.state is TransferState.SKIPPED and job.problems:
         return {">progress": cell(f"{glyphs.attention} skipped: {fmt.printable(job.problems[0].why)}", "warn")}
     if transfer.state is TransferState.SKIPPED:
         return {"progress": cell(f"{glyphs.done} skipped", "good"), "size": cell("it exists", "dim"), "place": place}
-    if transfer.state is not TransferState.DONE:
-        is_known = transfer.done_bytes > 0 or transfer.state is TransferState.CANCELLED
+    if transfer.state is not TransferState.DONE:  # cancelled or stopped
+        is_progress_known = transfer.done_bytes > 0 or transfer.state is TransferState.CANCELLED
+        percent = percent_done(transfer) if is_progress_known else ""
         return {
-            "progress": cell(f"{glyphs.stopped} {transfer.state} {percent_done(transfer) if is_known else ''}", "warn"),
-            "size": cell(_amount(transfer) if is_known else _total(transfer), "dim"),
+            "progress": cell(f"{glyphs.stopped} {transfer.state} {percent}", "warn"),
+            "size": cell(_done_of_size(transfer) if is_progress_known else _total_size(transfer), "dim"),
             "left": cell("R continues" if transfer.own else "", "dim"),
             "place": place,
         }
     skipped = cell(f"{glyphs.attention} {fmt.count(job.files_skipped)} skipped", "warn")
     return {
         "progress": skipped if job.files_skipped else cell(f"{glyphs.done} {done_word(job)}", "good"),
-        "size": cell(_total(transfer)),
+        "size": cell(_total_size(transfer)),
         "rate": cell(fmt.rate(transfer.mean_per_s) if transfer.mean_per_s else ""),
         "place": place,
     }
 
 
-def _short_duration(seconds: float) -> str:
-    return fmt.duration(seconds) if seconds < 59.5 else str(timedelta(seconds=round(seconds))).removeprefix("0:")
-
-
-def _total(transfer: Transfer) -> str:
+def _total_size(transfer: Transfer) -> str:
     size = fmt.size(transfer.size_bytes) if transfer.size_bytes >= 0 else "?"
     return f"{fmt.plural(transfer.files, 'file')}, {size}" if transfer.files > 1 else size
 
@@ -283,8 +292,12 @@ def counts(summary: Summary) -> list[str]:
 
 def remaining_phrases(summary: Summary) -> list[str]:
     """Return phrases for the bytes left to transfer and, if it can be estimated, the remaining time."""
-    phrases = [f"{fmt.size(summary.left_bytes)} left"] if summary.share is not None else []
-    return phrases + ([f"ETA {fmt.duration(summary.remaining_s)}"] if summary.remaining_s is not None else [])
+    phrases = []
+    if summary.share is not None:
+        phrases.append(f"{fmt.size(summary.left_bytes)} left")
+    if summary.remaining_s is not None:
+        phrases.append(f"ETA {fmt.duration(summary.remaining_s)}")
+    return phrases
 
 
 def summary_line(summary: Summary, glyphs: Glyphs, width: int) -> Cell:
@@ -296,13 +309,15 @@ def summary_line(summary: Summary, glyphs: Glyphs, width: int) -> Cell:
         return ()
     rate = [fmt.rate(summary.store_rate + summary.retrieve_rate)] if summary.active else []
     parts = [*counts(summary), *rate, *remaining_phrases(summary)]
-    text = f"  {f' {glyphs.dot} '.join(parts)}"
+    text = "  " + f" {glyphs.dot} ".join(parts)
     spans: Cell = ((text, ""),)
     if summary.share is not None:
-        bar = charts.bar(min(summary.share, 0.999), min(BAR_CELLS, max(width - len(text), 4)), glyphs)
-        spans = (*bar, (f" {int(min(summary.share, 0.99) * 100):>3}%", "strong"), *spans)
-    pointer = "   5 Transfers"
-    return (*spans, (pointer, "dim")) if len(text_of(spans)) + len(pointer) < width else spans
+        bar_width = min(BAR_CELLS, max(width - len(text), 4))
+        bar = charts.bar(min(summary.share, ALMOST_FULL), bar_width, glyphs)
+        percent = int(min(summary.share, 0.99) * 100)
+        spans = (*bar, (f" {percent:>3}%", "strong"), *spans)
+    view_hint = "   5 Transfers"
+    return (*spans, (view_hint, "dim")) if len(text_of(spans)) + len(view_hint) < width else spans
 
 
 def transfer_lines(
@@ -322,79 +337,96 @@ def transfer_lines(
         lines.append(_field("via", node))
     if transfer.is_source:
         return [*lines, _field("rate", _source_rate(transfer, now)), _field("last file", fmt.printable(job.current))]
-    if has_many_files(job) or job.files_skipped:
-        lines.append(_field("files", _account(transfer)))
+    lists_files = has_many_files(job) or job.files_skipped > 0
+    if lists_files:
+        lines.append(_field("files", _file_counts(transfer)))
         if job.current and transfer.state is TransferState.ACTIVE:
             lines.append(_field("now", fmt.printable(job.current)))
     if transfer.place:
-        lines.append(
-            _field("to" if transfer.direction is Direction.RETRIEVE else "from", fmt.printable(transfer.place))
-        )
-    lines += [_field("state", transfer.state, "bad" if transfer.state is TransferState.FAILED else "")]
-    lines += _amounts(transfer)
-    lines += _timing(transfer, now, glyphs)
+        label = "to" if transfer.direction is Direction.RETRIEVE else "from"
+        lines.append(_field(label, fmt.printable(transfer.place)))
+    tone: Tone = "bad" if transfer.state is TransferState.FAILED else ""
+    lines.append(_field("state", transfer.state, tone))
+    lines += _size_fields(transfer)
+    lines += _time_fields(transfer, now, glyphs)
     if transfer.direction is Direction.STORE and transfer.node_progress.chunks:
         holders = sorted_naturally(names.get(node, fmt.short_id(node)) for node in transfer.node_progress.chunks)
-        of = " (the last reported file)" if transfer.files > 1 else ""
-        lines.append(_field("sent to", fmt.printable(", ".join(holders)) + of))
+        remark = " (the last reported file)" if transfer.files > 1 else ""
+        lines.append(_field("sent to", fmt.printable(", ".join(holders)) + remark))
+    text_width = max(width, 20)
     if transfer.text:
-        tone: Tone = "bad" if transfer.state is TransferState.FAILED else ""
-        lines += [(), *(cell(text, tone) for text in fmt.wrap(fmt.printable(transfer.text), max(width, 20)))]
-    if has_many_files(job) or job.files_skipped:
-        listed = job.problems[:problems_max]
-        lines += [()] * bool(listed)
-        for one in listed:
-            text = f"{'skipped' if one.skipped else 'failed'} {problem_text(one)}"
-            lines += (cell(line, "warn") for line in fmt.wrap(text, max(width, 20)))
-        if listed and (more := job.files_failed + job.files_skipped - len(listed)) > 0:
-            lines.append(cell(f"and {fmt.count(more)} more", "dim"))
+        lines.append(EMPTY_CELL)
+        lines += [cell(line, tone) for line in fmt.wrap(fmt.printable(transfer.text), text_width)]
+    if lists_files:
+        lines += _problem_lines(transfer, text_width, problems_max)
+    return lines
+
+
+def _problem_lines(transfer: Transfer, width: int, problems_max: int | None) -> list[Cell]:
+    """Return the detail lines that name the first failed and skipped files, after an empty line."""
+    job = transfer.job
+    listed = job.problems[:problems_max]
+    if not listed:
+        return []
+    lines = [EMPTY_CELL]
+    for problem in listed:
+        text = f"{'skipped' if problem.skipped else 'failed'} {problem_text(problem)}"
+        lines += [cell(line, "warn") for line in fmt.wrap(text, width)]
+    unlisted = job.files_failed + job.files_skipped - len(listed)
+    if unlisted > 0:
+        lines.append(cell(f"and {fmt.count(unlisted)} more", "dim"))
     return lines
 
 
 def problem_text(problem: JobProblem) -> str:
     """Return the name and the reason of `problem`. A reason that has the file's path does not need the name."""
-    why = problem.why
-    return why if f"/{problem.name}: " in f"/{why}" else f"{problem.name}: {why}"
+    names_file = f"/{problem.name}: " in f"/{problem.why}"  # the slashes make it match only a whole name
+    return problem.why if names_file else f"{problem.name}: {problem.why}"
 
 
-def _account(transfer: Transfer) -> str:
+def _file_counts(transfer: Transfer) -> str:
     """Return what has become of each file of a job, as in "8 of 12 (3 unchanged), 1 failed, 3 not reached"."""
     job = transfer.job
-    done = fmt.count(job.files_done) + (f" of {fmt.count(job.files)}" if job.files >= 0 else "")
-    same = f" ({fmt.count(job.files_unchanged)} unchanged)" if job.files_unchanged else ""
-    left = job.files - job.files_done - job.files_failed if transfer.ended else 0
-    if left > 0 and (transfer.state is TransferState.STOPPED or may_have_stored_more(job)):
-        done, left = f"at least {done}", 0
-    others = ((job.files_failed, "failed"), (left, "not reached"), (job.files_skipped, "skipped"))
-    return done + same + "".join(f", {fmt.count(count)} {word}" for count, word in others if count > 0)
+    text = fmt.count(job.files_done)
+    if job.files >= 0:
+        text += f" of {fmt.count(job.files)}"
+    if job.files_unchanged:
+        text += f" ({fmt.count(job.files_unchanged)} unchanged)"
+    not_reached = job.files - job.files_done - job.files_failed if transfer.ended else 0
+    if not_reached > 0 and (transfer.state is TransferState.STOPPED or may_have_stored_more(job)):
+        text = f"at least {text}"  # the outcome of the other files is unknown
+        not_reached = 0
+    for count, word in ((job.files_failed, "failed"), (not_reached, "not reached"), (job.files_skipped, "skipped")):
+        if count > 0:
+            text += f", {fmt.count(count)} {word}"
+    return text
 
 
-def _amounts(transfer: Transfer) -> list[Cell]:
+def _size_fields(transfer: Transfer) -> list[Cell]:
     """Return the detail lines for the bytes transferred and, for a running upload, the durable and replicated bytes."""
     size = fmt.size(transfer.size_bytes) if transfer.size_bytes >= 0 else "an unknown length"
     if transfer.state is TransferState.DONE or transfer.state is TransferState.QUEUED:
         return [_field("size", size)]
-    moved = _field("done", f"{fmt.size(transfer.done_bytes)} of {size}")
-    has_copies = transfer.own or transfer.node_progress.chunks  # nodes do not pass these figures on
-    if transfer.direction is not Direction.STORE or not has_copies or transfer.state is not TransferState.ACTIVE:
-        return [moved]
-    return [
-        moved,
-        _field("safe", f"{fmt.size(transfer.durable_bytes)}, on enough nodes"),
-        _field("complete", f"{fmt.size(transfer.copied_bytes)}, with all copies"),
-    ]
+    lines = [_field("done", f"{fmt.size(transfer.done_bytes)} of {size}")]
+    is_active_upload = transfer.direction is Direction.STORE and transfer.state is TransferState.ACTIVE
+    # Only the node that an upload goes through knows its replication, and the dashboard may be connected to another.
+    is_replication_known = transfer.own or bool(transfer.node_progress.chunks)
+    if is_active_upload and is_replication_known:
+        lines.append(_field("safe", f"{fmt.size(transfer.durable_bytes)}, on enough nodes"))
+        lines.append(_field("complete", f"{fmt.size(transfer.copied_bytes)}, with all copies"))
+    return lines
 
 
-def _timing(transfer: Transfer, now: float, glyphs: Glyphs) -> list[Cell]:
+def _time_fields(transfer: Transfer, now: float, glyphs: Glyphs) -> list[Cell]:
     if transfer.state in (TransferState.QUEUED, TransferState.PAUSED):
         return []
-    took = fmt.duration((transfer.ended_at or now) - transfer.begun_at)
+    elapsed = fmt.duration((transfer.ended_at or now) - transfer.begun_at)
     if transfer.ended:
         mean = f", {fmt.rate(transfer.mean_per_s)} on average" if transfer.mean_per_s else ""
-        return [_field("took", took + mean)]
+        return [_field("took", elapsed + mean)]
     rate = fmt.rate(transfer.rate.per_s) if transfer.done_bytes else glyphs.dash
     return [
-        _field("elapsed", took),
+        _field("elapsed", elapsed),
         _field("rate", ", ".join(filter(None, (rate, file_rate(transfer, now))))),
         _field("time left", text_of(time_left(transfer, now, glyphs))),
     ]
@@ -417,24 +449,24 @@ def dock_lines(
     summary = summary_line(summarise(transfers, now), glyphs, width)
     if not summary:
         return []
-    moving = [transfer for transfer in in_order(transfers) if not transfer.ended][:ROWS]
-    placed = fit(TRANSFER_COLUMNS, width - 2)
-    name_width = next(each.width for each in placed if each.column.name == "name")
+    shown = [transfer for transfer in in_order(transfers) if not transfer.ended][:ROWS]
+    columns = fit(TRANSFER_COLUMNS, width - 2)
+    name_width = next(each.width for each in columns if each.column.name == "name")
     lines: list[Cell] = [((" ", ""), *summary)]
-    spare = ROWS - len(moving)
-    for transfer in moving:
+    spare_lines = ROWS - len(shown)
+    for transfer in shown:
         row = transfer_cells(transfer, now, glyphs, name_width=name_width, names=names)
-        lines.append(((" ", ""), *_join_cells(row, placed, glyphs.ellipsis)))
-        if spare and (activity := activity_line(transfer, now, glyphs, width - 4)):
+        lines.append(((" ", ""), *_join_cells(row, columns, glyphs.ellipsis)))
+        if spare_lines and (activity := activity_line(transfer, now, glyphs, width - 4)):
             lines.append((("   ", ""), *activity))
-            spare -= 1
-    return [*lines, *[()] * spare]
+            spare_lines -= 1
+    return lines + [EMPTY_CELL] * spare_lines
 
 
-def _join_cells(row: Row, placed: Sequence[SizedColumn], ellipsis: str) -> Cell:
+def _join_cells(row: Row, columns: Sequence[SizedColumn], ellipsis: str) -> Cell:
     """Join the cells of a row into one line, each clipped and padded to the width of its column."""
     spans: list[Span] = []
-    for each in placed:
+    for each in columns:
         if spanning := row.get(f">{each.column.name}"):
             return (*spans, *spanning)
         clipped, length = clip_cell(row.get(each.column.name, EMPTY_CELL), each.width, ellipsis)
@@ -456,10 +488,10 @@ def nothing_running(view_model: ViewModel) -> Cell:
 
 def transfers_empty(view_model: ViewModel) -> list[Cell]:
     """Return the lines to show instead of an empty transfer list."""
-    absent = why_empty(view_model, "Transfers")
-    if absent:
-        return absent
-    if not unseen_note(view_model) and not view_model.keys.entries and not view_model.keys.loading:
+    if explanation := why_empty(view_model, "Transfers"):
+        return explanation
+    has_no_files = not view_model.keys.entries and not view_model.keys.loading
+    if has_no_files and not unseen_note(view_model):
         return keys_empty(view_model)
     stores: Cell = (("s", "accent"), (" stores, ", "dim")) if view_model.changeable else ()
     return [

@@ -1,9 +1,16 @@
 """The rows of the list of transfers: their progress, rate, remaining time and result.
 
-Each row displays a `Job`. An *own* job was started by this dashboard, which counts its bytes itself. The jobs of other
-programs are known from the reports of nodes. Nodes also report each request. A request of a job only adds its
-acknowledged chunks to the job's row. A *source* without jobs, such as the S3 gateway, has one row for each direction,
-with only its rate and its last file.
+A row is a `Transfer`, and has one of three origins:
+
+- An *own* job was started by this dashboard, which counts its bytes itself (`tasks.py`). A *job* is all that a user has
+  asked for at once, such as one drop or one command.
+- The job of another program is known from the reports of nodes (`_apply_job`).
+- A *source* is a program that has no jobs, such as the S3 gateway. It has one row for each direction, with only its
+  rate and its last file (`apply_sources`).
+
+Nodes also report each single request of a job, which adds the progress of replication to the job's row
+(`apply_report`). Rows never change: each `apply_` function returns a new mapping. The module ends with the requests
+that the upload and download dialogs return.
 """
 
 from __future__ import annotations
@@ -13,7 +20,7 @@ from collections import Counter
 from collections.abc import Awaitable, Collection, Iterable, Mapping
 from enum import StrEnum
 from operator import attrgetter
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -31,42 +38,41 @@ from dfs_tui.files.state import leaf_of
 from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Plan
 
 
+class _Replicated(NamedTuple):
+    durable_bytes: int = 0  # on a write quorum of nodes
+    copied_bytes: int = 0  # with the target number of copies
+
+
 class UploadProgress(msgspec.Struct, frozen=True):
-    """The replication progress of an upload, according to the node's reports.
+    """The replication progress of an upload, according to the node's reports."""
 
-    `done_bytes` and `done_copied` are the durable and the fully replicated bytes of the finished files. `under_way`
-    holds the same two numbers for each key in progress. `chunks` maps each node to its number of chunks of the most
-    recently reported file.
-    """
-
-    done_bytes: int = 0
-    done_copied: int = 0
-    under_way: Mapping[str, tuple[int, int]] = {}
-    chunks: Mapping[str, int] = {}
+    finished: _Replicated = _Replicated()  # the sum over the files that are stored
+    in_progress: Mapping[str, _Replicated] = {}  # by key
+    chunks: Mapping[str, int] = {}  # by node: its number of chunks of the most recently reported file
 
     def with_report(self, report: NodeTransfer) -> UploadProgress:
         """Return the progress updated with a node's report about one file.
 
         Copies that are made after the file has finished are not counted.
         """
-        rest = {key: found for key, found in self.under_way.items() if key != report.key}
-        chunks = report.copies or self.chunks
+        in_progress = {key: amounts for key, amounts in self.in_progress.items() if key != report.key}
+        finished = self.finished
         if report.state not in ENDED:
-            return replace(
-                self, under_way={**rest, report.key: (report.bytes_done, report.bytes_copied)}, chunks=chunks
+            in_progress[report.key] = _Replicated(report.bytes_done, report.bytes_copied)
+        elif report.state == TransferState.DONE and report.key in self.in_progress:
+            # Any other final report is of a failure, is a duplicate, or follows reports that were lost.
+            finished = _Replicated(
+                finished.durable_bytes + report.bytes_done, finished.copied_bytes + report.bytes_copied
             )
-        known = report.key in self.under_way
-        if report.state != TransferState.DONE or not known:  # failed, a duplicate, or the earlier reports were lost
-            return replace(self, under_way=rest, chunks=chunks)
-        return UploadProgress(self.done_bytes + report.bytes_done, self.done_copied + report.bytes_copied, rest, chunks)
+        return UploadProgress(finished, in_progress, report.copies or self.chunks)
 
     @property
     def durable_bytes(self) -> int:
-        return self.done_bytes + sum(safe for safe, _ in self.under_way.values())
+        return self.finished.durable_bytes + sum(file.durable_bytes for file in self.in_progress.values())
 
     @property
     def copied_bytes(self) -> int:
-        return self.done_copied + sum(copied for _, copied in self.under_way.values())
+        return self.finished.copied_bytes + sum(file.copied_bytes for file in self.in_progress.values())
 
 
 E = TypeVar("E", bound=StrEnum)
@@ -78,21 +84,21 @@ class Transfer(msgspec.Struct, frozen=True):
     """One row: a job, or a source without jobs. `begun_at` and `ended_at` are monotonic times."""
 
     id: str
-    measured: JobProgress
+    job_progress: JobProgress  # the job's latest counts, and their rates
     state: TransferState
     begun_at: float
-    own: bool
-    link: str = ""  # the connection over which it was last reported, unless it is `own`
+    own: bool  # whether this dashboard runs the job
+    link: str = ""  # the dashboard's connection over which the row was last reported, unless it is `own`
     ended_at: float = 0.0
-    text: str = ""
+    text: str = ""  # the outcome, such as the reason for a failure
     path: str = ""  # the full local path of a finished download
-    keys: frozenset[str] = frozenset()
+    keys: frozenset[str] = frozenset()  # the files and folders of an own job
     node_progress: UploadProgress = UploadProgress()  # for an upload
     is_source: bool = False
 
     @property
     def job(self) -> Job:
-        return self.measured.job
+        return self.job_progress.job
 
     @property
     def direction(self) -> Direction:
@@ -104,6 +110,7 @@ class Transfer(msgspec.Struct, frozen=True):
 
     @property
     def place(self) -> str:
+        """The local path, as it is displayed."""
         return self.job.place
 
     @property
@@ -125,15 +132,17 @@ class Transfer(msgspec.Struct, frozen=True):
 
     @property
     def rate(self) -> Rate:
-        return self.measured.byte_rate
+        return self.job_progress.byte_rate
 
     @property
-    def work(self) -> int:
-        return self.measured.work
+    def total_work(self) -> int:
+        """The size plus an allowance for each file, so that many small files move the progress bar evenly."""
+        return self.job_progress.work
 
     @property
-    def progress(self) -> Rate:
-        return self.measured.done
+    def work_done(self) -> Rate:
+        """The part of `total_work` that is done, and its rate."""
+        return self.job_progress.done
 
     @property
     def durable_bytes(self) -> int:
@@ -151,8 +160,9 @@ class Transfer(msgspec.Struct, frozen=True):
 
         It is measured until the end of the transfer, starting at the first byte or, after a pause, at the last resume.
         """
-        took = self.ended_at - self.begun_at
-        return (self.done_bytes - self.rate.first) / took if took > 0 else None
+        elapsed_s = self.ended_at - self.begun_at
+        bytes_at_start = self.rate.first
+        return (self.done_bytes - bytes_at_start) / elapsed_s if elapsed_s > 0 else None
 
     @property
     def ended(self) -> bool:
@@ -162,6 +172,10 @@ class Transfer(msgspec.Struct, frozen=True):
     def is_incomplete(self) -> bool:
         """Whether the transfer has ended before all its work was done."""
         return self.state in (TransferState.FAILED, TransferState.CANCELLED, TransferState.STOPPED)
+
+    def is_moving(self, now: float) -> bool:
+        """Return whether the transfer is active and not stalled."""
+        return self.state is TransferState.ACTIVE and self.work_done.stalled_s(now) is None
 
 
 Transfers = Mapping[str, Transfer]
@@ -178,17 +192,12 @@ def apply_event(transfers: Transfers, event: events.TransferEvent, now: float) -
         case events.JobReported():
             return _apply_job(transfers, event.link, event.job, now)
         case events.TransferQueued():
-            reported = _job_row(event.job.id) if event.job else ""  # by the node, for an earlier dashboard
-            return {
-                **{name: each for name, each in transfers.items() if name != reported},
-                event.id: _queued(event, now),
-            }
+            # If an earlier dashboard began the job, the node has already reported it as another program's.
+            duplicate_id = _job_row_id(event.job.id) if event.job else ""
+            return {**_without(transfers, duplicate_id), event.id: _queued(event, now)}
         case events.FinishedCleared():
-            return {
-                name: transfer
-                for name, transfer in transfers.items()
-                if not (transfer.ended and name in (event.rows or transfers))
-            }
+            cleared = event.rows or transfers  # an event without rows clears all that have ended
+            return {row_id: row for row_id, row in transfers.items() if not (row.ended and row_id in cleared)}
     transfer = transfers.get(event.id)
     if transfer is None or transfer.ended:
         return transfers
@@ -201,6 +210,10 @@ def apply_event(transfers: Transfers, event: events.TransferEvent, now: float) -
             state = TransferState.PAUSED if event.paused else TransferState.QUEUED  # a resumed transfer is queued again
             transfer = _restarted(transfer, state, now)
     return _updated(transfers, transfer)
+
+
+def _without(transfers: Transfers, row_id: str) -> Transfers:
+    return {row.id: row for row in transfers.values() if row.id != row_id}
 
 
 def _queued(event: events.TransferQueued, now: float) -> Transfer:
@@ -221,59 +234,81 @@ def _advanced(transfer: Transfer, event: events.TransferAdvanced, now: float) ->
         bytes_complete=event.stored_bytes,
         current=event.current,
     )
-    return replace(transfer, measured=transfer.measured.observe(job, now))
+    return replace(transfer, job_progress=transfer.job_progress.observe(job, now))
 
 
 def _restarted(transfer: Transfer, state: TransferState, now: float) -> Transfer:
     """Return `transfer` in the new `state`, with rates that are measured from `now`."""
-    return replace(transfer, state=state, measured=JobProgress.begin(transfer.job, now))
+    return replace(transfer, state=state, job_progress=JobProgress.begin(transfer.job, now))
 
 
 def _ended(transfer: Transfer, event: events.TransferEnded, now: float) -> Transfer:
     """Return `transfer` marked as ended. A successful one is shown as complete; any other keeps its last progress."""
     job = event.job or transfer.job
     if event.job is None and event.state is TransferState.DONE:
-        whole = max(job.size, job.bytes_done)
-        job = replace(job, size=whole, bytes_done=whole, files_done=job.files)
-    measured = transfer.measured.observe(replace(job, place=event.place or job.place), now)
-    return replace(transfer, measured=measured, state=event.state, ended_at=now, text=event.text, path=event.path)
+        size = max(job.size, job.bytes_done)
+        job = replace(job, size=size, bytes_done=size, files_done=job.files)
+    job_progress = transfer.job_progress.observe(replace(job, place=event.place or job.place), now)
+    return replace(
+        transfer, job_progress=job_progress, state=event.state, ended_at=now, text=event.text, path=event.path
+    )
 
 
-def _job_row(job_id: str) -> str:
+def _job_row_id(job_id: str) -> str:
+    """Return the id of the row for another program's job."""
     return f"job/{job_id}"
 
 
 def _apply_job(transfers: Transfers, link: str, job: Job, now: float) -> Transfers:
     """Return `transfers` updated with a node's report of a job. A job that had stopped may go on, through any node."""
-    if job.state == REFUSED:
-        return {name: each for name, each in transfers.items() if name != _job_row(job.id)}
-    known = transfers.get(_job_row(job.id))
+    if job.state == REFUSED:  # its program has withdrawn it
+        return _without(transfers, _job_row_id(job.id))
+    row = transfers.get(_job_row_id(job.id))
     state = _parse_enum(TransferState, job.state, TransferState.ACTIVE)
-    if known is None:
-        if any(each.own and each.job.id == job.id for each in transfers.values()):
+    if row is None:
+        is_own_job = any(each.own and each.job.id == job.id for each in transfers.values())
+        if is_own_job:
             return transfers
-        transfers = {name: each for name, each in transfers.items() if not _is_continued_by(each, job)}
-        measured = JobProgress.begin(job, now)
-        if state in ENDED:  # its mean rate is known
-            measured = JobProgress.begin(replace(job, bytes_done=0), now - job.elapsed_s).observe(job, now)
-        known = Transfer(_job_row(job.id), measured, state, now - (job.elapsed_s if state in ENDED else 0), own=False)
-    elif job.serial < known.job.serial or (job == known.job and state is known.state and link == known.link):
-        return transfers
-    elif state is TransferState.ACTIVE and known.state is not state:
-        known = replace(known, measured=JobProgress.begin(job, now), begun_at=now)
-    measured, ended_at = known.measured.observe(job, now), now if state in ENDED else 0.0
-    text = job.error if state is TransferState.STOPPED else failure_text(job)
-    changed = replace(known, measured=measured, state=state, link=link, ended_at=ended_at, text=text)
-    return _updated(transfers, changed)
+        transfers = {row_id: each for row_id, each in transfers.items() if not _is_continued_by(each, job)}
+        row = _new_job_row(job, state, now)
+    else:
+        is_outdated = job.serial < row.job.serial
+        is_unchanged = job == row.job and state is row.state and link == row.link
+        if is_outdated or is_unchanged:
+            return transfers
+        if state is TransferState.ACTIVE and row.state is not TransferState.ACTIVE:  # measure its rate anew
+            row = replace(row, job_progress=JobProgress.begin(job, now), begun_at=now)
+    row = replace(
+        row,
+        job_progress=row.job_progress.observe(job, now),
+        state=state,
+        link=link,
+        ended_at=now if state in ENDED else 0.0,
+        text=job.error if state is TransferState.STOPPED else failure_text(job),
+    )
+    return _updated(transfers, row)
+
+
+def _new_job_row(job: Job, state: TransferState, now: float) -> Transfer:
+    """Return the row for the first report of another program's job."""
+    if state in ENDED:  # measure from the job's real start, so that the row has its mean rate
+        begun_at = now - job.elapsed_s
+        job_progress = JobProgress.begin(replace(job, bytes_done=0), begun_at).observe(job, now)
+    else:
+        begun_at = now
+        job_progress = JobProgress.begin(job, now)
+    return Transfer(_job_row_id(job.id), job_progress, state, begun_at, own=False)
 
 
 def _is_continued_by(row: Transfer, job: Job) -> bool:
     """Return whether `job` repeats the unfinished command in `row`, and so takes its place."""
-    same = attrgetter("source", "direction", "name", "place")
-    is_unfinished = row.is_incomplete and not row.own
+    if row.own or not row.is_incomplete or job.syncs:
+        return False
+    command_of = attrgetter("source", "direction", "name", "place")
     # The same command through another node comes from another machine, unless the first node was lost.
-    is_repeated = same(row.job) == same(job) and (row.job.node == job.node or row.text == NODE_LOST)
-    return is_unfinished and is_repeated and not job.syncs and job.serial > row.job.serial
+    is_same_machine = row.job.node == job.node or row.text == NODE_LOST
+    is_later = job.serial > row.job.serial
+    return command_of(row.job) == command_of(job) and is_same_machine and is_later
 
 
 def failure_text(job: Job, *, is_settled: bool = False) -> str:
@@ -281,11 +316,14 @@ def failure_text(job: Job, *, is_settled: bool = False) -> str:
 
     `is_settled` says that the outcome of each file is known.
     """
-    first = job.error or next((problem.why for problem in job.problems if not problem.skipped), "")
-    if job.state != TransferState.FAILED or job.files < 2 or job.files == job.files_done:
-        return first if job.state == TransferState.FAILED else ""
-    bound = "up to " if may_have_stored_more(job) and not is_settled else ""
-    return f"{bound}{job.files - job.files_done:,} of {job.files:,} files were not {done_word(job)}: {first}"
+    if job.state != TransferState.FAILED:
+        return ""
+    reason = job.error or next((problem.why for problem in job.problems if not problem.skipped), "")
+    missing = job.files - job.files_done
+    if job.files < 2 or not missing:
+        return reason
+    up_to = "up to " if may_have_stored_more(job) and not is_settled else ""
+    return f"{up_to}{missing:,} of {job.files:,} files were not {done_word(job)}: {reason}"
 
 
 def may_have_stored_more(job: Job) -> bool:
@@ -295,11 +333,13 @@ def may_have_stored_more(job: Job) -> bool:
 
 
 def done_word(job: Job) -> str:
-    return "synced" if job.syncs else {"store": "stored", "retrieve": "retrieved"}.get(job.direction, "repaired")
+    if job.syncs:
+        return "synced"
+    return {"store": "stored", "retrieve": "retrieved"}.get(job.direction, "repaired")
 
 
 def purged_rows(transfers: Transfers, keys: Collection[str]) -> tuple[str, ...]:
-    """Return the finished rows that would show the names of the purged `keys`."""
+    """Return the ids of the finished rows that show a name of the purged `keys`. A purge must leave no name behind."""
     purged = PurgedNames(keys)
     ended = (row for row in transfers.values() if row.ended)
     return tuple(row.id for row in ended if purged.ends(row.job) or (row.is_source and row.job.current in keys))
@@ -310,19 +350,20 @@ def new_failure(before: Transfers, after: Transfers, job_id: str) -> Transfer | 
 
     A synced folder repeats its failure with every pass.
     """
-    row = after.get(_job_row(job_id))
+    row = after.get(_job_row_id(job_id))
     if row is None or row.state not in (TransferState.FAILED, TransferState.STOPPED):
         return None
-    failure = attrgetter("state", "name", "text", "job.node")
-    earlier = (each for each in before.values() if each.id == row.id or each.job.syncs)
-    return None if any(failure(each) == failure(row) for each in earlier) else row
+    failure_of = attrgetter("state", "name", "text", "job.node")
+    earlier_rows = (each for each in before.values() if each.id == row.id or each.job.syncs)
+    is_repeated = any(failure_of(each) == failure_of(row) for each in earlier_rows)
+    return None if is_repeated else row
 
 
 def row_of_request(transfers: Transfers, report: NodeTransfer, now: float) -> Transfer | None:
     """Return the row of the job to which a request belongs, or None if there is none."""
-    if report.source and not report.job:
+    if report.source and not report.job:  # the request of a source, such as the S3 gateway
         return None
-    return transfers.get(_job_row(report.job)) or _match_own_transfer(transfers.values(), report, now)
+    return transfers.get(_job_row_id(report.job)) or _match_own_transfer(transfers.values(), report, now)
 
 
 def apply_report(transfers: Transfers, report: NodeTransfer, now: float) -> Transfers:
@@ -334,17 +375,21 @@ def apply_report(transfers: Transfers, report: NodeTransfer, now: float) -> Tran
 
 
 def apply_sources(transfers: Transfers, link: str, traffic: Mapping[str, ClientTraffic], now: float) -> Transfers:
-    """Return `transfers` with the busy sources in `traffic`, by node id. The other sources of `link` become idle."""
+    """Return `transfers` with an active row for each source in `traffic`, which maps node ids to their counters.
+
+    The other sources that were reported over `link` become idle.
+    """
     busy: set[str] = set()
     for node, counters in traffic.items():
         for each in counters.sources:
-            name = f"source/{node}/{each.direction}/{each.source}"
-            job = Job(name, each.direction, each.source, current=each.key, node=node)
-            measured = JobProgress(job, replace(Rate.begin(now), per_s=each.bytes_s), Rate())
-            begun_at = transfers[name].begun_at if name in transfers else now
-            row = Transfer(name, measured, TransferState.ACTIVE, begun_at, own=False, link=link, is_source=True)
+            row_id = f"source/{node}/{each.direction}/{each.source}"
+            job = Job(row_id, each.direction, name=each.source, current=each.key, node=node)
+            byte_rate = replace(Rate.begin(now), per_s=each.bytes_s)
+            job_progress = JobProgress(job, byte_rate, file_rate=Rate())
+            begun_at = transfers[row_id].begun_at if row_id in transfers else now
+            row = Transfer(row_id, job_progress, TransferState.ACTIVE, begun_at, own=False, link=link, is_source=True)
             transfers = _updated(transfers, row)
-            busy.add(name)
+            busy.add(row_id)
     for row in transfers.values():
         if row.is_source and not row.ended and row.link == link and row.id not in busy:
             transfers = _updated(transfers, _unreported(row, now))
@@ -367,6 +412,7 @@ def stop_lost_transfers(transfers: Transfers, link: str, now: float) -> Transfer
 
 
 def _unreported(row: Transfer, now: float) -> Transfer:
+    """Return `row` as ended, because no node reports it any more."""
     if row.is_source:
         return replace(row, state=TransferState.IDLE, ended_at=now)
     return replace(row, state=TransferState.STOPPED, ended_at=now, text=NODE_LOST)
@@ -395,8 +441,8 @@ def _recently_active(transfer: Transfer, now: float) -> bool:
 
     Queueing, pausing and resuming each restart the rate measurement, so `rate.begun_at` gives their time.
     """
-    changed = max(transfer.ended_at, transfer.rate.begun_at)
-    return transfer.state is TransferState.ACTIVE or now - changed < REPORTED_S
+    changed_at = max(transfer.ended_at, transfer.rate.begun_at)
+    return transfer.state is TransferState.ACTIVE or now - changed_at < REPORTED_S
 
 
 def _is_among(keys: frozenset[str], key: str) -> bool:
@@ -412,8 +458,11 @@ def _matches_batch(keys: frozenset[str], folder: str) -> bool:
     """
     if folder != "/":
         return folder.endswith("/") and any(key.startswith(folder) for key in keys)
-    top = next(iter(keys), "").partition("/")[0] + "/"
-    return len(keys) > 1 and not all(key.startswith(top) for key in keys)
+    if len(keys) < 2:
+        return False
+    top_folder = next(iter(keys)).partition("/")[0] + "/"
+    have_common_folder = all(key.startswith(top_folder) for key in keys)
+    return not have_common_folder
 
 
 def _updated(transfers: Transfers, changed: Transfer) -> Transfers:
@@ -427,6 +476,7 @@ def _updated(transfers: Transfers, changed: Transfer) -> Transfers:
 
 
 _RANK = {TransferState.ACTIVE: 0, TransferState.PAUSED: 0, TransferState.QUEUED: 1}
+_RANK_OF_FINISHED = 2
 
 
 def in_order(transfers: Iterable[Transfer]) -> list[Transfer]:
@@ -438,14 +488,15 @@ def in_order(transfers: Iterable[Transfer]) -> list[Transfer]:
 
 
 def _sort_key(transfer: Transfer) -> tuple[int, float, str]:
-    rank = _RANK.get(transfer.state, 2)
-    return rank, -transfer.ended_at if transfer.ended else transfer.begun_at, transfer.id
+    rank = _RANK.get(transfer.state, _RANK_OF_FINISHED)
+    time = -transfer.ended_at if transfer.ended else transfer.begun_at
+    return rank, time, transfer.id
 
 
 def path_retrieved_to(key: str, transfers: Transfers) -> str:
     """Return the local path to which `key` was last downloaded, or "" if `transfers` has no such download."""
-    found = (t for t in transfers.values() if t.path and key in t.keys)
-    return next((transfer.path for transfer in in_order(found)), "")
+    downloads = in_order(row for row in transfers.values() if row.path and key in row.keys)
+    return downloads[0].path if downloads else ""
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -468,46 +519,49 @@ class Summary(msgspec.Struct, frozen=True):
 
 def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
     """Add up the counts and bytes of `transfers`. The rates include only active transfers that are not stalled."""
-    every = list(transfers)
-    states = Counter(map(attrgetter("state"), every))
-    unfinished = [transfer for transfer in every if transfer.state not in ENDED]
-    sized = [transfer for transfer in unfinished if transfer.size_bytes >= 0]
-    total = sum(transfer.work for transfer in sized)
-    done = sum(min(transfer.progress.total, transfer.work) for transfer in sized)
-    left = sum(max(transfer.size_bytes - transfer.done_bytes, 0) for transfer in sized)
-    moving = [t for t in unfinished if t.state is TransferState.ACTIVE and t.progress.stalled_s(now) is None]
-    rates = {way: sum(t.rate.per_s for t in moving if t.direction is way) for way in Direction}
-    rate = sum(transfer.progress.per_s for transfer in moving if transfer.size_bytes >= 0)
-    settled = any(transfer.rate.settled(now) for transfer in moving)
-    # Rates are not shared evenly, so all transfers together take at least as long as the slowest.
-    slowest = max((transfer.measured.remaining_s(now) or 0.0 for transfer in moving), default=0.0)
+    rows = list(transfers)
+    states = Counter(map(attrgetter("state"), rows))
+    unfinished = [row for row in rows if row.state not in ENDED]
+    of_known_size = [row for row in unfinished if row.size_bytes >= 0]
+    total_work = sum(row.total_work for row in of_known_size)
+    work_done = sum(min(row.work_done.total, row.total_work) for row in of_known_size)
+    moving = [row for row in unfinished if row.is_moving(now)]
     return Summary(
         active=states[TransferState.ACTIVE],
         queued=states[TransferState.QUEUED],
         failed=states[TransferState.FAILED],
         paused=states[TransferState.PAUSED],
-        left_bytes=left,
-        store_rate=rates[Direction.STORE],
-        retrieve_rate=rates[Direction.RETRIEVE],
-        share=done / total if total else None,
-        remaining_s=max((total - done) / rate, slowest) if settled and rate > 0 and done < total else None,
+        left_bytes=sum(max(row.size_bytes - row.done_bytes, 0) for row in of_known_size),
+        store_rate=sum(row.rate.per_s for row in moving if row.direction is Direction.STORE),
+        retrieve_rate=sum(row.rate.per_s for row in moving if row.direction is Direction.RETRIEVE),
+        share=work_done / total_work if total_work else None,
+        remaining_s=_remaining_s(moving, total_work - work_done, now),
     )
+
+
+def _remaining_s(moving: Collection[Transfer], work_left: int, now: float) -> float | None:
+    """Estimate how long the `moving` transfers need for `work_left`. Returns None if there is no estimate yet."""
+    rate = sum(row.work_done.per_s for row in moving if row.size_bytes >= 0)
+    has_steady_rate = any(row.rate.settled(now) for row in moving)
+    if has_steady_rate and rate > 0 and work_left > 0:
+        # Rates are not shared evenly, so all transfers together take at least as long as the slowest.
+        slowest_s = max(row.job_progress.remaining_s(now) or 0.0 for row in moving)
+        return max(work_left / rate, slowest_s)
+    return None
 
 
 class RequestedUpload(msgspec.Struct, frozen=True):
     """An upload that the user has requested.
 
-    `origin` is the local path that was chosen, or "" if there were several. `folder` is the destination as typed. If
-    `is_temporary` is set, its files are deleted when the dashboard exits. A key in `expected` is stored only if it
-    still has that version, or with 0, if it does not exist.
+    The records of unfinished jobs contain requests, so the fields keep their names.
     """
 
     plan: Plan
-    origin: str
-    folder: str = ""
+    origin: str  # the local path that was chosen, or "" if there were several
+    folder: str = ""  # the destination as typed
     excluded: Excluded = NO_EXCLUDES
-    is_temporary: bool = False
-    expected: dict[str, int] = {}
+    is_temporary: bool = False  # the local files are deleted when the dashboard exits
+    expected: dict[str, int] = {}  # by key: the version that it must still have to be stored, or 0 if it must not exist
 
 
 class PendingUpload(msgspec.Struct, frozen=True):

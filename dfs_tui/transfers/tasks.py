@@ -1,8 +1,17 @@
-"""Run the dashboard's jobs. Every job ends with an event, and is recorded unless it is done or cancelled.
+"""Run the uploads and downloads that the user starts in the dashboard.
+
+A *job* is all that the user has asked for at once. Its `OwnJob` holds the counters (`job`), the request (`work`), the
+id of its *row* in the list of transfers, and its *record*: a file from which a later dashboard can continue the job.
+The `bridge` connects this module with the cluster (`source.call`), the screen (`receive`), the log (`note`) and the
+undo stack (`steps`).
+
+`store` and `retrieve_all` each run one job inside `track`, which shows the row, writes the record, and ends the job
+with an event. The record is deleted once the job is done or cancelled. A job that continues repeats its request: it
+looks for its files again, and transfers what is missing. An upload that is interrupted first *settles*: it asks the
+cluster which of the files in flight were stored, so that its count and its undo are exact.
 
 The number of files in flight is limited across all jobs. A failed file does not stop the others, but an error that
-affects all of them (no majority, no free space) does. A job that continues repeats its request: it looks for its files
-again, and transfers what is missing.
+affects all of them (no majority, no free space) does.
 """
 
 from __future__ import annotations
@@ -10,7 +19,7 @@ from __future__ import annotations
 import asyncio
 import posixpath
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager, suppress
 from functools import partial
 from itertools import chain, islice
@@ -47,7 +56,7 @@ from dfs_tui.transfers.progress import (
 )
 from dfs_tui.transfers.state import DownloadRequest, PendingUpload, RequestedUpload, failure_text
 from dfs_tui.transfers.upload_history import UploadHistory
-from dfs_tui.transfers.upload_plan import Conflict
+from dfs_tui.transfers.upload_plan import Conflict, Plan
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.path_completion import user_home
@@ -69,9 +78,11 @@ STOP_S = 2.0  # for cancelled jobs to record their outcome
 
 
 class _Written(NamedTuple):
+    """The outcome of the download of one file or folder."""
+
     path: str
-    is_skipped: bool = False
-    replaces: bool = False
+    is_skipped: bool = False  # the local file exists and was kept
+    replaces: bool = False  # it has overwritten a local file
 
 
 class OwnTransfers:
@@ -79,44 +90,45 @@ class OwnTransfers:
 
     def __init__(self, bridge: Bridge) -> None:
         self.bridge = bridge
-        self._serial = 0
-        self._ended = asyncio.Event()
+        self._serial = 0  # the number in the id of the newest row
+        self._ended = asyncio.Event()  # set whenever a job ends
         self.in_browser = False  # downloads are sent on to a browser, so their local paths are not shown
-        self._large = asyncio.Semaphore(LARGE_CONCURRENCY)
-        self._small = asyncio.Semaphore(SMALL_CONCURRENCY)
+        self._large_slots = asyncio.Semaphore(LARGE_CONCURRENCY)
+        self._small_slots = asyncio.Semaphore(SMALL_CONCURRENCY)
         self.jobs: dict[str, OwnJob] = {}  # those that are not done, by row
         self.records: JobRecords | None = None
-        self._withdrawals: set[asyncio.Task[str | None]] = set()
+        self._withdrawals: set[asyncio.Task[str | None]] = set()  # keeps the tasks of `_withdraw` alive
 
     @property
     def running(self) -> list[OwnJob]:
         """The jobs that have not ended, including those not yet in the view model."""
-        return [own for own in self.jobs.values() if own.task is not None]
+        return [own_job for own_job in self.jobs.values() if own_job.task is not None]
 
     @property
     def wait_note(self) -> str:
         """The reason why a job is not yet shown as cancelled or paused, or "" if none is waiting."""
-        for own in self.running:
-            is_pausing = own.gate.paused and own.job.state != TransferState.PAUSED
-            if own.history.in_flight and (own.is_cancelled or is_pausing):
-                return f"{'Cancelling' if own.is_cancelled else 'Pausing'} as soon as the files in flight are counted"
+        for own_job in self.running:
+            is_pausing = own_job.gate.paused and own_job.job.state != TransferState.PAUSED
+            if own_job.history.in_flight and (own_job.is_cancelled or is_pausing):
+                action = "Cancelling" if own_job.is_cancelled else "Pausing"
+                return f"{action} as soon as the files in flight are counted"
         return ""
 
     async def finish(self) -> bool:
         """Resume the paused jobs, wait until all have ended, and return whether none of them has failed."""
         awaited: dict[str, OwnJob] = {}
-        for own in self.running:
-            if own.gate.paused:
-                self.toggle_pause(own.row)
+        for own_job in self.running:
+            if own_job.gate.paused:
+                self.toggle_pause(own_job.row)
         while running := self.running:
-            awaited |= {own.row: own for own in running}
+            awaited |= {own_job.row: own_job for own_job in running}
             self._ended.clear()
             await self._ended.wait()
-        return not any(own.job.state == TransferState.FAILED for own in awaited.values())
+        return not any(own_job.job.state == TransferState.FAILED for own_job in awaited.values())
 
     async def close(self) -> None:
         """Stop the running jobs, and leave all records to the next dashboard."""
-        tasks = [own.task for own in self.running if own.task is not None]
+        tasks = [own_job.task for own_job in self.running if own_job.task is not None]
         for task in tasks:
             if not task.cancelling():  # a second cancellation would interrupt `_settle`
                 task.cancel()
@@ -125,9 +137,9 @@ class OwnTransfers:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks, timeout=STOP_S)
-        for own in self.jobs.values():
-            if own.record is not None:
-                own.record.close()
+        for own_job in self.jobs.values():
+            if own_job.record is not None:
+                own_job.record.close()
 
     # -- local files
 
@@ -151,78 +163,76 @@ class OwnTransfers:
     # -- controlling running transfers
 
     def _slot(self, size_bytes: int) -> asyncio.Semaphore:
-        return self._small if size_bytes < SMALL_BYTES else self._large
+        return self._small_slots if size_bytes < SMALL_BYTES else self._large_slots
 
     def _running_in(self, row: str) -> OwnJob | None:
-        own = self.jobs.get(row)
-        return own if own is not None and own.task is not None else None
+        own_job = self.jobs.get(row)
+        return own_job if own_job is not None and own_job.task is not None else None
 
-    def cancel(self, name: str) -> bool:
-        """Cancel the transfer `name`. Returns False if it has ended or was not started by this dashboard."""
-        own = self.jobs.get(name)
-        if own is None or own.task is None:
+    def cancel(self, row: str) -> bool:
+        """Cancel the job in `row`. Returns False if it has ended or was not started by this dashboard."""
+        own_job = self.jobs.get(row)
+        if own_job is None or own_job.task is None:
             return False
-        if not own.is_cancelled:
-            own.is_cancelled = True
-            own.delete_record()  # at once, because the dashboard may be killed while the job settles
+        if not own_job.is_cancelled:
+            own_job.is_cancelled = True
+            own_job.delete_record()  # at once, because the dashboard may be killed while the job settles
             # Until the job has pushed its step, z would undo the one before.
-            busy = self.bridge.steps.running(f"{own.job.name} is still being cancelled; press z when that is done.")
-            own.until_end.enter_context(busy)
-            own.task.cancel()
+            busy = self.bridge.steps.running(f"{own_job.job.name} is still being cancelled; press z when that is done.")
+            own_job.until_end.enter_context(busy)
+            own_job.task.cancel()
         return True
 
-    def toggle_pause(self, name: str) -> bool | None:
-        """Pause the transfer `name`, or resume it if it is paused. Return whether it is now paused.
+    def toggle_pause(self, row: str) -> bool | None:
+        """Pause the job in `row`, or resume it if it is paused. Return whether it is now paused.
 
         Returns None if it has ended or was not started by this dashboard.
         """
-        if (own := self._running_in(name)) is None:
+        own_job = self._running_in(row)
+        if own_job is None:
             return None
-        gate = own.gate
+        gate = own_job.gate
         if gate.paused:
             gate.resume()
         else:
             gate.pause()
-        if not (gate.paused and own.history.in_flight):  # such an upload shows the pause when its count is final
-            self._show_pause(own)
+        must_settle = gate.paused and own_job.history.in_flight
+        if not must_settle:  # otherwise `run_and_settle` shows the pause, once the count is final
+            self._show_pause(own_job)
         return gate.paused
 
-    def _show_pause(self, own: OwnJob) -> None:
-        own.job.state = TransferState.PAUSED if own.gate.paused else TransferState.ACTIVE
-        self.bridge.receive(events.TransferHeld(own.row, own.gate.paused))
+    def _show_pause(self, own_job: OwnJob) -> None:
+        own_job.job.state = TransferState.PAUSED if own_job.gate.paused else TransferState.ACTIVE
+        self.bridge.receive(events.TransferHeld(own_job.row, own_job.gate.paused))
 
     # -- the life of a job
 
     @asynccontextmanager
-    async def track(self, own: OwnJob) -> AsyncIterator[None]:
-        """Show and record `own` while the block runs it. Its outcome is that of the block, unless the block ends it.
+    async def track(self, own_job: OwnJob) -> AsyncIterator[None]:
+        """Show and record a job while the block runs it, and end the job afterwards.
 
-        The job takes the place of an unfinished one that has its row, or whose work it does.
+        The block may set the outcome itself with `job.end`. Otherwise an exception fails or cancels the job.
         """
-        job, task = own.job, asyncio.current_task()
-        job.done = {}
-        covered = (each for each in self.jobs.values() if each.task is None and each.is_covered_by(own))
-        if (before := self.jobs.get(own.row) or next(covered, None)) is not None:
-            if before.task is not None:  # R was pressed twice
-                raise asyncio.CancelledError
-            own.take_over(before)
-            before.delete_record()
-        own.row, own.task = own.row or self.new_id(), task
-        self.jobs[own.row] = own
-        self.show(own)
+        job = own_job.job
+        job.done = {}  # makes the job remember its finished files, so that it can be continued
+        self._replace_unfinished(own_job)
+        own_job.row = own_job.row or self.new_id()
+        own_job.task = asyncio.current_task()
+        self.jobs[own_job.row] = own_job
+        self.show(own_job)
         job.on_progress = lambda: self.bridge.receive(
-            events.TransferAdvanced(own.row, job.bytes_done, job.files_done, job.bytes_complete, job.current)
+            events.TransferAdvanced(own_job.row, job.bytes_done, job.files_done, job.bytes_complete, job.current)
         )
         try:
-            if self.records is not None and not own.is_temporary:
-                own.record = self.records.create(job.id)
-                own.save(job=own.state, advice=own.advice)
-                await asyncio.to_thread(own.save_work)
+            if self.records is not None and not own_job.is_temporary:
+                own_job.record = self.records.create(job.id)
+                own_job.save(job=own_job.state, advice=own_job.advice)
+                await asyncio.to_thread(own_job.save_work)
             yield
         except asyncio.CancelledError as error:
-            if own.is_cancelled:
+            if own_job.is_cancelled:
                 job.end(error)
-            else:
+            else:  # the dashboard is quitting
                 job.stop()
             raise
         except BaseException as error:
@@ -232,69 +242,86 @@ class OwnTransfers:
             if not job.has_ended:
                 job.end()
         finally:
-            self._end(own)
+            self._end(own_job)
 
-    def show(self, own: OwnJob) -> None:
-        """Give `own` a row with its present counts."""
-        job = own.state
-        way = Direction(job.direction)
+    def _replace_unfinished(self, own_job: OwnJob) -> None:
+        """Let a new job take the place of the unfinished one that has its row, or else of one whose work it does."""
+        covered = (each for each in self.jobs.values() if each.task is None and each.is_covered_by(own_job))
+        unfinished = self.jobs.get(own_job.row) or next(covered, None)
+        if unfinished is None:
+            return
+        if unfinished.task is not None:  # the user has pressed R (retry) twice
+            raise asyncio.CancelledError
+        own_job.take_over(unfinished)
+        unfinished.delete_record()
+
+    def show(self, own_job: OwnJob) -> None:
+        """Give a job a row with its present counts."""
+        job = own_job.state
+        direction = Direction(job.direction)
         self.bridge.receive(
-            events.TransferQueued(own.row, way, job.name, job.size, job.files, own.keys, job.place, job)
+            events.TransferQueued(own_job.row, direction, job.name, job.size, job.files, own_job.keys, job.place, job)
         )
 
-    def _end(self, own: OwnJob) -> None:
-        own.task, job = None, own.earlier or own.job.snapshot(None)
+    def _end(self, own_job: OwnJob) -> None:
+        """Show the outcome of a job. A job that is done is forgotten, and any other stays ready to be continued."""
+        own_job.task = None
+        job = own_job.earlier or own_job.job.snapshot(problems_max=None)
         self._ended.set()
-        own.until_end.close()
+        own_job.until_end.close()
         state = TransferState.STOPPED if job.state in RUNNING else TransferState(job.state)
         if state is TransferState.DONE:
-            self._drop(own)
-            if job.files == job.files_unchanged == 1 and job.direction == Direction.RETRIEVE and job.name in own.keys:
+            self._drop(own_job)
+            is_file_download = job.direction == Direction.RETRIEVE and job.name in own_job.keys
+            has_kept_local_file = is_file_download and job.files == job.files_unchanged == 1
+            has_skipped_all = job.files_skipped > 0 and job.files == 0
+            if has_kept_local_file or has_skipped_all:
                 state = TransferState.SKIPPED
-            if job.files_skipped and not job.files:
-                state = TransferState.SKIPPED
+        elif own_job.earlier:  # it has not run in this dashboard, so its record already has the finished files
+            own_job.save(job=own_job.state)
         else:
-            own.save(job=own.state, **({} if own.earlier else {"done": own.job.done}))
-        text = own.text or with_hint(failure_text(job, is_settled=not own.history.in_flight), own.hint)
-        self.bridge.receive(events.TransferEnded(own.row, state, text, path=own.path, job=job))
+            own_job.save(job=own_job.state, done=own_job.job.done)
+        is_settled = not own_job.history.in_flight
+        text = own_job.text or with_hint(failure_text(job, is_settled=is_settled), own_job.hint)
+        self.bridge.receive(events.TransferEnded(own_job.row, state, text, path=own_job.path, job=job))
 
-    def _drop(self, own: OwnJob) -> None:
-        del self.jobs[own.row]
-        own.delete_record()
+    def _drop(self, own_job: OwnJob) -> None:
+        del self.jobs[own_job.row]
+        own_job.delete_record()
 
     def adopt(self, found: Iterable[tuple[JobRecord, RecordedJob]]) -> list[OwnJob]:
-        """List the unfinished jobs of earlier dashboards, and return them."""
+        """Give each unfinished job of an earlier dashboard a row, in which it has ended, and return these jobs."""
         adopted = []
         for record, (job, work, advice, done, history) in found:
-            own = OwnJob(self.new_id(), RunningJob(), work=work, advice=advice, earlier=job, record=record)
-            own.job.done = done
-            own.history = history
-            self.jobs[own.row] = own
-            self.show(own)
-            self._end(own)
-            adopted.append(own)
+            own_job = OwnJob(self.new_id(), RunningJob(), work=work, advice=advice, earlier=job, record=record)
+            own_job.job.done = done
+            own_job.history = history
+            self.jobs[own_job.row] = own_job
+            self.show(own_job)
+            self._end(own_job)
+            adopted.append(own_job)
         return adopted
 
     def forget(self, rows: Iterable[str]) -> None:
         """Give up those of the jobs in `rows` that have ended, and remove their rows."""
-        ended = [own for row in rows if (own := self.jobs.get(row)) is not None and own.task is None]
-        for own in ended:
-            self._drop(own)
+        ended = [own_job for row in rows if (own_job := self.jobs.get(row)) is not None and own_job.task is None]
+        for own_job in ended:
+            self._drop(own_job)
         if ended:
-            self.bridge.receive(events.FinishedCleared(tuple(own.row for own in ended)))
-            self._withdraw([own.state.id for own in ended])
+            self.bridge.receive(events.FinishedCleared(tuple(own_job.row for own_job in ended)))
+            self._withdraw([own_job.state.id for own_job in ended])
 
     def _withdraw(self, job_ids: Sequence[str]) -> None:
         """Tell the node to forget the jobs too, or it would list them for the next dashboard."""
 
-        async def refuse(client: Client) -> None:
+        async def report_as_refused(client: Client) -> None:  # a node forgets a job that is reported in this state
             for job_id in job_ids:
                 job = RunningJob()
                 job.id = job_id
                 job.refuse()
                 client.jobs.add(job, SOURCE)
 
-        withdrawal = asyncio.create_task(self.bridge.result_or_error(self.bridge.source.call(refuse)))
+        withdrawal = asyncio.create_task(self.bridge.result_or_error(self.bridge.source.call(report_as_refused)))
         self._withdrawals.add(withdrawal)
         withdrawal.add_done_callback(self._withdrawals.discard)
 
@@ -306,11 +333,13 @@ class OwnTransfers:
             self.bridge.receive(events.FinishedCleared((row,)))
             self._withdraw([job_id])
 
-    def _keep_undo(self, own: OwnJob, step: Step) -> None:
-        own.undo = step._replace(on_undone=partial(self._forget_undone, own.row, own.state.id))
-        self.bridge.steps.push(own.undo)
+    def _keep_undo(self, own_job: OwnJob, step: Step) -> None:
+        """Put `step` on the undo stack. Undoing it also removes the job's row."""
+        own_job.undo = step._replace(on_undone=partial(self._forget_undone, own_job.row, own_job.state.id))
+        self.bridge.steps.push(own_job.undo)
 
     def new_id(self) -> str:
+        """Return the id for a new row."""
         self._serial += 1
         return f"own/{self._serial:06}"
 
@@ -322,118 +351,125 @@ class OwnTransfers:
         return preview
 
     async def wait_for_scan(
-        self, pending: RequestedUpload | PendingUpload, name: str, amend: Callable[[RequestedUpload], RequestedUpload]
+        self, pending: RequestedUpload | PendingUpload, row: str, amend: Callable[[RequestedUpload], RequestedUpload]
     ) -> RequestedUpload | None:
-        """Show `pending` as the queued transfer `name` until its directories are read, and return its request.
+        """Show `pending` as a queued job in `row` until its directories are read, and return its request.
 
         `amend` adds to a request what the dialog does not know. Returns None, after reporting the reason, if the upload
         cannot start.
         """
         if isinstance(pending, RequestedUpload):
             return amend(pending)
-        choices = pending.choices and amend(pending.choices)
-        own = OwnJob(name, RunningJob("store", pending.name), advice="It had not begun: drop it again, or press s.")
-        own.is_temporary = choices is None or choices.is_temporary
+        choices = None if pending.choices is None else amend(pending.choices)
+        own_job = OwnJob(row, RunningJob("store", pending.name), advice="It had not begun: drop it again, or press s.")
+        own_job.is_temporary = choices is None or choices.is_temporary
         self.bridge.note(Level.INFO, f"{pending.name} will be stored as soon as it has been read")
-        reading = asyncio.ensure_future(pending.request)
+        scan = asyncio.ensure_future(pending.request)
         try:
-            async with self.track(own):
+            async with self.track(own_job):
                 if choices is not None:
-                    await self._make_continuable(own, choices)
-                request = await own.gate.run_unpaused(lambda: asyncio.wait_for(shield(reading), None))
-                if isinstance(request, str):
-                    own.hint = "Press R to retry" if own.work else ""
-                    own.job.end(request)
+                    await self._make_continuable(own_job, choices)
+                # A pause cancels the wait, but the shield lets the scan go on.
+                request = await own_job.gate.run_unpaused(lambda: asyncio.wait_for(shield(scan), timeout=None))
+                if isinstance(request, str):  # an error message
+                    own_job.hint = "Press R to retry" if own_job.work else ""
+                    own_job.job.end(request)
         finally:
-            reading.cancel()
+            scan.cancel()
         if isinstance(request, str):
             self.bridge.note(Level.ERROR, f"{pending.name} was not stored: {request}")
             return None
-        plan = request.plan  # the dialog would have shown its totals and the skipped files
-        totals = f"{fmt.plural(plan.file_count, 'file')}, {fmt.size(plan.size_bytes)}"
-        exist = f"; {fmt.count(plan.existing)} already in the cluster" if plan.existing else ""
-        self.bridge.note(Level.INFO, f"Storing {plan.name}: {totals}{exist}")
-        if skipped := plan.skipped:
-            more = f" and {fmt.count(len(skipped) - 1)} more" if len(skipped) > 1 else ""
-            self.bridge.note(Level.WARNING, f"Not stored: {fmt.tilde(skipped[0].path)} ({skipped[0].why}){more}")
+        self._log_plan(request.plan)
         return amend(request)
 
-    async def _make_continuable(self, own: OwnJob, choices: RequestedUpload) -> None:
-        """Give a job its work before its files are counted, since continuing counts them anyway."""
+    def _log_plan(self, plan: Plan) -> None:
+        """Log the totals and the skipped files, which the dialog was closed too early to show."""
+        totals = f"{fmt.plural(plan.file_count, 'file')}, {fmt.size(plan.size_bytes)}"
+        existing = f"; {fmt.count(plan.existing)} already in the cluster" if plan.existing else ""
+        self.bridge.note(Level.INFO, f"Storing {plan.name}: {totals}{existing}")
+        if plan.skipped:
+            first, *others = plan.skipped
+            more = f" and {fmt.count(len(others))} more" if others else ""
+            self.bridge.note(Level.WARNING, f"Not stored: {fmt.tilde(first.path)} ({first.why}){more}")
+
+    async def _make_continuable(self, own_job: OwnJob, choices: RequestedUpload) -> None:
+        """Record the user's choices before the scan ends. They suffice, since a job that continues scans again."""
         preview = Preview(choices.plan, choices.excluded)
         with suppress(SourceError):  # the scan reports a hanging disk, as it does invalid choices
             if await preview.begin():
                 plan = preview.plan(self.bridge.keys.entries)
-                own.work = replace(choices, plan=plan)
-                own.history = self._new_history(plan.keys)
-                await asyncio.to_thread(own.save_work)
+                own_job.work = replace(choices, plan=plan)
+                own_job.history = self._new_history(plan.keys)
+                await asyncio.to_thread(own_job.save_work)
 
     def _new_history(self, keys: frozenset[str]) -> UploadHistory:
         """Return the history of an upload to the files and folders `keys` that starts now."""
-        history = UploadHistory(time.time_ns() // 1_000_000, existing={})
-        listed = self.bridge.keys
-        below = (key for top in keys if top.endswith("/") for key in listed.below(top))
-        history.note_listed(chain(below, (key for key in keys if key in listed.entries)))
+        history = UploadHistory(begun_ms=time.time_ns() // 1_000_000, existing={})
+        cluster_keys = self.bridge.keys
+        keys_in_folders = (key for folder in keys if folder.endswith("/") for key in cluster_keys.below(folder))
+        existing_keys = (key for key in keys if key in cluster_keys.entries)
+        history.note_listed(chain(keys_in_folders, existing_keys))
         return history
 
-    async def store(self, request: RequestedUpload, made: dict[str, int] | None = None, name: str = "") -> bool:
+    async def store(self, request: RequestedUpload, new_versions: dict[str, int] | None = None, name: str = "") -> bool:
         """Upload all files of the request's plan, and return whether all of them were stored.
 
-        If `made` is given, it is filled with the new version number of each key, and the caller makes them undoable.
+        If `new_versions` is given, it is filled with the new version of each key, and the caller makes them undoable.
         `name` is the row of the job, if it already has one. If that job is unfinished, it continues.
         """
         plan = request.plan
         job = RunningJob("store", plan.name, fmt.tilde(request.origin))
-        own = OwnJob(name, job, plan.keys, request, is_temporary=request.is_temporary)
-        tracker = self._upload_tracker(own, request)
-        if made is not None:
-            tracker.made = made
+        own_job = OwnJob(name, job, plan.keys, request, is_temporary=request.is_temporary)
+        tracker = self._upload_tracker(own_job, request)
+        if new_versions is not None:
+            tracker.new_versions = new_versions
         with self.bridge.track_action(store_line(request), plan.name, store_again(request)) as action:
-            async with self.bridge.noting_paused_links(action), self.track(own):
+            async with self.bridge.noting_paused_links(action), self.track(own_job):
                 try:
-                    fatal_error = await self._upload(own, tracker)
+                    fatal_error = await self._upload(own_job, tracker)
                 finally:
-                    undo_hint = self._push_undo(own, tracker) if made is None and tracker.made else ""
-                own.hint = own.hint or tracker.hint
+                    needs_undo = new_versions is None and tracker.new_versions  # also after a cancellation
+                    undo_hint = self._push_undo(own_job, tracker) if needs_undo else ""
+                own_job.hint = own_job.hint or tracker.hint
                 job.end(fatal_error)
-            self._report_upload(own, tracker, action, undo_hint)
+            self._report_upload(own_job, tracker, action, undo_hint)
         return job.state == TransferState.DONE and not tracker.left_alone
 
-    def _upload_tracker(self, own: OwnJob, request: RequestedUpload) -> UploadTracker:
-        """Return the tracker for a new upload, or for the continuation of the one in the row of `own`."""
+    def _upload_tracker(self, own_job: OwnJob, request: RequestedUpload) -> UploadTracker:
+        """Return the tracker for a new upload, or for the continuation of the unfinished one that has the same row."""
 
         @asynccontextmanager
-        async def turn(size_bytes: int) -> AsyncIterator[None]:
+        async def hold_slot(size_bytes: int) -> AsyncIterator[None]:
             async with self._slot(size_bytes):
                 tracker.moved(0)  # marks the transfer as active instead of queued
                 yield
 
-        before = self.jobs.get(own.row)
-        own.history = before.history if before else self._new_history(own.keys)
-        tracker = UploadTracker(request, own, turn, node_names(self.bridge.view))
-        if before is not None:
-            self._push_recorded_undo(before)
-            tracker.over = dict(own.history.existing or {})
-            own.job.set_total(before.state.size, before.state.files)
-            tracker.plan_again = partial(self._plan_again, own, tracker)
+        unfinished = self.jobs.get(own_job.row)
+        own_job.history = unfinished.history if unfinished else self._new_history(own_job.keys)
+        tracker = UploadTracker(request, own_job, hold_slot, node_names(self.bridge.view))
+        if unfinished is not None:
+            self._push_recorded_undo(unfinished)
+            tracker.replaced_versions = dict(own_job.history.existing or {})
+            own_job.job.set_total(unfinished.state.size, unfinished.state.files)
+            tracker.recount = partial(self._recount, own_job, tracker)
         return tracker
 
-    def _push_recorded_undo(self, own: OwnJob) -> None:
+    def _push_recorded_undo(self, own_job: OwnJob) -> None:
         """Make undoable what an earlier dashboard has stored, so that the undo of the continued job covers all."""
-        stored = own.history.own_versions
-        if own.earlier and stored and own.history.existing is not None:
-            self._keep_undo(own, upload_step(own.earlier.name, stored, own.history.existing))
+        stored = own_job.history.own_versions
+        if own_job.earlier and stored and own_job.history.existing is not None:
+            self._keep_undo(own_job, upload_step(own_job.earlier.name, stored, own_job.history.existing))
 
-    async def _upload(self, own: OwnJob, tracker: UploadTracker) -> str | None:
+    async def _upload(self, own_job: OwnJob, tracker: UploadTracker) -> str | None:
         """Run the attempts of an upload, and return the error that has ended it early, if any."""
 
-        def on_pause() -> None:
-            tracker.plan_again = partial(self._plan_again, own, tracker)
+        def on_pause() -> None:  # the files may change during the pause
+            tracker.recount = partial(self._recount, own_job, tracker)
 
         try:
-            await self.run_and_settle(own, tracker.run, tracker.settle, on_pause, wait_s=None)
+            await self.run_and_settle(own_job, tracker.run, tracker.settle, on_pause, wait_s=None)
         except SourceError as error:
-            own.hint = hint_for(error.__cause__, UPLOAD_ADVICE)
+            own_job.hint = hint_for(error.__cause__, UPLOAD_ADVICE)
             return str(error)
         finally:
             tracker.end()
@@ -441,76 +477,87 @@ class OwnTransfers:
 
     async def run_and_settle(
         self,
-        own: OwnJob,
+        own_job: OwnJob,
         attempt: ClientWork,
         settle: ClientWork,
         on_pause: Callable[[], None],
         *,
         wait_s: float | None,
     ) -> None:
-        """Run `attempt`, again after each pause. However it ends, `settle` then counts the uploads in flight."""
+        """Run `attempt`, and run it again after each pause.
 
-        async def paused() -> None:
-            await self._settle(own, settle)
+        Whenever an attempt ends, `settle` counts the files that were in flight. `wait_s` limits each attempt.
+        """
+
+        async def settle_and_show_pause() -> None:
+            await self._settle(own_job, settle)
             on_pause()
-            self._show_pause(own)
+            self._show_pause(own_job)
 
         try:
-            await own.gate.run_unpaused(lambda: self.bridge.source.call(attempt, wait_s=wait_s), paused)
-            await self._settle(own, settle)
+            run_attempt = partial(self.bridge.source.call, attempt, wait_s=wait_s)
+            await own_job.gate.run_unpaused(run_attempt, settle_and_show_pause)
+            await self._settle(own_job, settle)
         except asyncio.CancelledError:
-            await self._settle(own, settle)
+            await self._settle(own_job, settle)
             raise
         except SourceError as error:
-            if not isinstance(error.__cause__, NoMajority | OutcomeUnknown):  # no node could answer now
-                await self._settle(own, settle)
+            can_cluster_answer = not isinstance(error.__cause__, NoMajority | OutcomeUnknown)
+            if can_cluster_answer:
+                await self._settle(own_job, settle)
             raise
 
-    async def _settle(self, own: OwnJob, settle: ClientWork) -> None:
+    async def _settle(self, own_job: OwnJob, settle: ClientWork) -> None:
         """Wait for the outcome of the files in flight, so that the job's count and its undo include them."""
-        if not own.history.in_flight:
+        if not own_job.history.in_flight:
             return
         try:
             await self.bridge.source.call(settle, wait_s=SETTLE_S)
         except SourceError as error:
-            files = fmt.plural(len(own.history.in_flight), "more file")
-            self.bridge.note(Level.WARNING, f"Up to {files} of {own.job.name} may have been stored: {error}")
+            files = fmt.plural(len(own_job.history.in_flight), "more file")
+            self.bridge.note(Level.WARNING, f"Up to {files} of {own_job.job.name} may have been stored: {error}")
 
-    async def _plan_again(self, own: OwnJob, tracker: UploadTracker) -> None:
-        """Count the files of an upload again, and let `tracker` follow the result. Raises SourceError."""
+    async def _recount(self, own_job: OwnJob, tracker: UploadTracker) -> None:
+        """Count the files of an upload again, and give `tracker` the new plan. Raises SourceError."""
         request = tracker.request
-        preview = await self.preview(Preview(request.plan, request.excluded, own.job.done or ()))
-        has_lost_all = not preview.listed_count and own.job.files > 0  # as with a memory card that is not mounted
+        preview = await self.preview(Preview(request.plan, request.excluded, own_job.job.done or ()))
+        has_lost_all = not preview.listed_count and own_job.job.files > 0  # as with a memory card that is not mounted
         if has_lost_all or not preview.roots:
             raise SourceError(f"no file was found at {fmt.tilde(request.plan.roots[0])}")
         plan = preview.plan()
-        # A root that has gone since the start fails the job.
-        tracker.follow(replace(plan, skipped=tuple(one for one in plan.skipped if one.path not in request.plan.roots)))
-        own.keys |= plan.keys
-        self.show(own)
+        # A chosen path that has gone since the start must fail the job, so it does not count as skipped.
+        skipped = tuple(one for one in plan.skipped if one.path not in request.plan.roots)
+        tracker.set_plan(replace(plan, skipped=skipped))
+        own_job.keys |= plan.keys
+        self.show(own_job)
 
-    def _push_undo(self, own: OwnJob, tracker: UploadTracker) -> str:
+    def _push_undo(self, own_job: OwnJob, tracker: UploadTracker) -> str:
         """Make the versions that an upload has created undoable, and return the end of a message that says so."""
-        step = self.bridge.steps.joined(own.undo, upload_step(own.job.name, tracker.made, tracker.over))
+        job = own_job.job
+        step = upload_step(job.name, tracker.new_versions, tracker.replaced_versions)
+        step = self.bridge.steps.joined(own_job.undo, step)  # with the step of an earlier attempt
         what = "it"
-        if own.is_continued and (files := sum(not is_folder_key(key) for key in step.keys)) < own.job.files_done:
-            step = step._replace(description=f"upload of {fmt.plural(files, 'file')} of {own.job.name}")
-            what = f"the {step.description}"
-        self._keep_undo(own, step)
+        if own_job.is_continued:  # the files of an earlier attempt may no longer be undoable
+            undoable_files = sum(1 for key in step.keys if not is_folder_key(key))
+            if undoable_files < job.files_done:
+                step = step._replace(description=f"upload of {fmt.plural(undoable_files, 'file')} of {job.name}")
+                what = f"the {step.description}"
+        self._keep_undo(own_job, step)
         return f"; z undoes {what}"
 
-    def _report_upload(self, own: OwnJob, tracker: UploadTracker, action: RunningAction, undo_hint: str) -> None:
-        job = own.job
-        for text in dict.fromkeys(tracker.notes):  # each attempt repeats them
+    def _report_upload(self, own_job: OwnJob, tracker: UploadTracker, action: RunningAction, undo_hint: str) -> None:
+        """Log the notes and failures of an upload, and put its outcome into `action`."""
+        job = own_job.job
+        for text in dict.fromkeys(tracker.notes):  # without the duplicates from repeated attempts
             self.bridge.note(Level.INFO if isinstance(text, Routine) else Level.WARNING, text)
         for key, why in islice(tracker.failures.items(), FAILURES_LOGGED_MAX):
             self.bridge.note(Level.ERROR, f"{key} was not stored: {with_hint(why, tracker.hint)}")
         if job.state == TransferState.FAILED:
             action.failed = True
-            why = failure_text(job.snapshot(None), is_settled=not own.history.in_flight)
-            action.outcome = with_hint(why, own.hint)
-            is_reported = job.files_failed == len(tracker.failures) == 1
-            if job.error or not is_reported:
+            why = failure_text(job.snapshot(problems_max=None), is_settled=not own_job.history.in_flight)
+            action.outcome = with_hint(why, own_job.hint)
+            is_only_failure_logged = job.files_failed == len(tracker.failures) == 1
+            if job.error or not is_only_failure_logged:
                 self.bridge.note(Level.ERROR, f"{job.name}: {action.outcome}")
             return
         action.outcome = fmt.plural(job.files, "file")
@@ -544,58 +591,73 @@ class OwnTransfers:
         """
         job = RunningJob("retrieve", job_name([request.key for request in requests]))
         now_ns = time.time_ns()
-        work = [await self._with_path(replace(each, begun_ns=each.begun_ns or now_ns), job) for each in requests]
-        if job.files_failed == len(work):
-            return [""] * len(work)
-        paths = [request.path for request in work if request.path]
-        job.place = self._shown(paths[0] if len(work) == 1 else posixpath.commonpath(paths))
-        job.set_total(sum(request.size_bytes for request in work), sum(len(each.keys) or 1 for each in work))
-        keys = frozenset(key for request in work for key in request.keys or (request.key,))
-        own = OwnJob(name, job, keys, work, is_temporary=is_temporary)
-        pathless = {problem.name for problem in job.problems}
+        downloads = []
+        for request in requests:
+            begun_request = replace(request, begun_ns=request.begun_ns or now_ns)
+            downloads.append(await self._with_path(begun_request, job))
+        if job.files_failed == len(downloads):
+            return [""] * len(downloads)
+        paths = [each.path for each in downloads if each.path]
+        job.place = self._shown_path(paths[0] if len(downloads) == 1 else posixpath.commonpath(paths))
+        file_keys = [key for each in downloads for key in each.keys or (each.key,)]
+        job.set_total(sum(each.size_bytes for each in downloads), len(file_keys))
+        own_job = OwnJob(name, job, frozenset(file_keys), downloads, is_temporary=is_temporary)
+        keys_without_path = {problem.name for problem in job.problems}
 
-        async def one(index: int, request: DownloadRequest) -> str:
+        async def download(index: int, request: DownloadRequest) -> str:
             if request.is_done:
-                first, *others = request.keys or (request.key,)
-                job.moved(request.size_bytes)
-                for key, size in (*((key, 0) for key in others), (first, request.size_bytes)):
-                    job.file_done(key, size)
+                _count_as_done(job, request)
                 return request.path
-            if request.key in pathless or not (path := await self._retrieve(own, request)):
+            if request.key in keys_without_path:
                 return ""
-            work[index] = replace(request, is_done=True)
-            own.save(download=work[index], index=index)
+            path = await self._retrieve(own_job, request)
+            if not path:
+                return ""
+            downloads[index] = replace(request, is_done=True)
+            own_job.save(download=downloads[index], index=index)
             if on_written is not None:
                 await on_written(path)
             return path
 
-        async with self.track(own):
+        async with self.track(own_job):
             async with asyncio.TaskGroup() as group:
-                tasks = [group.create_task(one(*each)) for each in enumerate(work)]
-            if len(work) == 1 and (written := tasks[0].result()):
-                own.path, job.place = written, self._shown(written)
+                tasks = [group.create_task(download(index, request)) for index, request in enumerate(downloads)]
+            written_paths = [task.result() for task in tasks]
+            if len(written_paths) == 1 and written_paths[0]:
+                own_job.path = written_paths[0]
+                job.place = self._shown_path(own_job.path)
             job.end(job.error or None)
-        return [task.result() for task in tasks]
+        return written_paths
 
     async def continued_path(self, request: DownloadRequest) -> str:
-        """Return the directory of an unfinished download of the same folder to the same place, or ""."""
-        earlier = [
+        """Return the directory of an unfinished download of the same folder to the same place, or "".
+
+        With IfExists.NUMBER, the repeated download would otherwise start again in a directory with the next number.
+        """
+        if not request.is_folder or request.if_exists is not IfExists.NUMBER:
+            return ""
+        earlier_paths = [
             each.path
-            for own in self.jobs.values()
-            if own.task is None and isinstance(own.work, list)
-            for each in own.work
-            if (each.key, each.at_s, each.if_exists, each.is_done)
-            == (request.key, request.at_s, IfExists.NUMBER, False)
+            for each in self._unfinished_downloads()
+            if each.key == request.key and each.at_s == request.at_s and each.if_exists == IfExists.NUMBER
         ]
-        if not earlier or not request.is_folder or request.if_exists is not IfExists.NUMBER:
+        if not earlier_paths:
             return ""
         place, leaf = local_fs.local_names(request.place, request.base, request.leaf)
-        # With a number, `free` is in the directory where the user wants the folder, even if a file has its name.
-        free = Path((await local_fs.find_target(place, leaf, IfExists.NUMBER, folder=True))[0])
-        for path in earlier:
-            if Path(path).parent == free.parent and free.name.startswith(leaf) and await local_fs.is_directory(path):
+        # The path of a new download shows in which directory the user wants the folder, even if a file has its name.
+        target, _ = await local_fs.find_target(place, leaf, IfExists.NUMBER, folder=True)
+        new_path = Path(target)
+        for path in earlier_paths:
+            is_same_place = Path(path).parent == new_path.parent and new_path.name.startswith(leaf)
+            if is_same_place and await local_fs.is_directory(path):
                 return path
         return ""
+
+    def _unfinished_downloads(self) -> Iterator[DownloadRequest]:
+        """Yield the downloads that are not done, of the jobs that are not running."""
+        for own_job in self.jobs.values():
+            if own_job.task is None and isinstance(own_job.work, list):
+                yield from (request for request in own_job.work if not request.is_done)
 
     async def _with_path(self, request: DownloadRequest, job: RunningJob) -> DownloadRequest:
         """Return `request` with its local path, whose directory then exists. A failure is reported and counted."""
@@ -609,52 +671,63 @@ class OwnTransfers:
             path = path or await local_fs.prepare_target(place, leaf, request.if_exists, folder=request.is_folder)
         except SourceError as error:
             job.file_failed(request.key, str(error))
-            with self._download_action(request):
+            with self._download_action(request):  # logs the error, and suppresses it
                 raise
             return request
-        # The job may continue in another working directory.
-        base = f"{Path(path).parents[place[len(request.base) :].count('/')]}/" if request.base else ""
-        return replace(request, path=path, base=base)
+        if not request.base:
+            return replace(request, path=path)
+        # Make `base` absolute too, because the job may continue in another working directory.
+        levels_below_base = place[len(request.base) :].count("/")
+        return replace(request, path=path, base=f"{Path(path).parents[levels_below_base]}/")
 
     def _download_action(self, request: DownloadRequest) -> AbstractContextManager[RunningAction]:
+        """Return a context that lists a download among the user's actions. It logs and suppresses a SourceError."""
         error_prefix = f"{request.key} {'was not fully retrieved' if request.is_folder else 'was not retrieved'}"
         return self.bridge.track_action(retrieve_line(request), error_prefix, retrieve_again(request))
 
-    async def _retrieve(self, own: OwnJob, request: DownloadRequest) -> str:
+    async def _retrieve(self, own_job: OwnJob, request: DownloadRequest) -> str:
+        """Download one file or folder and report the outcome. Returns its local path, or "" if it has failed."""
+        write = self._write_folder if request.is_folder else self._write_file
         with self._download_action(request) as action:
             try:
-                written = await (self._write_folder if request.is_folder else self._write_file)(own, request)
+                written = await write(own_job, request)
             except SourceError as error:
                 hint = hint_for(error.__cause__, DOWNLOAD_ADVICE)
-                own.hint = own.hint or hint
+                own_job.hint = own_job.hint or hint
                 raise SourceError(with_hint(str(error), hint)) from error
-            path = written.path
-            action.outcome = shown = self._shown(path)
-            action.message = f"Retrieved {request.key} to {shown}{', replacing the existing file' * written.replaces}"
+            shown = self._shown_path(written.path)
+            action.outcome = "skipped" if written.is_skipped else shown
             if written.is_skipped:
-                action.message, action.outcome = f"Skipped {request.key}: {shown} exists", "skipped"
+                action.message = f"Skipped {request.key}: {shown} exists"
             elif self.in_browser:
                 action.message = f"Your browser is downloading {request.key}"
-            return path
+            elif written.replaces:
+                action.message = f"Retrieved {request.key} to {shown}, replacing the existing file"
+            else:
+                action.message = f"Retrieved {request.key} to {shown}"
+            return written.path
         return ""
 
-    def _shown(self, path: str) -> str:
+    def _shown_path(self, path: str) -> str:
         return "your browser" if self.in_browser else fmt.tilde(path)
 
-    async def _in_turn(self, own: OwnJob, size_bytes: int, use: Callable[[Client], Awaitable[R]]) -> R:
+    async def _run_in_slot(self, own_job: OwnJob, size_bytes: int, download: Callable[[Client], Awaitable[R]]) -> R:
+        """Call `download` as soon as a slot is free, and again after each pause."""
+
         async def attempt() -> R:
             async with self._slot(size_bytes):
-                own.job.moved(0)  # marks the transfer as active instead of queued
-                return await self.bridge.source.call(use, wait_s=None)
+                own_job.job.moved(0)  # marks the transfer as active instead of queued
+                return await self.bridge.source.call(download, wait_s=None)
 
         async def on_pause() -> None:
-            self.show(own)  # with the batch that was still being written
-            self._show_pause(own)
+            self.show(own_job)  # the counts now include the files that were still being written
+            self._show_pause(own_job)
 
-        return await own.gate.run_unpaused(attempt, on_pause)
+        return await own_job.gate.run_unpaused(attempt, on_pause)
 
-    async def _write_file(self, own: OwnJob, request: DownloadRequest) -> _Written:
-        job, key, path, if_exists = own.job, request.key, request.path, request.if_exists
+    async def _write_file(self, own_job: OwnJob, request: DownloadRequest) -> _Written:
+        job = own_job.job
+        key, path, if_exists = request.key, request.path, request.if_exists
         progress = job.file_progress()
 
         async def download(client: Client) -> Retrieved:
@@ -663,7 +736,7 @@ class OwnTransfers:
             client.jobs.add(job, SOURCE)
             job.started(key)
             place = Place(Path(path), if_exists)
-            if if_exists is IfExists.REPLACE:
+            if if_exists is IfExists.REPLACE:  # but not a file that has changed since the user agreed
                 place = await asyncio.to_thread(replacing_unless, request.has_changed, place.path)
             return await client.retrieve_path(
                 key,
@@ -677,21 +750,24 @@ class OwnTransfers:
 
         try:
             replaces = if_exists is IfExists.REPLACE and bool(await local_fs.existing_paths([path]))
-            done = await self._in_turn(own, request.size_bytes, download)
+            done = await self._run_in_slot(own_job, request.size_bytes, download)
         except SourceError as error:
             job.file_failed(key, str(error))
             raise
         progress(request.size_bytes)
         job.file_done(key, request.size_bytes, unchanged=done.skipped)
-        # `done.path` has symlinks resolved
-        return _Written(str(done.path) if if_exists is IfExists.NUMBER else path, done.skipped, replaces)
+        # `done.path` has its symlinks resolved, so it is shown only if the client may have added a number to the name.
+        written_path = str(done.path) if if_exists is IfExists.NUMBER else path
+        return _Written(written_path, done.skipped, replaces)
 
-    async def _write_folder(self, own: OwnJob, request: DownloadRequest) -> _Written:
-        tracker = FolderDownloadTracker(request, own.job, node_names(self.bridge.view), is_new=not own.is_continued)
+    async def _write_folder(self, own_job: OwnJob, request: DownloadRequest) -> _Written:
+        tracker = FolderDownloadTracker(
+            request, own_job.job, node_names(self.bridge.view), is_new=not own_job.is_continued
+        )
         try:
-            await self._in_turn(own, request.size_bytes, tracker.run)
+            await self._run_in_slot(own_job, request.size_bytes, tracker.run)
         except SourceError as error:
-            own.job.error = str(error)
+            own_job.job.error = str(error)
             raise
         finally:
             failed = tracker.end()
@@ -699,12 +775,24 @@ class OwnTransfers:
             self.bridge.note(Level.INFO, text)
         for key, why in islice(failed.items(), FAILURES_LOGGED_MAX):
             self.bridge.note(Level.ERROR, f"{key} was not retrieved: {why}")
-        for key, why in failed.items():
-            every = fmt.plural(len(tracker.written) + len(failed), "file")
-            raise SourceError(
-                f"{len(tracker.written):,} of {every} were retrieved. {key}: {why}"
-            ) from tracker.failures[key]
+        if failed:
+            first_key = next(iter(failed))
+            all_files = fmt.plural(len(tracker.written) + len(failed), "file")
+            message = f"{len(tracker.written):,} of {all_files} were retrieved. {first_key}: {failed[first_key]}"
+            raise SourceError(message) from tracker.failures[first_key]
         return _Written(request.path)
+
+
+def _count_as_done(job: RunningJob, request: DownloadRequest) -> None:
+    """Count the files of a download that an earlier attempt has completed."""
+    first_key, *other_keys = request.keys or (request.key,)
+    job.moved(request.size_bytes)
+    for key in other_keys:
+        job.file_done(key, 0)
+    job.file_done(first_key, request.size_bytes)  # only the total size is known, so one file stands for all of it
+
+
+# -- the commands that the activity log shows
 
 
 def store_line(request: RequestedUpload) -> str:
@@ -713,18 +801,23 @@ def store_line(request: RequestedUpload) -> str:
     If no command has the user's choices, the line is a comment, which is harmless in a shell.
     """
     plan = request.plan
-    key, path = plan.single_key, fmt.quote_path(fmt.tilde(request.origin))
-    if key and request.origin:
-        return f"dfs-core put {path} --key {shell_word(key)}"
+    paths = [request.origin] if request.origin else plan.roots
+    quoted_paths = " ".join(fmt.quote_path(fmt.tilde(path)) for path in paths)
+    if plan.single_key and request.origin:
+        return f"dfs-core put {quoted_paths} --key {shell_word(plan.single_key)}"
     if plan.conflict is not Conflict.SAME or plan.keeps_existing or plan.left_out:
         return f"# upload of {fmt.printable(plan.name)}, with choices that no command has"
-    if not request.origin:
-        path = " ".join(fmt.quote_path(fmt.tilde(root)) for root in plan.roots)
-    is_one_path = request.origin or len(plan.roots) == 1  # else `put` may take the last for the destination
-    folder = request.folder.strip("/") or ("" if is_one_path else "/")
-    prefix = f" --prefix {shell_word(folder)}" if folder else ""
-    excluded = "".join(f" --exclude {shell_word(pattern)}" for pattern in request.excluded.patterns)
-    return f"dfs-core put -r {path}{prefix}{excluded}{' --exclude-caches' * request.excluded.caches}"
+    line = f"dfs-core put -r {quoted_paths}"
+    folder = request.folder.strip("/")
+    if not folder and len(paths) != 1:
+        folder = "/"  # without --prefix, `put` may take the last path for the destination
+    if folder:
+        line += f" --prefix {shell_word(folder)}"
+    for pattern in request.excluded.patterns:
+        line += f" --exclude {shell_word(pattern)}"
+    if request.excluded.caches:
+        line += " --exclude-caches"
+    return line
 
 
 def store_again(request: RequestedUpload) -> str:
@@ -737,9 +830,14 @@ def store_again(request: RequestedUpload) -> str:
     folder = request.folder.strip("/")
     if key := request.plan.single_key:
         folder = key.rpartition("/")[0]
-    options = [word for pattern in request.excluded.patterns for word in ("--exclude", pattern)]
-    options += ["--exclude-caches"] * request.excluded.caches + (["as", f"{folder}/"] if folder else [])
-    return f":{shell_line(['put', fmt.tilde(request.origin), *options])}"
+    words = ["put", fmt.tilde(request.origin)]
+    for pattern in request.excluded.patterns:
+        words += ["--exclude", pattern]
+    if request.excluded.caches:
+        words.append("--exclude-caches")
+    if folder:
+        words += ["as", f"{folder}/"]
+    return f":{shell_line(words)}"
 
 
 def retrieve_again(request: DownloadRequest) -> str:
@@ -750,18 +848,24 @@ def retrieve_again(request: DownloadRequest) -> str:
     """
     if request.version:
         return "To retrieve this older version again, press H on the file in Files (4), then r."
-    place = f" --if-exists {request.if_exists} to {shell_word(request.place)}"
-    asks = request.is_folder or request.if_exists is IfExists.REPLACE
-    return f":get {shell_word(request.key)}{'' if asks else place}"
+    command = f":get {shell_word(request.key)}"
+    if request.is_folder or request.if_exists is IfExists.REPLACE:
+        return command
+    return f"{command} --if-exists {request.if_exists} to {shell_word(request.place)}"
 
 
 def retrieve_line(request: DownloadRequest) -> str:
     """Return the `dfs-core get` command line that is equivalent to `request`, for the activity log."""
     if request.is_folder:
         place = request.place + (request.leaf if request.place.endswith("/") else "")
-        choices = {IfExists.SKIP: " --if-exists skip", IfExists.REPLACE: " --if-exists replace"}
-        choice, at = choices.get(request.if_exists, ""), f" --at '{fmt.exact_time(request.at_s)}'" * bool(request.at_s)
-        return f"dfs-core get -r {operands(request.key, options=f'-o {fmt.quote_path(place)}{choice}{at}')}"
+        options = f"-o {fmt.quote_path(place)}"
+        if request.if_exists is IfExists.SKIP:
+            options += " --if-exists skip"
+        elif request.if_exists is IfExists.REPLACE:
+            options += " --if-exists replace"
+        if request.at_s:
+            options += f" --at '{fmt.exact_time(request.at_s)}'"
+        return f"dfs-core get -r {operands(request.key, options=options)}"
     version = f" --version {request.version}" if request.version else ""
     choice = "replace" if request.if_exists is IfExists.REPLACE else request.if_exists
     options = f"-o {fmt.quote_path(request.place)}{version} --if-exists {choice}"

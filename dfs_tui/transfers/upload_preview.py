@@ -1,5 +1,9 @@
 """Count what an upload will store, by a dry run of the client's walk and comparison.
 
+`Preview.run` calls `begin`, then `add` for each file, and then `end`. The upload dialog shows the counts while they
+grow. Afterwards, `problem` says whether the upload can start, and `plan` returns what to upload. A *root* is a file or
+directory that the user has chosen.
+
 A preview keeps no object for each file, so that it stays small for any number of them.
 """
 
@@ -56,28 +60,33 @@ class Total:
 
 
 class Preview:
-    """The files that the `choices` would store. It fills while `run` runs, and is that run's watcher.
+    """The files that an upload with the user's `choices` would store.
 
-    The keys in `own` do not count as existing, because the job has stored them itself.
+    The keys in `own_keys` do not count as existing, because a job that continues has stored them itself.
     """
 
-    def __init__(self, choices: Plan, excluded: Excluded = NO_EXCLUDES, own: Container[str] = ()) -> None:
+    def __init__(self, choices: Plan, excluded: Excluded = NO_EXCLUDES, own_keys: Container[str] = ()) -> None:
         self.choices = replace(choices, roots=tuple(str(Path(path).absolute()) for path in choices.roots))
-        self.excluded, self._own = excluded, own
-        self.roots: list[Root] = []  # those that can be uploaded, under their own names
+        self.excluded = excluded
+        self.roots: list[Root] = []  # the usable ones; their keys do not include the destination yet
+        self._own_keys = own_keys
         self._reset()
 
     def _reset(self) -> None:
-        self.total, self.existing = Total(), Total()
-        self.by_root: dict[str, Total] = {}  # by path
-        self.first: list[PlannedFile] = []
-        self.first_existing: list[str] = []  # keys
+        self.total = Total()  # of the files to store
+        self.existing = Total()  # of those among them whose key exists in the cluster
+        self.by_root: dict[str, Total] = {}  # `total`, divided by the path of the root
+        self.first_files: list[PlannedFile] = []
+        self.first_existing: list[str] = []  # the first keys that exist
         self.skipped: list[SkippedPath] = []
-        self.folders = self.copied_links = 0
+        self.folder_count = 0
+        self.copied_links = 0  # symlinks that are stored as copies of their files
         self.is_complete = False
-        self._error = ""
+        self._error = ""  # why the destination or an exclude pattern is invalid
         self._failures: list[Problem] = []
-        self._paths, self._sizes = bytearray(), array("q")  # of all files, also the deselected ones
+        # All files that were found, including those that the user has deselected. Each path is followed by NUL.
+        self._paths = bytearray()
+        self._sizes = array("q")
 
     @property
     def is_single(self) -> bool:
@@ -91,6 +100,7 @@ class Preview:
 
     @property
     def listed_count(self) -> int:
+        """The number of files that were found, including those that the user has deselected."""
         return len(self._sizes)
 
     def listed(self) -> Iterator[tuple[str, int]]:
@@ -99,6 +109,7 @@ class Preview:
 
     @reconnecting
     async def run(self, client: Client) -> None:
+        """Walk the roots, and compare their files with the cluster's keys."""
         from dfs_core.client.folders.store import compared_files  # imported here for a faster start
 
         roots = await self.begin()
@@ -113,7 +124,7 @@ class Preview:
         self.skipped = [SkippedPath(problem.name, reason_of(problem)) for problem in problems]
         self.by_root = {root.path: Total() for root in self.roots}
         try:
-            Rules.of("/", self.excluded)
+            Rules.of("/", self.excluded)  # only to check the patterns
             return placed(self.roots, self.choices.typed, is_single=self.is_single)
         except InvalidInput as error:
             self._error = str(error)
@@ -122,7 +133,7 @@ class Preview:
     def add(self, found: Found, entry: KeyEntry | None) -> None:
         """Count a file or a folder entry. `entry` is the current version of its key."""
         if is_folder_key(found.key):
-            self.folders += 1
+            self.folder_count += 1
             return
         size_bytes = found.facts.st_size
         self._paths += os.fsencode(found.path) + b"\0"
@@ -130,39 +141,47 @@ class Preview:
         if not self.choices.wants(found.path):
             return
         self.total.add(size_bytes)
-        root = found.path
-        while root and root not in self.by_root:
-            root = root.rpartition("/")[0]
-        self.by_root.get(root, Total()).add(size_bytes)
-        if len(self.first) < FIRST_FILES:
-            self.first.append(PlannedFile(found.path, found.key, size_bytes))
-        if entry is not None and found.key not in self._own:
+        root_path = found.path
+        while root_path and root_path not in self.by_root:  # go up to the root that contains the file
+            root_path = root_path.rpartition("/")[0]
+        if root_path in self.by_root:
+            self.by_root[root_path].add(size_bytes)
+        if len(self.first_files) < FIRST_FILES:
+            self.first_files.append(PlannedFile(found.path, found.key, size_bytes))
+        if entry is not None and found.key not in self._own_keys:
             self.existing.add(size_bytes)
             if len(self.first_existing) < FIRST_FILES:
                 self.first_existing.append(found.key)
 
     async def end(self) -> None:
+        """Complete the list of skipped paths, and the choices."""
         if self._failures:
-            self.skipped += await asyncio.to_thread(lambda: [*map(_skipped, self._failures)])
-        self.skipped += await asyncio.to_thread(self._unreadable)
-        self.skipped.sort(key=lambda one: not one.unread)  # only the first few are shown
+            self.skipped += await asyncio.to_thread(lambda: [_as_skipped(problem) for problem in self._failures])
+        self.skipped += await asyncio.to_thread(self._unreadable_files)
+        # Only the first few are shown, so those that will fail the upload come first.
+        self.skipped.sort(key=lambda one: not one.unread)
         if self.choices.left_out:
-            self.choices = replace(self.choices, picked=await asyncio.to_thread(self._picked))
+            self.choices = replace(self.choices, picked=await asyncio.to_thread(self._picked_names))
         self.is_complete = True
 
-    def _unreadable(self) -> list[SkippedPath]:
+    def _unreadable_files(self) -> list[SkippedPath]:
         """Return the chosen files that this user may not read, which the walk does not notice. Does blocking I/O."""
         denied = (path for path, _size in self.listed() if not os.access(path, os.R_OK) and os.access(path, os.F_OK))
         return [SkippedPath(path, os.strerror(EACCES), unread=True) for path in denied if self.choices.wants(path)]
 
-    def _picked(self) -> dict[str, frozenset[str]]:
-        """Return `Plan.picked`. Without it, a deselected file would be stored if it were renamed before its turn."""
+    def _picked_names(self) -> dict[str, frozenset[str]]:
+        """Return the names of the selected files in each directory that also has a deselected file.
+
+        The upload stores only these names there. Otherwise it would store a deselected file that has been renamed.
+        """
         names: dict[str, list[str]] = {path.rpartition("/")[0]: [] for path in self.choices.left_out}
         for path, _size in self.listed():
             directory, _, name = path.rpartition("/")
             if directory in names and self.choices.wants(path):
                 names[directory].append(name)
         return {directory: frozenset(found) for directory, found in names.items()}
+
+    # -- the callbacks of the client's walk (`StoreWatcher`)
 
     def _count_link(self, _path: str) -> None:
         self.copied_links += 1
@@ -188,7 +207,7 @@ class Preview:
     @property
     def why_nothing(self) -> str:
         """The reason why the paths have nothing to store, or "" if they have something."""
-        if self.listed_count or self.folders or self._error:
+        if self.listed_count or self.folder_count or self._error:
             return ""
         if self.skipped:
             return f"{fmt.tilde(self.skipped[0].path)}: {self.skipped[0].why}"
@@ -208,30 +227,32 @@ class Preview:
             return "all files are excluded"
         return self._error or self.why_nothing
 
-    def plan(self, taken: Container[str] = (), **changes: object) -> Plan:
-        """Return the plan to upload, with `changes` to the choices. There must be no `problem`.
+    def plan(self, taken_keys: Container[str] = (), **changes: object) -> Plan:
+        """Return the plan to upload, after applying `changes` to the fields of `choices`. There must be no `problem`.
 
-        A single file that is to be renamed gets a key that is not `taken`.
+        A single file that is to be renamed gets a numbered key that is not among `taken_keys`.
         """
         choices = replace(self.choices, **changes)
         roots = placed(self.roots, choices.typed, is_single=self.is_single)
-        keys = [root.key + "/" * root.folder for root in roots]
-        typed = keys[0] if self.is_single else f"{choices.typed.strip().rstrip('/')}/"
+        keys = [f"{root.key}/" if root.folder else root.key for root in roots]
+        destination = keys[0] if self.is_single else f"{choices.typed.strip().rstrip('/')}/"
         renames = choices.conflict is Conflict.RENAME
         renamed = choices.renamed
-        if self.is_single and renames and keys[0] in taken:
-            keys = [next(key for key in numbered(keys[0]) if key not in taken)]
-            renamed = (PlannedFile(roots[0].path, keys[0], self.total.size_bytes),)
-        kept = self.existing if choices.keeps_existing and not renames else Total()
+        if self.is_single and renames and keys[0] in taken_keys:
+            free_key = next(key for key in numbered(keys[0]) if key not in taken_keys)
+            keys = [free_key]
+            renamed = (PlannedFile(roots[0].path, free_key, self.total.size_bytes),)
+        not_stored = self.existing if choices.keeps_existing and not renames else Total()
+        is_same_destination = choices.typed == self.choices.typed  # the existing keys were counted only there
         return replace(
             choices,
             roots=tuple(root.path for root in roots),
-            typed=typed,
+            typed=destination,
             name=transfer_name(keys),
             keys=frozenset(keys),
-            file_count=self.total.files - kept.files,
-            size_bytes=self.total.size_bytes - kept.size_bytes,
-            existing=self.existing.files if choices.typed == self.choices.typed else 0,
+            file_count=self.total.files - not_stored.files,
+            size_bytes=self.total.size_bytes - not_stored.size_bytes,
+            existing=self.existing.files if is_same_destination else 0,
             skipped=tuple(self.skipped),
             keeps_existing=choices.keeps_existing or renames,
             renamed=renamed,
@@ -248,14 +269,18 @@ class Preview:
         return not is_small or bool(self.skipped or self.existing.files or self.problem())
 
 
-def _skipped(problem: Problem) -> SkippedPath:
-    """Return `problem` as `unread` if it may be cured, unlike a symlink that leads to no file. Does blocking I/O."""
+def _as_skipped(problem: Problem) -> SkippedPath:
+    """Return the path of `problem` as skipped. Does blocking I/O.
+
+    The path is marked as `unread`, which fails the upload, unless it can never be stored: it has an invalid name, or is
+    a symlink that leads to no file.
+    """
     why = reason_of(problem)
     if isinstance(problem.error, InvalidInput):
         return SkippedPath(problem.name, why)
     try:
         Path(problem.name).stat()
-    except PermissionError:
+    except PermissionError:  # also for a symlink, whose file may well exist
         return SkippedPath(problem.name, why, unread=True)
     except OSError:
         pass

@@ -3,6 +3,12 @@
 Vaults are nodes that store only encrypted chunks, and the recovery sheet is a printout of the secrets that decrypt
 them. Most people use this command once in their life, after a theft or a fire. Each step therefore ends by printing the
 next command, ready to be copied.
+
+The vaults hold encrypted snapshots of the catalog. `_run` opens the sources, finds the snapshots, lets the user choose
+one, and serves that snapshot on a temporary socket, from which an ordinary client lists or downloads the files. The
+catalog in a full node's data directory counts as one more snapshot, which has that catalog's path as its `source`.
+
+The node's modules are imported inside the functions, so that the other `recovery` commands and --help start quickly.
 """
 
 from __future__ import annotations
@@ -14,9 +20,8 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
@@ -39,7 +44,7 @@ if TYPE_CHECKING:
     from dfs_core.crypto.recovery import RecoverySheet
     from dfs_core.server.recovery.earlier_versions import EarlierVersion
     from dfs_core.server.recovery.surviving_nodes import Survivor
-    from dfs_core.server.recovery.vault_snapshots import SnapshotComparison, VaultSnapshot, VaultSnapshots, VaultSources
+    from dfs_core.server.recovery.vault_snapshots import SnapshotComparison, VaultSnapshot, VaultSnapshots
     from dfs_core.server.recovery.vault_sources import VaultSource
 
 LOOK_HERE = "<- look here"
@@ -99,131 +104,177 @@ def files(
     Existing files are never overwritten. After an interruption, run the same command again.
     """
     sheet = read_sheet(words)
-    next_command = NextCommand(words, places, keys, everything=everything)
-    return run_async(_run(sheet, places, at, target, keys, next_command, everything, as_json), fast=True)
+    # Repeat the sheet argument only if it is a file name. A typed recovery code must not be printed.
+    sheet_name = words[0] if len(words) == 1 and presence.is_file(Path(words[0])) else "SHEET"
+    options = _Options(sheet_name, places, at, target, keys, everything, as_json)
+    return run_async(_run(sheet, options), fast=True)
 
 
-class NextCommand:
-    """Builds the `recovery files` command line for the user's next step: the same arguments, plus --at and --to."""
+class _Options(NamedTuple):
+    """The arguments of the command."""
 
-    def __init__(self, words: Sequence[str], places: Sequence[str], keys: Sequence[str], *, everything: bool) -> None:
-        # Repeat the sheet argument only if it is a file name. A typed recovery code must not be printed.
-        self._sheet = words[0] if len(words) == 1 and presence.is_file(Path(words[0])) else "SHEET"
-        self._places, self._keys, self._everything = places, keys, everything
+    sheet_name: str  # stands for the recovery sheet in a printed command
+    source_names: Sequence[str]  # --from
+    at: datetime | None
+    target: Path | None  # --to
+    keys: Sequence[str]  # --only
+    everything: bool  # --all
+    as_json: bool
 
-    def __call__(self, at: str, *, to: str) -> str:
-        words = ["dfs-core", "recovery", "files", self._sheet]
-        words += [word for place in self._places for word in ("--from", place)]
-        words += [word for key in self._keys for word in ("--only", key)]
-        words += ["--all"] * self._everything
-        return shell_line([*words, "--at", at, "--to", to])
+    def next_command(self, arrived: str) -> str:
+        """Return the command line that writes the files of the snapshot with the arrival time `arrived`."""
+        words = ["dfs-core", "recovery", "files", self.sheet_name]
+        for name in self.source_names:
+            words += ["--from", name]
+        for key in self.keys:
+            words += ["--only", key]
+        if self.everything:
+            words.append("--all")
+        return shell_line([*words, "--at", arrived, "--to", "back"])
+
+
+class _Sources(NamedTuple):
+    """What was found at the places that --from names."""
+
+    chunk_sources: list[VaultSource]
+    catalogs: list[Path]  # in the data directories of full nodes
+    full_nodes: list[Survivor]  # the running ones that have responded
 
 
 def arrival_time(snapshot: VaultSnapshot, snapshots: VaultSnapshots) -> str:
     """Format the time at which a snapshot reached the vault, with the precision that --at needs to select it."""
     second, ms = divmod(snapshot.since_ms, 1000)
-    is_ambiguous = snapshots.until(1000 * second + 999)[0] != snapshot
-    return _local_time(snapshot.since_ms) + f".{ms:03}" * is_ambiguous
+    newest_of_second = snapshots.until(1000 * second + 999)[0]
+    text = _local_time(snapshot.since_ms)
+    return text if newest_of_second == snapshot else f"{text}.{ms:03}"
 
 
 def _local_time(wall_ms: int) -> str:
     return f"{datetime.fromtimestamp(wall_ms // 1000):%Y-%m-%d %H:%M:%S}"
 
 
-async def _run(
-    sheet: RecoverySheet,
-    names: Sequence[str],
-    at: datetime | None,
-    target: Path | None,
-    keys: Sequence[str],
-    next_command: NextCommand,
-    everything: bool,
-    as_json: bool,
-) -> int:
-    from dfs_core.catalog.given_up import vault_of
-    from dfs_core.cli.commands.recovery_catalogs import examine_catalogs
-    from dfs_core.cli.commands.recovery_comparison import compare_with_cluster
+async def _run(sheet: RecoverySheet, options: _Options) -> int:
+    """Run the command, and return its exit code."""
     from dfs_core.server.recovery.directory_catalogs import data_dir_of
     from dfs_core.server.recovery.locked_directories import work_directory
-    from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 
-    async with _open_vaults(sheet, names) as (places, catalogs, full_nodes):
-        with work_directory("dfs-past-", map(data_dir_of, catalogs)) as temp_dir:
-            chunks = VaultSources(places)
-            snapshots = VaultSnapshots(sheet, chunks, temp_dir)
-            for catalog in catalogs:
-                try:
-                    await snapshots.add_catalog(catalog)
-                except DfsError as error:
-                    say(f"not usable: {catalog}: {error}")
-            for disk in await chunks.missing_disks():
-                say(str(disk))
-            say(f"searching for snapshots in {'these sources' if len(names) > 1 else names[0]}")
-            await snapshots.find_snapshots(PeriodicProgress("snapshot", "examined"))
-            if snapshots.later:
-                say(undecrypted_text(snapshots.later))
-            compare = partial(compare_with_cluster, keys=keys, cluster=sheet.cluster, nodes=full_nodes)
-
-            async def compare_catalog(state: VaultSnapshot) -> Comparison | None:
-                async with _client_of(sheet, await snapshots.catalog(state), chunks, temp_dir) as client:
-                    return await compare(client)
-
-            if at is not None:
-                at_ms = last_ms(at)
-            else:
-                examined = [] if as_json else await examine_catalogs(snapshots, compare_catalog)
-                show_list = partial(_list_snapshots, snapshots, examined, next_command, as_json=as_json)
-                if target is None:
-                    await show_list()
-                    return 0
-                suggested = await _accepted_snapshot(snapshots, examined, target, show_list)
-                if suggested is None:
-                    raise InvalidInput(f"nothing was written to {target}: choose a snapshot with --at")
-                at_ms = suggested.since_ms
-            snapshot, unusable = await snapshots.newest_until(at_ms)
-            for why in unusable:
-                say(f"not usable: {why}")
-            arrived = arrival_time(snapshot, snapshots)
-            say(f"using {snapshot.source or f'the snapshot that reached a vault on {arrived}'}")
-            # A vault's snapshot is meant to replace newer versions, such as those of ransomware.
-            compares = snapshot.source and not everything
-            catalog = await snapshots.take_catalog(snapshot)
-            if target is not None and not snapshot.source:
-                await _use_earlier_versions(sheet, snapshots, snapshot, catalog, keys, at_ms)
-            elif target is not None and vault_of(Path(snapshot.source)):
-                await _use_earlier_versions(sheet, snapshots, snapshot, catalog, keys, None)
-            async with _client_of(sheet, catalog, chunks, temp_dir) as client:
-                return await _read_snapshot(
-                    client,
-                    next_command(arrived, to="back"),
-                    target,
-                    keys,
-                    compare if compares else None,
-                    as_json=as_json,
-                )
+    async with _open_sources(sheet, options.source_names) as sources:
+        with work_directory("dfs-past-", map(data_dir_of, sources.catalogs)) as temp_dir:
+            recovery = _FileRecovery(sheet, options, sources, temp_dir)
+            await recovery.find_snapshots()
+            if options.at is not None:
+                return await recovery.read_snapshot(last_ms(options.at))
+            catalogs = await recovery.examine_node_catalogs()
+            if options.target is None:
+                await _list_snapshots(recovery.snapshots, catalogs, options)
+                return 0
+            snapshot = await _offer_snapshot(recovery.snapshots, catalogs, options, options.target)
+            if snapshot is None:
+                raise InvalidInput(f"nothing was written to {options.target}: choose a snapshot with --at")
+            return await recovery.read_snapshot(snapshot.since_ms)
 
 
-async def _use_earlier_versions(
-    sheet: RecoverySheet,
-    snapshots: VaultSnapshots,
-    snapshot: VaultSnapshot,
-    catalog: Path,
-    keys: Sequence[str],
-    at_ms: int | None,
-) -> None:
-    """Give each incomplete file below `keys` its newest intact version in `catalog`, and name it."""
-    from dfs_core.catalog.missing_versions import drop_missing_versions
-    from dfs_core.server.recovery.earlier_versions import EarlierVersionSearch
+class _FileRecovery:
+    """The steps of the command that read from the opened sources."""
 
-    search = EarlierVersionSearch(sheet, snapshots, catalog, snapshot.epoch or sheet.secrets.current)
-    incomplete = await search.incomplete_files([key.strip("/") for key in keys] or [""])
-    found = await search.run(incomplete, snapshots.before(snapshot.root, at_ms))
-    if found.earlier:
-        await asyncio.to_thread(drop_missing_versions, catalog, found.missing, found.copies)
-    for each in found.earlier:
-        say(earlier_version_text(each))
-    if incomplete and not snapshot.source and (point := snapshots.restore_point_before(snapshot.root, at_ms)):
-        say(restore_point_text(point.since_ms))
+    def __init__(self, sheet: RecoverySheet, options: _Options, sources: _Sources, temp_dir: Path) -> None:
+        from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
+
+        self._sheet = sheet
+        self._options = options
+        self._sources = sources
+        self._temp_dir = temp_dir
+        self._chunks = VaultSources(sources.chunk_sources)
+        self.snapshots = VaultSnapshots(sheet, self._chunks, temp_dir)
+
+    async def find_snapshots(self) -> None:
+        """Fill `snapshots` from all sources, and print what cannot be used."""
+        for catalog in self._sources.catalogs:
+            try:
+                await self.snapshots.add_catalog(catalog)
+            except DfsError as error:
+                say(f"not usable: {catalog}: {error}")
+        for disk in await self._chunks.missing_disks():
+            say(str(disk))
+        names = self._options.source_names
+        say(f"searching for snapshots in {'these sources' if len(names) > 1 else names[0]}")
+        await self.snapshots.find_snapshots(PeriodicProgress("snapshot", "examined"))
+        if self.snapshots.later:
+            say(undecrypted_text(self.snapshots.later))
+
+    async def examine_node_catalogs(self) -> Sequence[ExaminedCatalog]:
+        """Compare the full nodes' catalogs with the running cluster, so that the best one can be suggested."""
+        from dfs_core.cli.commands.recovery_catalogs import examine_catalogs
+
+        if self._options.as_json:
+            return []
+        return await examine_catalogs(self.snapshots, self._compare_snapshot)
+
+    async def _compare_snapshot(self, snapshot: VaultSnapshot) -> Comparison | None:
+        catalog = await self.snapshots.catalog(snapshot)
+        async with self._client_of(catalog) as client:
+            return await self._compare(client)
+
+    async def _compare(self, client: Client) -> Comparison | None:
+        """Compare the files that `client` reads with those of the running cluster. Returns None if none is reached."""
+        from dfs_core.cli.commands.recovery_comparison import compare_with_cluster
+
+        return await compare_with_cluster(
+            client, keys=self._options.keys, cluster=self._sheet.cluster, nodes=self._sources.full_nodes
+        )
+
+    async def read_snapshot(self, at_ms: int) -> int:
+        """List or write the files of the newest snapshot that had arrived by `at_ms`, and return the exit code."""
+        from dfs_core.catalog.given_up import vault_of
+
+        options = self._options
+        snapshot, unusable = await self.snapshots.newest_until(at_ms)
+        for why in unusable:
+            say(f"not usable: {why}")
+        arrived = arrival_time(snapshot, self.snapshots)
+        say(f"using {snapshot.source or f'the snapshot that reached a vault on {arrived}'}")
+        catalog = await self.snapshots.take_catalog(snapshot)
+        if options.target is None:
+            async with self._client_of(catalog) as client:
+                await _list_files(client, options, arrived)
+            return 0
+        is_node_catalog = bool(snapshot.source)
+        if not is_node_catalog:
+            await self._use_earlier_versions(snapshot, catalog, at_ms)
+        elif vault_of(Path(snapshot.source)):  # this catalog is a vault's snapshot that the node has kept
+            await self._use_earlier_versions(snapshot, catalog, at_ms=None)
+        # A vault's snapshot is not compared: it is meant to replace newer versions, such as those of ransomware.
+        compare = self._compare if is_node_catalog and not options.everything else None
+        async with self._client_of(catalog) as client:
+            return await _write_files(client, options.target, options.keys, compare)
+
+    async def _use_earlier_versions(self, snapshot: VaultSnapshot, catalog: Path, at_ms: int | None) -> None:
+        """Give each chosen file that lacks chunks its newest intact version in `catalog`, and print its name."""
+        from dfs_core.catalog.missing_versions import drop_missing_versions
+        from dfs_core.server.recovery.earlier_versions import EarlierVersionSearch
+
+        epoch = snapshot.epoch or self._sheet.secrets.current
+        search = EarlierVersionSearch(self._sheet, self.snapshots, catalog, epoch)
+        incomplete = await search.incomplete_files([key.strip("/") for key in self._options.keys] or [""])
+        found = await search.run(incomplete, self.snapshots.before(snapshot.root, at_ms))
+        if found.earlier:
+            await asyncio.to_thread(drop_missing_versions, catalog, found.missing, found.copies)
+        for version in found.earlier:
+            say(earlier_version_text(version))
+        if incomplete and not snapshot.source:
+            restore_point = self.snapshots.restore_point_before(snapshot.root, at_ms)
+            if restore_point:
+                say(restore_point_text(restore_point.since_ms))
+
+    @asynccontextmanager
+    async def _client_of(self, catalog: Path) -> AsyncIterator[Client]:
+        """Yield a client that reads the files in `catalog`."""
+        from dfs_core.client import Client
+        from dfs_core.server.recovery.offline_file_server import serve_snapshot
+
+        socket = self._temp_dir / "past.sock"
+        async with serve_snapshot(self._sheet, catalog, self._chunks, socket), Client.connect(socket) as client:
+            yield client
 
 
 def undecrypted_text(snapshots: int) -> str:
@@ -235,7 +286,7 @@ def undecrypted_text(snapshots: int) -> str:
 
 
 def restore_point_text(since_ms: int) -> str:
-    """Return the line that offers the newest restore point, which reached a vault at `since_ms`, by itself."""
+    """Return the line that offers the newest restore point, a snapshot of which the vaults have every chunk."""
     at = f"{_local_time(since_ms)}.{since_ms % 1000:03}"
     return (
         f"this is the newest complete restore point with the later changes that are intact; without them: --at '{at}'"
@@ -249,26 +300,10 @@ def earlier_version_text(earlier: EarlierVersion) -> str:
 
 
 @asynccontextmanager
-async def _client_of(
-    sheet: RecoverySheet, catalog: Path, chunks: VaultSources, temp_dir: Path
-) -> AsyncIterator[Client]:
-    """Yield a client that reads the files in `catalog`."""
-    from dfs_core.client import Client
-    from dfs_core.server.recovery.offline_file_server import serve_snapshot
-
-    socket = temp_dir / "past.sock"
-    async with serve_snapshot(sheet, catalog, chunks, socket), Client.connect(socket) as client:
-        yield client
-
-
-@asynccontextmanager
-async def _open_vaults(
-    sheet: RecoverySheet, names: Sequence[str]
-) -> AsyncIterator[tuple[list[VaultSource], list[Path], list[Survivor]]]:
+async def _open_sources(sheet: RecoverySheet, names: Sequence[str]) -> AsyncIterator[_Sources]:
     """Open the sources of chunks in `names`, each a data directory, a bucket URL or a HOST:PORT address.
 
-    Yields the opened sources, the catalogs found in the data directories, and the full nodes that responded. Raises
-    InvalidInput if a name has none of the three forms.
+    Raises InvalidInput if a name has none of the three forms.
     """
     from dfs_core.model.members.member import split_host_port
     from dfs_core.server.config import chunks_setting
@@ -276,7 +311,7 @@ async def _open_vaults(
     from dfs_core.server.recovery.surviving_nodes import Survivors
     from dfs_core.server.recovery.vault_sources import DirectVaultSource, storage_named
 
-    places: list[VaultSource] = []
+    chunk_sources: list[VaultSource] = []
     addresses: list[str] = []
     catalogs: list[Path] = []
     full_nodes: list[Survivor] = []
@@ -293,21 +328,24 @@ async def _open_vaults(
             continue
         if isinstance(place, Path) and os.access(place, os.R_OK | os.X_OK) and (found := catalogs_in(place)):
             catalogs += found
-            place = chunks_setting(place) or place
-        places.append(await asyncio.to_thread(DirectVaultSource.open, place, sheet.cluster))
+            place = chunks_setting(place) or place  # a full node may keep its chunks outside its data directory
+        chunk_sources.append(await asyncio.to_thread(DirectVaultSource.open, place, sheet.cluster))
     async with AsyncExitStack() as stack:
         if addresses:
-            vaults = await stack.enter_async_context(Survivors(sheet))
-            await (vaults.connect_all_nodes if catalogs else vaults.connect_vaults_only)(addresses)
-            places.append(vaults)
-            full_nodes = vaults.full_nodes
-        yield places, catalogs, full_nodes
+            running_nodes = await stack.enter_async_context(Survivors(sheet))
+            if catalogs:
+                await running_nodes.connect_all_nodes(addresses)
+            else:
+                await running_nodes.connect_vaults_only(addresses)
+            chunk_sources.append(running_nodes)
+            full_nodes = running_nodes.full_nodes
+        yield _Sources(chunk_sources, catalogs, full_nodes)
 
 
 async def _list_snapshots(
-    snapshots: VaultSnapshots, catalogs: Sequence[ExaminedCatalog], next_command: NextCommand, *, as_json: bool
+    snapshots: VaultSnapshots, catalogs: Sequence[ExaminedCatalog], options: _Options
 ) -> VaultSnapshot | None:
-    """Print the snapshots, and return the one that is suggested. With `as_json`, none is."""
+    """Print the snapshots, and return the one that is suggested. With --json, none is."""
     from dfs_core.cli.commands.recovery_catalogs import best_catalog, warning_about
 
     line = StatusLine()
@@ -319,51 +357,51 @@ async def _list_snapshots(
             say(f"not usable: {why}")
         for skipped in snapshots.snapshots[snapshots.snapshots.index(newest) + 1 :]:
             say(f"not listed: the newer {skipped} could not be read")
-    if as_json:
+    if options.as_json:
         for each in found:
-            changes = each.since._asdict() if each.since else {}
-            state: dict[str, object] = {"number": each.state.number, "since_ms": each.state.since_ms}
-            state |= {"taken_ms": each.state.taken_ms}
-            state |= {"catalog": each.state.source} if each.state.source else {}
-            out(json.dumps({**state, **each.totals._asdict(), **changes, "cliff": each.is_mass_change}))
+            out(_json_line(each))
         return None
     if not found:
         raise IntegrityError("these vaults have no complete catalog snapshot: add the other vaults with --from")
     notes = {each.state: each.note for each in catalogs}
     rows = (_row(each, arrival_time(each.state, snapshots), notes.get(each.state, "")) for each in found)
     out_table(("ARRIVED", "TAKEN", "FILES", "SIZE", "SINCE THE LINE ABOVE"), rows, right=frozenset((2, 3)))
-    cliffs = [index for index, each in enumerate(found) if each.is_mass_change]
-    best = best_catalog(catalogs) if catalogs else found[cliffs[-1] - 1 if cliffs else -1].state
+    mass_changes = [index for index, each in enumerate(found) if each.is_mass_change]
+    if catalogs:
+        best = best_catalog(catalogs)
+    elif mass_changes:
+        best = found[mass_changes[-1] - 1].state  # the snapshot before the last mass change
+    else:
+        best = found[-1].state
     if warning := warning_about(catalogs):
         say(warning)
-    if cliffs:
+    if mass_changes:
         say(
             f"in a line marked '{LOOK_HERE}', many files were removed or replaced. If that was not you, use the"
             " snapshot in the line above it"
         )
     say("next: choose a line and pass its ARRIVED time to --at. For example, this writes the files to 'back':")
-    out(next_command(arrival_time(best, snapshots), to="back"))
+    out(options.next_command(arrival_time(best, snapshots)))
     return best
 
 
-async def _accepted_snapshot(
-    snapshots: VaultSnapshots,
-    catalogs: Sequence[ExaminedCatalog],
-    target: Path,
-    show_list: Callable[[], Awaitable[VaultSnapshot | None]],
+async def _offer_snapshot(
+    snapshots: VaultSnapshots, catalogs: Sequence[ExaminedCatalog], options: _Options, target: Path
 ) -> VaultSnapshot | None:
     """Return the suggested snapshot if the user accepts it. A node's catalog is offered before the list is shown."""
     from dfs_core.cli.commands.recovery_catalogs import best_catalog, warning_about
 
     if not catalogs or warning_about(catalogs) or not sys.stdin.isatty():
-        suggested = await show_list()
-        return suggested if suggested and _accepts(arrival_time(suggested, snapshots), catalogs, target) else None
+        suggested = await _list_snapshots(snapshots, catalogs, options)
+        if suggested and _accepts(arrival_time(suggested, snapshots), catalogs, target):
+            return suggested
+        return None
     best = best_catalog(catalogs)
     if note := next(each.note for each in catalogs if each.state == best):
         say(note)
     if _accepts(arrival_time(best, snapshots), catalogs, target):
         return best
-    await show_list()
+    await _list_snapshots(snapshots, catalogs, options)
     return None
 
 
@@ -378,6 +416,22 @@ def _accepts(arrived: str, catalogs: Sequence[ExaminedCatalog], target: Path) ->
     return confirmed(f"Write the files of {arrived} to {target} now?", default=None)
 
 
+def _json_line(each: SnapshotComparison) -> str:
+    snapshot = each.state
+    fields: dict[str, object] = {
+        "number": snapshot.number,
+        "since_ms": snapshot.since_ms,
+        "taken_ms": snapshot.taken_ms,
+    }
+    if snapshot.source:
+        fields["catalog"] = snapshot.source
+    fields |= each.totals._asdict()
+    if each.since:
+        fields |= each.since._asdict()
+    fields["cliff"] = each.is_mass_change
+    return json.dumps(fields)
+
+
 def _row(each: SnapshotComparison, arrived: str, note: str) -> tuple[str, ...]:
     changes = []
     if each.since is not None:
@@ -385,34 +439,35 @@ def _row(each: SnapshotComparison, arrived: str, note: str) -> tuple[str, ...]:
         changes = [f"{count:,} {word}" for word, count in words if count] or ["no change"]
     notes = (
         ", ".join(changes),
-        each.state.source and f"({printable(each.state.source)})",
+        f"({printable(each.state.source)})" if each.state.source else "",
         note,
-        "(complete restore point)" * each.state.is_restore_point,
-        LOOK_HERE * each.is_mass_change,
+        "(complete restore point)" if each.state.is_restore_point else "",
+        LOOK_HERE if each.is_mass_change else "",
     )
     text = "  ".join(filter(None, notes))
     return arrived, _local_time(each.state.taken_ms), f"{each.totals.files:,}", format_size(each.totals.bytes), text
 
 
-async def _read_snapshot(
+async def _list_files(client: Client, options: _Options, arrived: str) -> None:
+    """Print the chosen folders of a snapshot, and the command that writes their files."""
+    from dfs_core.cli.commands.du_diff import list_folder
+
+    for key in options.keys or [""]:
+        await list_folder(client, key, None, as_json=options.as_json)
+    if not options.as_json:
+        say("next: write the files to a new directory; add --only KEY to select a file or folder:")
+        out(options.next_command(arrived))
+
+
+async def _write_files(
     client: Client,
-    next_command: str,
-    target: Path | None,
+    target: Path,
     keys: Sequence[str],
     compare: Callable[[Client], Awaitable[Comparison | None]] | None,
-    *,
-    as_json: bool,
 ) -> int:
-    from dfs_core.cli.commands.du_diff import list_folder
+    """Download `keys`, or with `compare` only the files that the running cluster lacks. Returns the exit code."""
     from dfs_core.cli.commands.retrieve import RetrieveReport
 
-    if target is None:
-        for key in keys or [""]:
-            await list_folder(client, key, None, as_json=as_json)
-        if not as_json:
-            say("next: write the files to a new directory; add --only KEY to select a file or folder:")
-            out(next_command)
-        return 0
     report = RetrieveReport()
     comparison = await compare(client) if compare else None
     if comparison is not None:
@@ -422,7 +477,8 @@ async def _read_snapshot(
             await _download(client, key, target, report)
     out(f"{counted(report.files, 'file')} ({format_size(report.bytes)}) written to {printable(str(target))}")
     _print_problems(report)
-    is_rest_storable = comparison and report.files and not any(isinstance(each, FileThere) for each in report.errors)
+    has_foreign_files = any(isinstance(error, FileThere) for error in report.errors)  # in `target`
+    is_rest_storable = comparison and report.files and not has_foreign_files
     if not report.errors or is_rest_storable:  # a file that is lost for good must not keep the others out
         _print_next_step(target, comparison, is_comparison_needed=compare is not None)
     return exit_code_of_all(report.errors)
@@ -459,7 +515,7 @@ async def _download(client: Client, key: str, target: Path, report: RetrieveRepo
             report.job.set_total(sum(one.bytes for one in totals), sum(one.files for one in totals))
         try:
             await retrieve_folder(client, key, path, report, if_exists=IfExists.FAIL, keep_same=True)
-        except KeyNotFound:
+        except KeyNotFound:  # there is no such folder, but `key` may be a file
             if not key:
                 raise InvalidInput("this snapshot has no files: omit --at to list the other snapshots") from None
             await asyncio.to_thread(path.parent.mkdir, parents=True, exist_ok=True)
@@ -522,5 +578,6 @@ def _store_command(target: Path) -> str:
     """Return the shell command that stores everything in `target`, even dot files and what a .dfsignore excludes."""
     names = sorted(path.name for path in target.iterdir())
     hidden = [shell_word(name) for name in names if name.startswith(".")]  # the shell's * does not match them
-    paths = ["./*"] * (len(hidden) < len(names)) + hidden
+    has_visible_names = len(hidden) < len(names)
+    paths = ["./*", *hidden] if has_visible_names else hidden
     return f"cd {shell_word(str(target))} && dfs-core put -r --links keep --include '*' {' '.join(paths)}"

@@ -1,4 +1,8 @@
-"""One listening port of the gateway's process, with its certificate and the address that clients should use."""
+"""One listening port of the gateway's process, with its certificate and the address that clients should use.
+
+`listening` loads the certificates, binds the sockets, starts the background tasks, and yields a `Listener`. A port with
+TLS can also serve the cluster's *shared address*, an IP address that moves to another node when its node fails.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +35,8 @@ from dfs_core.paths import certificates_directory
 
 _CLOSE_TIMEOUT_S = 10.0
 
+NewConnection = Callable[[web.Server], asyncio.Protocol]  # makes the protocol for one connection to an HTTP server
+
 
 class Address(NamedTuple):
     """A URL for clients, and the fingerprint of the generated authority that vouches for it, or ""."""
@@ -42,32 +48,39 @@ class Address(NamedTuple):
 class Listener:
     """A port that accepts connections. `bound_url` has the address of its socket, and `url` the one for clients."""
 
-    def __init__(self, bound_url: str, owners_url: str, tls: _Tls | None) -> None:
-        self.bound_url, self._owners_url, self._tls = bound_url, owners_url, tls
-        self.refreshed = asyncio.Event()
+    def __init__(self, bound_url: str, machine_url: str, tls: _Tls | None) -> None:
+        """`machine_url` is the URL by which clients reach this machine, unless a generated certificate names one."""
+        self.bound_url = bound_url
+        self._machine_url = machine_url
+        self._tls = tls
+        self.refreshed = asyncio.Event()  # set after each check of the certificates or the shared address
         self.on_change: Callable[[], None] = lambda: None  # called by `stay_announced`
 
     @property
     def own(self) -> Address:
         """The address on this machine."""
-        if self._tls is None:
-            return Address(self._owners_url)
-        if isinstance(own := self._tls.own, GeneratedCertificates):
-            return self._at(own.host, self._tls)
-        return Address(self._owners_url, self._tls.choice.fingerprint_for(urlsplit(self._owners_url).hostname or ""))
+        tls = self._tls
+        if tls is None:
+            return Address(self._machine_url)
+        if isinstance(tls.own_certificate, GeneratedCertificates):
+            return self._address_with_host(tls.own_certificate.host, tls)
+        host = urlsplit(self._machine_url).hostname or ""
+        return Address(self._machine_url, tls.choice.fingerprint_for(host))
 
     @property
     def shared(self) -> Address | None:
         """The cluster's shared address, if this port serves it."""
         tls = self._tls
-        return self._at(tls.port.shared.host, tls) if tls is not None and tls.port.is_served else None
+        if tls is None or not tls.shared_port.is_served:
+            return None
+        return self._address_with_host(tls.shared_port.shared.host, tls)
 
     @property
     def beside_shared(self) -> Address:
-        """The address on this machine if `url` is the shared one. Otherwise it is empty."""
+        """The address on this machine, to show beside the shared address. It is empty if there is no shared one."""
         return self.own if self.shared else Address("")
 
-    def _at(self, host: str, tls: _Tls) -> Address:
+    def _address_with_host(self, host: str, tls: _Tls) -> Address:
         return Address(with_host(self.bound_url, host), tls.choice.fingerprint_for(host))
 
     @property
@@ -93,9 +106,9 @@ class Listener:
 class _Tls(NamedTuple):
     """The parts that only a port with TLS has."""
 
-    own: GeneratedCertificates | OwnCertificate
-    port: SharedPort
-    choice: CertificateChoice
+    own_certificate: GeneratedCertificates | OwnCertificate  # for this machine's addresses
+    shared_port: SharedPort  # serves the shared address, with the certificates for it
+    choice: CertificateChoice  # picks one of these certificates for each connection
 
 
 async def _load_tls(
@@ -104,20 +117,108 @@ async def _load_tls(
     """Return None for a port with plain HTTP. Raises ConfigError if the certificate is unusable."""
     if endpoint.certificate is None and not endpoint.is_generated:
         return None
-    port = SharedPort(client, reporter)
-    await port.load()  # first, so that no generated certificate takes the shared address for this machine's
-    own: GeneratedCertificates | OwnCertificate
+    shared_port = SharedPort(client, reporter)
+    await shared_port.load()  # first, so that no generated certificate takes the shared address for this machine's
+    own_certificate: GeneratedCertificates | OwnCertificate
     if endpoint.certificate is not None:
         context = await asyncio.to_thread(tls_context, endpoint.certificate, endpoint.key)
-        own = OwnCertificate(context, endpoint.certificate, endpoint.key, reporter)
+        own_certificate = OwnCertificate(context, endpoint.certificate, endpoint.key, reporter)
     else:
-        directory = await asyncio.to_thread(certificates_directory, Path((await client.status()).data_dir))
-        own = await asyncio.to_thread(
-            GeneratedCertificates, directory, endpoint, domains, reporter=reporter, shared=lambda: port.shared.address
+        status = await client.status()
+        directory = await asyncio.to_thread(certificates_directory, Path(status.data_dir))
+        own_certificate = await asyncio.to_thread(
+            GeneratedCertificates,
+            directory,
+            endpoint,
+            domains,
+            reporter=reporter,
+            shared=lambda: shared_port.shared.address,
         )
-    choice = CertificateChoice(own, port, endpoint.names)
+    choice = CertificateChoice(own_certificate, shared_port, endpoint.names)
     await choice.check()  # the first report replaces the problems from before a restart
-    return _Tls(own, port, choice)
+    return _Tls(own_certificate, shared_port, choice)
+
+
+class _HttpPort:
+    """The sockets and HTTP servers of a port without TLS. `listening` calls the public methods in their order."""
+
+    scheme = "http"
+
+    def __init__(self, endpoint: Endpoint, handle: Handler, connection_to: NewConnection) -> None:
+        self._endpoint = endpoint
+        self._connection_to = connection_to
+        self._server = LimitedServer(handle)
+        self._refuser = LimitedServer(plain_http.refuse)  # for clients that omit TLS where it is required
+        self._buffer = memoryview(bytearray(READ_BYTES_MAX))
+        self._listen = partial(asyncio.get_running_loop().create_server, self._accept, backlog=NEW_CONNECTIONS_MAX)
+
+    def _accept(self) -> asyncio.BaseProtocol:
+        """Return the protocol for a new connection."""
+        return self._serve()
+
+    def _serve(self) -> SocketReader:
+        return SocketReader(self._connection_to(self._server), self._buffer)
+
+    async def bind(self) -> asyncio.Server:
+        return await self._listen(self._endpoint.host, self._endpoint.port)
+
+    async def bind_plain(self) -> asyncio.Server | None:
+        """Bind the endpoint's further address for plain HTTP, if it has one that needs a socket of its own."""
+        if not self._endpoint.plain or self._endpoint.includes_plain:
+            return None
+        plain_socket = plain_http.bind_plain(*self._endpoint.plain)
+        loop = asyncio.get_running_loop()
+        return await loop.create_server(self._serve, sock=plain_socket, backlog=NEW_CONNECTIONS_MAX)
+
+    async def start(self, bound_address: tuple[str, int], listener: Listener) -> list[Coroutine[Any, Any, object]]:
+        """Finish the start of the port, and return the work that must run for as long as it is open."""
+        return []
+
+    async def shut_down(self) -> None:
+        self._server.pre_shutdown()
+        self._refuser.pre_shutdown()
+        await asyncio.gather(self._server.shutdown(_CLOSE_TIMEOUT_S), self._refuser.shutdown(_CLOSE_TIMEOUT_S))
+
+
+class _HttpsPort(_HttpPort):
+    """A port with TLS. It also serves the shared address, and offers the certificate of a generated authority."""
+
+    scheme = "https"
+
+    def __init__(self, endpoint: Endpoint, handle: Handler, connection_to: NewConnection, tls: _Tls) -> None:
+        handle = partial(tls.shared_port.with_holder_mark, handle)
+        handle = partial(_offer_authority, tls.choice, handle)
+        super().__init__(endpoint, handle, connection_to)
+        self._choice = tls.choice
+        self._shared_port = tls.shared_port
+        self._handshakes = TlsByAddress(tls.choice.context_at, self._serve, self._protocol_without_tls)
+
+    def _accept(self) -> asyncio.BaseProtocol:
+        return self._handshakes
+
+    def _protocol_without_tls(self, host: str, port: int) -> NewProtocol:
+        """Choose how to treat a client that speaks plain HTTP to the local address `host` and `port`."""
+        return self._serve if (host, port) == self._endpoint.plain else self._refuse
+
+    def _refuse(self) -> SocketReader:
+        return SocketReader(self._connection_to(self._refuser), self._buffer)
+
+    async def bind(self) -> asyncio.Server:
+        if self._endpoint.host == self._shared_port.shared.address:  # another node may have this address now
+            return await self._listen(sock=floating_socket(self._endpoint.host, self._endpoint.port))
+        return await super().bind()
+
+    async def start(self, bound_address: tuple[str, int], listener: Listener) -> list[Coroutine[Any, Any, object]]:
+        await self._shared_port.start(bound_address, lambda shared_socket: self._listen(sock=shared_socket))
+        on_refresh = listener.refreshed.set
+        return [self._choice.keep_current(on_refresh), self._shared_port.keep_current(on_refresh)]
+
+    async def shut_down(self) -> None:
+        self._shared_port.close()
+        # The address is about to move. After that, a client that waits for a response would get not even an error.
+        self._server.abort_connections_to(self._shared_port.shared.address)
+        self._handshakes.close()
+        await super().shut_down()
 
 
 @contextlib.asynccontextmanager
@@ -125,7 +226,7 @@ async def listening(
     client: Client,
     endpoint: Endpoint,
     handle: Handler,
-    connection_to: Callable[[web.Server], asyncio.Protocol],
+    connection_to: NewConnection,
     reporter: GatewayReporter,
     domains: Sequence[str] = (),
 ) -> AsyncIterator[Listener]:
@@ -134,56 +235,24 @@ async def listening(
     Raises ConfigError if the certificate is unusable, and OSError if the address cannot be bound.
     """
     tls = await _load_tls(client, endpoint, reporter, domains)
-    if tls:
-        handle = partial(_offer_authority, tls.choice, partial(tls.port.with_holder_mark, handle))
-    server = LimitedServer(handle)
-    refuser = LimitedServer(plain_http.refuse)
-    buffer = memoryview(bytearray(READ_BYTES_MAX))
-
-    def serve() -> SocketReader:
-        return SocketReader(connection_to(server), buffer)
-
-    def refuse() -> SocketReader:
-        return SocketReader(connection_to(refuser), buffer)
-
-    def plain_at(host: str, port: int) -> NewProtocol:
-        return serve if (host, port) == endpoint.plain else refuse
-
-    by_address = TlsByAddress(tls.choice.context_at, serve, plain_at) if tls else None
-    listen = partial(
-        asyncio.get_running_loop().create_server, lambda: by_address or serve(), backlog=NEW_CONNECTIONS_MAX
-    )
-    if tls and endpoint.host == tls.port.shared.address:
-        sockets = await listen(sock=floating_socket(endpoint.host, endpoint.port))
-    else:
-        sockets = await listen(endpoint.host, endpoint.port)
+    port = _HttpsPort(endpoint, handle, connection_to, tls) if tls else _HttpPort(endpoint, handle, connection_to)
+    sockets = await port.bind()
     plain_sockets = None
     try:
-        if endpoint.plain and not endpoint.includes_plain:
-            plain_sockets = await asyncio.get_running_loop().create_server(
-                serve, sock=plain_http.bind_plain(*endpoint.plain), backlog=NEW_CONNECTIONS_MAX
-            )
-        host, port = sockets.sockets[0].getsockname()[:2]
-        url = with_host(f"{'https' if tls else 'http'}://host:{port}", host)
-        listener = Listener(url, await asyncio.to_thread(url_for_clients, url, endpoint.certificate), tls)
-        if tls:
-            await tls.port.start((host, port), lambda second: listen(sock=second))
-        upkeep = [each.keep_current(listener.refreshed.set) for each in (tls.choice, tls.port)] if tls else []
-        async with running(reporter.run(client, url.partition("//")[2]), *upkeep):
+        plain_sockets = await port.bind_plain()
+        host, port_number = sockets.sockets[0].getsockname()[:2]
+        bound_url = with_host(f"{port.scheme}://host:{port_number}", host)
+        machine_url = await asyncio.to_thread(url_for_clients, bound_url, endpoint.certificate)
+        listener = Listener(bound_url, machine_url, tls)
+        background_work = await port.start((host, port_number), listener)
+        host_and_port = bound_url.partition("//")[2]
+        async with running(reporter.run(client, host_and_port), *background_work):
             yield listener
     finally:
         sockets.close()
         if plain_sockets:
             plain_sockets.close()
-        if tls:
-            tls.port.close()
-            # The address is about to move. After that, a client that waits for a response would get not even an error.
-            server.abort_connections_to(tls.port.shared.address)
-        if by_address:
-            by_address.close()
-        for each in (server, refuser):
-            each.pre_shutdown()
-        await asyncio.gather(server.shutdown(_CLOSE_TIMEOUT_S), refuser.shutdown(_CLOSE_TIMEOUT_S))
+        await port.shut_down()
 
 
 @contextlib.asynccontextmanager

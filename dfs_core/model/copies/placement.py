@@ -330,7 +330,9 @@ def _plan(layout: Layout) -> _PreparedLayout:
     )
 
 
-def _plan_without_kinds(members: Sequence[Member], candidates: tuple[_CandidateNode, ...], zone_count: int) -> _PreparedLayout:
+def _plan_without_kinds(
+    members: Sequence[Member], candidates: tuple[_CandidateNode, ...], zone_count: int
+) -> _PreparedLayout:
     inverse_weights = {candidate.node: candidate.inverse_weight for candidate in candidates}
     inverse_capacities = {member.node: 2**64 // _capacity_mib(member) for member in members}
     return _PreparedLayout(candidates, zone_count, inverse_weights, inverse_capacities)

@@ -85,10 +85,10 @@ async def test_a_file_is_stored_with_progress_and_retrieved_unchanged(tmp_path, 
     key = world.key("a/b")
     file = tmp_path / "in"
     async with watched(world) as (source, _, _):
-        assert key in (await store(source, file, typed=key)).made
+        assert key in (await store(source, file, typed=key)).new_versions
         assert await world.client.retrieve(key) == data
-        assert not (await store(source, file, typed=key)).made
-        assert (await store(source, file, typed=key, conflict=Conflict.VERSION)).made
+        assert not (await store(source, file, typed=key)).new_versions
+        assert (await store(source, file, typed=key, conflict=Conflict.VERSION)).new_versions
         moved: list[int] = []
         out = str(tmp_path / "out")
         await retrieve(source, key, out, moved.append)
@@ -117,7 +117,7 @@ async def test_an_upload_continues_after_a_commit_that_an_election_has_outlasted
 
     async with watched(world) as (source, _, _):
         world.answers[StoreFile] = world.answers[StoreFiles] = refuse_once
-        assert (await store(source, tmp_path / "in", typed=world.key())).made
+        assert (await store(source, tmp_path / "in", typed=world.key())).new_versions
         assert not world.answers
 
 
@@ -183,7 +183,7 @@ async def test_errors_of_the_cluster_end_an_upload_and_those_of_a_file_do_not(tm
             await store(source, there, typed=world.key())
         world.calm()
         tally = await store(source, gone, there, typed=world.key())
-        assert list(tally.made) == [world.key("in")]
+        assert list(tally.new_versions) == [world.key("in")]
         assert "No such file" in tally.failures[str(gone)]
         with pytest.raises(SourceError, match="no such key"):
             await retrieve(source, "nothing", str(tmp_path / "out"), lambda _: None)

@@ -89,7 +89,7 @@ def test_all_transfers_together_take_at_least_as_long_as_the_slowest():
             TransferQueued(name, Direction.STORE, "a", 1000, 1), TransferAdvanced(name, 0, 0), before=book
         )
         book = transfers_of(TransferAdvanced(name, done, 0), before=book, now=4.0)
-    assert summarise(book.values(), 4.0).remaining_s == book["own/2"].measured.remaining_s(4.0) == 36
+    assert summarise(book.values(), 4.0).remaining_s == book["own/2"].job_progress.remaining_s(4.0) == 36
 
 
 def test_the_number_of_ended_transfers_is_limited():
