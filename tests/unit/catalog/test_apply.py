@@ -173,6 +173,10 @@ class Held(list):
         super().__init__(entries)
         self.asked, self.let_go = threading.Event(), threading.Event()
 
+    def __getitem__(self, index):
+        part = super().__getitem__(index)
+        return self if part == self else part  # the applier takes its entries in slices
+
     def __iter__(self):
         self.asked.set()
         self.let_go.wait()
