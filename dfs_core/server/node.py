@@ -28,7 +28,7 @@ from dfs_core.problems.node_kinds import GATEWAY_DOWN
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.released_texts import reworded
 from dfs_core.replication.event_bus import EventBus
-from dfs_core.replication.files.writer import BytesSource, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, WriteRequest
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.witness import Witness
 from dfs_core.replication.snapshot_pointers import PointerRegistry
@@ -303,7 +303,7 @@ class Node:
         Raises the same errors as `Client.store`.
         """
         writer, token, wall_ns = self.full.writer, self._environment.token, int(self._clock.wall() * 1e9)
-        request = UploadRequest(check_key(key), VersionId(token(VersionId.size)), len(data), wall_ns, MODE_DEFAULT)
+        request = WriteRequest(check_key(key), VersionId(token(VersionId.size)), len(data), wall_ns, MODE_DEFAULT)
         async with self.full.version_admission.reserve(request, BytesSource(data)) as source:
             return await writer.store(request, source, source.track_progress(lambda *_: None))
 

@@ -22,7 +22,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import KeyIndex, parent_of
 from dfs_tui.keymap import MACHINE
-from dfs_tui.transfers.state import DownloadRequest, RequestedUpload
+from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload_plan import Conflict, Plan
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
@@ -92,13 +92,13 @@ class PaneCopy(Controller):
             chosen = found.plan(bridge.keys.entries, conflict=conflict, keeps_existing=choice == "keep")
             if chosen.file_count or not choice:
                 origin = paths[0] if len(paths) == 1 else ""
-                self.run(self._store(bridge, RequestedUpload(chosen, origin, folder)), "copy")
+                self.run(self._store(bridge, UploadRequest(chosen, origin, folder)), "copy")
             self.app.lists.unmark()
 
         about = "Only files that differ get a new version; z undoes it."
         self._confirm_overwrite(found.first_existing, found.existing.files, about, store, is_local=False)
 
-    async def _store(self, bridge: Bridge, request: RequestedUpload) -> None:
+    async def _store(self, bridge: Bridge, request: UploadRequest) -> None:
         await bridge.own_transfers.store(request)
         self.app.local_pane.compare_again()
 

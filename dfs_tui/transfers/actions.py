@@ -34,7 +34,7 @@ from dfs_tui.transfers.opened_file import OpenedFile
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.render import STATE_FILTERS, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
-from dfs_tui.transfers.state import DownloadRequest, PendingUpload, RequestedUpload, Transfer, in_order
+from dfs_tui.transfers.state import DownloadRequest, PendingUpload, Transfer, UploadRequest, in_order
 from dfs_tui.transfers.sync_problems import folders_with_problems, problem_lines
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.transfers.temp_dirs import PrivateTempDir, mark_opened, mark_stored, mtime_ns
@@ -140,11 +140,11 @@ class TransferActions(Controller):
 
         return make_pictures(self._temp_dir())
 
-    def _store(self, request: RequestedUpload | PendingUpload) -> None:
+    def _store(self, request: UploadRequest | PendingUpload) -> None:
         self.run(self._store_confirmed(request, self.bridge.own_transfers), "store", "transfers")
 
-    async def _store_confirmed(self, confirmed: RequestedUpload | PendingUpload, own: OwnTransfers) -> None:
-        def mark_temporary(request: RequestedUpload) -> RequestedUpload:
+    async def _store_confirmed(self, confirmed: UploadRequest | PendingUpload, own: OwnTransfers) -> None:
+        def mark_temporary(request: UploadRequest) -> UploadRequest:
             is_temporary = self._private_dir is not None and Path(request.origin).parent == self._temp_dir()
             return replace(request, is_temporary=is_temporary)
 
@@ -152,7 +152,7 @@ class TransferActions(Controller):
         if (request := await own.wait_for_scan(confirmed, name, mark_temporary)) is not None:
             await self._store_all(request, own, name)
 
-    async def _store_all(self, request: RequestedUpload, own: OwnTransfers, name: str = "") -> bool:
+    async def _store_all(self, request: UploadRequest, own: OwnTransfers, name: str = "") -> bool:
         """Upload the requested files, and return whether all of them were stored.
 
         Some may be temporary copies that the user opened from the dashboard and edited. After a successful upload,
@@ -403,7 +403,7 @@ class TransferActions(Controller):
         self.ask(dialog, lambda confirmed: self.run(self._store_edit(opened, current, confirmed), "store", "transfers"))
 
     async def _store_edit(
-        self, opened: OpenedFile, current: KeyEntry | None, confirmed: RequestedUpload | PendingUpload
+        self, opened: OpenedFile, current: KeyEntry | None, confirmed: UploadRequest | PendingUpload
     ) -> None:
         own = self.bridge.own_transfers
         name = own.new_id()
@@ -544,7 +544,7 @@ class TransferActions(Controller):
             return
         self.app.lists.unmark()
         for job in ended:
-            if isinstance(job.work, RequestedUpload):
+            if isinstance(job.work, UploadRequest):
                 self.run(self._store_all(job.work, own, job.row), "store", "transfers")
             elif job.work is None:
                 self.show_message(f"{job.state.name}: {job.advice}", Level.WARNING)

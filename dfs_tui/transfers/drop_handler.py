@@ -23,7 +23,7 @@ from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.transfers.drop_parser import BurstGuard, KeyDecision
-from dfs_tui.transfers.state import RequestedUpload
+from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX, Preview
 from dfs_tui.widgets import format as fmt
@@ -185,7 +185,7 @@ class DropHandler(Controller):
         key = fmt.clip_middle(fmt.printable(request.plan.name), 40, self.glyphs.ellipsis)
         self.show_message(f"Storing {key} now; z undoes it (':drop ask' asks first)")
 
-    async def _instant_request(self, paths: Sequence[str]) -> RequestedUpload | None:
+    async def _instant_request(self, paths: Sequence[str]) -> UploadRequest | None:
         """Return the request for an instant upload of `paths`, or None if the upload dialog is needed.
 
         The dialog is needed if instant uploads are off, and for several files, a large file or an existing key.
@@ -200,9 +200,9 @@ class DropHandler(Controller):
         found = await self.bridge.result_or_error(self.bridge.own_transfers.preview(preview))
         if isinstance(found, str) or found.needs_dialog(self.app.transfers.room_for_files()):
             return None
-        return RequestedUpload(found.plan(), paths[0], folder)
+        return UploadRequest(found.plan(), paths[0], folder)
 
-    async def _store(self, request: RequestedUpload, row: str) -> None:
+    async def _store(self, request: UploadRequest, row: str) -> None:
         key, bridge = request.plan.name, self.bridge  # the user may switch clusters during the upload
         try:
             made: dict[str, int] = {}

@@ -19,11 +19,11 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client.progress.job_progress import Job
-from dfs_tui.transfers.state import DownloadRequest, RequestedUpload
+from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload_history import NOT_OWN, UploadHistory
 from dfs_tui.transfers.upload_plan import Conflict, Plan, PlannedFile
 
-Work = RequestedUpload | list[DownloadRequest] | None  # None if the user must start the job again
+Work = UploadRequest | list[DownloadRequest] | None  # None if the user must start the job again
 
 
 class RecordedJob(NamedTuple):
@@ -108,9 +108,9 @@ def _updated(history: UploadHistory, line: dict[str, Any]) -> UploadHistory:
     return history
 
 
-def _request_of(recorded: dict[str, Any]) -> RequestedUpload:
+def _request_of(recorded: dict[str, Any]) -> UploadRequest:
     """Return the request of a record. Releases up to 0.12.0 described a single file in the plan's `files`."""
-    request = msgspec.convert(recorded, RequestedUpload)
+    request = msgspec.convert(recorded, UploadRequest)
     files = msgspec.convert(recorded["plan"].get("files", ()), tuple[PlannedFile, ...])
     if len(files) == 1 and files[0].path == request.origin:
         return replace(request, plan=replace(request.plan, keys=frozenset({files[0].key})))

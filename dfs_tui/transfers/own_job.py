@@ -14,7 +14,7 @@ from dfs_core.client.progress.jobs import RunningJob
 from dfs_tui.files.undo import Step
 from dfs_tui.transfers.job_records import JobRecord, Work
 from dfs_tui.transfers.pause_gate import PauseGate
-from dfs_tui.transfers.state import RequestedUpload
+from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.upload_history import UploadHistory
 
 
@@ -57,7 +57,7 @@ class OwnJob:
 
     def save_work(self) -> None:
         """Record what another dashboard needs to continue the job."""
-        if isinstance(self.work, RequestedUpload):
+        if isinstance(self.work, UploadRequest):
             request = replace(self.work, plan=replace(self.work.plan, skipped=(), counted=b""))
             self.save(request=request, history=self.history, done=self.job.done)
         else:
@@ -82,7 +82,7 @@ class OwnJob:
         """Return whether `other` does all of this job's work, because the user has started the same again."""
         mine, new = self.state, other.state
         is_same = (mine.direction, mine.name, mine.place) == (new.direction, new.name, new.place)
-        if isinstance(self.work, RequestedUpload) and isinstance(other.work, RequestedUpload):
+        if isinstance(self.work, UploadRequest) and isinstance(other.work, UploadRequest):
             old_plan = self.work.plan
             new_plan = other.work.plan
             is_same_place = old_plan.typed.strip("/") == new_plan.typed.strip("/")

@@ -16,7 +16,7 @@ from dfs_tui.widgets.path_completion import numbered
 if TYPE_CHECKING:
     from dfs_core.client import Found, KeyEntry
     from dfs_core.client.folders.folder_uploader import Turn
-    from dfs_tui.transfers.state import RequestedUpload
+    from dfs_tui.transfers.state import UploadRequest
 
 
 class PendingFile(NamedTuple):
@@ -29,7 +29,7 @@ class PendingFile(NamedTuple):
 class PlanChoices:
     """The `UploadChoices` of a job."""
 
-    def __init__(self, request: RequestedUpload, history: UploadHistory, turn: Turn) -> None:
+    def __init__(self, request: UploadRequest, history: UploadHistory, turn: Turn) -> None:
         self._plan, self._history, self._turn = request.plan, history, turn
         self._expected = request.expected
         self._renamed = {file.path: file.key for file in request.plan.renamed}

@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from dfs_core.client.folders.folder_uploader import Turn
     from dfs_core.client.progress.jobs import RunningJob
     from dfs_tui.transfers.own_job import OwnJob
-    from dfs_tui.transfers.state import DownloadRequest, RequestedUpload
+    from dfs_tui.transfers.state import DownloadRequest, UploadRequest
     from dfs_tui.transfers.upload_plan import Plan
 
 SOURCE = "dashboard"  # the program's name in the reports of its jobs, which other dashboards show
@@ -100,7 +100,7 @@ class UploadTracker:
     empty directories and directory permissions are uploaded too, but not counted.
     """
 
-    def __init__(self, request: RequestedUpload, own: OwnJob, turn: Turn, names: Mapping[str, str]) -> None:
+    def __init__(self, request: UploadRequest, own: OwnJob, turn: Turn, names: Mapping[str, str]) -> None:
         """`turn` limits how many files are sent at once. `names` maps node ids to names, for error messages."""
         self.request = request
         self.recount: Callable[[], Awaitable[None]] | None = None  # if set, the next attempt calls it first

@@ -550,7 +550,7 @@ def _remaining_s(moving: Collection[Transfer], work_left: int, now: float) -> fl
     return None
 
 
-class RequestedUpload(msgspec.Struct, frozen=True):
+class UploadRequest(msgspec.Struct, frozen=True):
     """An upload that the user has requested.
 
     The records of unfinished jobs contain requests, so the fields keep their names.
@@ -572,8 +572,8 @@ class PendingUpload(msgspec.Struct, frozen=True):
     """
 
     name: str
-    request: Awaitable[RequestedUpload | str]
-    choices: RequestedUpload | None = None
+    request: Awaitable[UploadRequest | str]
+    choices: UploadRequest | None = None
 
 
 class DownloadRequest(msgspec.Struct, frozen=True):

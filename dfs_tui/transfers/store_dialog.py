@@ -6,7 +6,7 @@ A *scan* (`Preview`) counts the files in the background, and is repeated wheneve
 
 1. It has no paths, and asks for one.
 2. It is scanning. Enter closes it at once with a `PendingUpload`, which starts when the scan ends.
-3. It shows the last complete scan, also during a recount. Enter closes it with a `RequestedUpload`.
+3. It shows the last complete scan, also during a recount. Enter closes it with an `UploadRequest`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers.file_list_dialog import FileListDialog
 from dfs_tui.transfers.retrieve_dialog import option_line
-from dfs_tui.transfers.state import PendingUpload, RequestedUpload
+from dfs_tui.transfers.state import PendingUpload, UploadRequest
 from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Conflict, Plan, SkippedPath
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
@@ -65,7 +65,7 @@ ScanPaths = Callable[[Preview], Awaitable[Preview | str]]  # str: an error messa
 DroppedPaths = Callable[[str], Awaitable[Sequence[str]]]
 
 
-class StoreDialog(Dialog[RequestedUpload | PendingUpload]):
+class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     """A dialog that prepares an upload and returns the request with its plan.
 
     ctrl+o browses for files, ctrl+l edits the file list, ctrl+t chooses what happens to existing keys, and ctrl+x edits
@@ -371,18 +371,18 @@ class StoreDialog(Dialog[RequestedUpload | PendingUpload]):
             self._draw()
             self.run_worker(self._add_samples(self._samples), group="practice", exit_on_error=False)
 
-    def _request(self, preview: Preview, typed: str) -> RequestedUpload:
+    def _request(self, preview: Preview, typed: str) -> UploadRequest:
         return self._request_for(preview.plan(self._cluster_keys, typed=typed, conflict=self._conflict), typed)
 
-    def _request_for(self, plan: Plan, typed: str) -> RequestedUpload:
+    def _request_for(self, plan: Plan, typed: str) -> UploadRequest:
         origin = self._paths[0] if len(self._paths) == 1 else ""
-        return RequestedUpload(plan, origin, typed, self._excluded)
+        return UploadRequest(plan, origin, typed, self._excluded)
 
     def _confirm_early(self, scan_task: asyncio.Future[Preview | str]) -> None:
         """Close the dialog, and hand the running scan over to the upload."""
         typed = self._destination()
 
-        async def request() -> RequestedUpload | str:
+        async def request() -> UploadRequest | str:
             preview = await scan_task
             # If the user has changed the destination during the scan, a problem may belong to the previous one.
             if isinstance(preview, Preview) and preview.choices.typed != typed and preview.problem():

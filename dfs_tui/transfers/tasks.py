@@ -54,7 +54,7 @@ from dfs_tui.transfers.progress import (
     hint_for,
     with_hint,
 )
-from dfs_tui.transfers.state import DownloadRequest, PendingUpload, RequestedUpload, failure_text
+from dfs_tui.transfers.state import DownloadRequest, PendingUpload, UploadRequest, failure_text
 from dfs_tui.transfers.upload_history import UploadHistory
 from dfs_tui.transfers.upload_plan import Conflict, Plan
 from dfs_tui.transfers.upload_preview import Preview
@@ -351,14 +351,14 @@ class OwnTransfers:
         return preview
 
     async def wait_for_scan(
-        self, pending: RequestedUpload | PendingUpload, row: str, amend: Callable[[RequestedUpload], RequestedUpload]
-    ) -> RequestedUpload | None:
+        self, pending: UploadRequest | PendingUpload, row: str, amend: Callable[[UploadRequest], UploadRequest]
+    ) -> UploadRequest | None:
         """Show `pending` as a queued job in `row` until its directories are read, and return its request.
 
         `amend` adds to a request what the dialog does not know. Returns None, after reporting the reason, if the upload
         cannot start.
         """
-        if isinstance(pending, RequestedUpload):
+        if isinstance(pending, UploadRequest):
             return amend(pending)
         choices = None if pending.choices is None else amend(pending.choices)
         own_job = OwnJob(row, RunningJob("store", pending.name), advice="It had not begun: drop it again, or press s.")
@@ -392,7 +392,7 @@ class OwnTransfers:
             more = f" and {fmt.count(len(others))} more" if others else ""
             self.bridge.note(Level.WARNING, f"Not stored: {fmt.tilde(first.path)} ({first.why}){more}")
 
-    async def _make_continuable(self, own_job: OwnJob, choices: RequestedUpload) -> None:
+    async def _make_continuable(self, own_job: OwnJob, choices: UploadRequest) -> None:
         """Record the user's choices before the scan ends. They suffice, since a job that continues scans again."""
         preview = Preview(choices.plan, choices.excluded)
         with suppress(SourceError):  # the scan reports a hanging disk, as it does invalid choices
@@ -411,7 +411,7 @@ class OwnTransfers:
         history.note_listed(chain(keys_in_folders, existing_keys))
         return history
 
-    async def store(self, request: RequestedUpload, new_versions: dict[str, int] | None = None, name: str = "") -> bool:
+    async def store(self, request: UploadRequest, new_versions: dict[str, int] | None = None, name: str = "") -> bool:
         """Upload all files of the request's plan, and return whether all of them were stored.
 
         If `new_versions` is given, it is filled with the new version of each key, and the caller makes them undoable.
@@ -435,7 +435,7 @@ class OwnTransfers:
             self._report_upload(own_job, tracker, action, undo_hint)
         return job.state == TransferState.DONE and not tracker.left_alone
 
-    def _upload_tracker(self, own_job: OwnJob, request: RequestedUpload) -> UploadTracker:
+    def _upload_tracker(self, own_job: OwnJob, request: UploadRequest) -> UploadTracker:
         """Return the tracker for a new upload, or for the continuation of the unfinished one that has the same row."""
 
         @asynccontextmanager
@@ -795,7 +795,7 @@ def _count_as_done(job: RunningJob, request: DownloadRequest) -> None:
 # -- the commands that the activity log shows
 
 
-def store_line(request: RequestedUpload) -> str:
+def store_line(request: UploadRequest) -> str:
     """Return the `dfs-core put` command line that is equivalent to `request`, for the activity log.
 
     If no command has the user's choices, the line is a comment, which is harmless in a shell.
@@ -820,7 +820,7 @@ def store_line(request: RequestedUpload) -> str:
     return line
 
 
-def store_again(request: RequestedUpload) -> str:
+def store_again(request: UploadRequest) -> str:
     """Return the dashboard command that reopens the upload dialog with the same path and destination folder.
 
     If the upload came from several paths, return instructions for the user instead.

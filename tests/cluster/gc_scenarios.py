@@ -11,7 +11,7 @@ from dfs_core.errors import ChunksCondemned, DfsError, NotEnoughCopies
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, VersionId
 from dfs_core.replication.files.version_operations import KeyRemover
-from dfs_core.replication.files.writer import BytesSource, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, WriteRequest
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
 from tests.simulation.gc_simulation import ChunkLost, ignored_pins
 from tests.simulation.scenarios import run_scenario
@@ -58,7 +58,7 @@ class RaceSteps:
 
     async def store(self, node: SimNode, key: str, content: bytes, *, min_copies: int = 0) -> FileStored:
         version = VersionId(self.cluster.random.randbytes(16))
-        request = UploadRequest(key, version, len(content), 0, 0o644, min_copies=min_copies)
+        request = WriteRequest(key, version, len(content), 0, 0o644, min_copies=min_copies)
         writer = node.ready.full.writer
         return await self.cluster.ask(node, writer.store(request, BytesSource(content), lambda *_: None))
 

@@ -11,7 +11,7 @@ from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, VersionId
 from dfs_core.replication.chunks import condemnation
 from dfs_core.replication.chunks.pins import ChunkPins
-from dfs_core.replication.files.writer import BytesSource, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, WriteRequest
 from dfs_core.replication.workers import gc
 from tests.ablations import raises_unless, with_and_without_rule
 from tests.cluster.gc_scenarios import CONTENT, ProposalGate, RaceSteps, run_race
@@ -26,7 +26,7 @@ async def fail(steps: RaceSteps, node: SimNode) -> None:
     async def refuse(_: bytes) -> None:
         raise FileChanged("other")
 
-    request = UploadRequest("other", VersionId(steps.cluster.random.randbytes(16)), len(NEW), 0, 0o644, confirm=refuse)
+    request = WriteRequest("other", VersionId(steps.cluster.random.randbytes(16)), len(NEW), 0, 0o644, confirm=refuse)
     writer = node.ready.full.writer
     with pytest.raises(FileChanged):
         await steps.cluster.ask(node, writer.store(request, BytesSource(NEW), lambda *_: None))

@@ -11,7 +11,7 @@ from dfs_core.model.copies.layout import LEVEL_S3
 from dfs_core.model.ids import VersionId
 from dfs_core.replication.files import version_operations
 from dfs_core.replication.files.version_operations import KeyRemover
-from dfs_core.replication.files.writer import UploadRequest
+from dfs_core.replication.files.writer import WriteRequest
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
 
@@ -23,7 +23,7 @@ async def compose(node: SimNode, version_id: VersionId) -> None:
     """Compose the key "whole" from the uploaded parts, as a client request would."""
     full = node.ready.full
     sources = await full.lookup.find_all([(f"‛uploads/1/{number}", 0) for number in range(len(SIZES))])
-    request = UploadRequest("whole", version_id, sum(SIZES), 0, 0o644, attributes=lambda: (("a", "b"),))
+    request = WriteRequest("whole", version_id, sum(SIZES), 0, 0o644, attributes=lambda: (("a", "b"),))
     await full.copier.compose(request, sources, lambda *_: None)
 
 

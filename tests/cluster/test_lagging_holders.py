@@ -12,7 +12,7 @@ from dfs_core.model.ids import VersionId
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.batch_reader import read_batch
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
-from dfs_core.replication.files.writer import BytesSource, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, WriteRequest
 from dfs_core.util.shield import finish_future
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
@@ -59,7 +59,7 @@ def hanging(node: SimNode, methods) -> Iterator[list[str]]:
 
 
 def request_for(cluster, key, content, min_copies=0):
-    return UploadRequest(key, VersionId(cluster.random.randbytes(16)), len(content), 0, 0o644, min_copies)
+    return WriteRequest(key, VersionId(cluster.random.randbytes(16)), len(content), 0, 0o644, min_copies)
 
 
 async def store(cluster, key, content=CONTENT, min_copies=0):

@@ -13,7 +13,7 @@ from dfs_core.errors import NoMajority, OutcomeUnknown
 from dfs_core.model.ids import VersionId
 from dfs_core.model.members.round_trips import FAR_S
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
-from dfs_core.replication.files.writer import UploadRequest
+from dfs_core.replication.files.writer import WriteRequest
 from dfs_core.replication.log import leader_transfer
 from dfs_core.replication.log.follower_relay import EntryForwarder
 from dfs_core.transport import mesh
@@ -136,7 +136,7 @@ async def times_sent(cluster: SimCluster, leader: SimNode) -> float:
     before = sum(link.wire.sent_bytes for link in links if link)
     contents = [memoryview(bytearray(Random(number).randbytes(3000))) for number in range(40)]
     ids = [VersionId(cluster.random.randbytes(VersionId.size)) for _ in contents]
-    requests = [UploadRequest(str(each), each, len(data), 1, 0o644) for each, data in zip(ids, contents, strict=True)]
+    requests = [WriteRequest(str(each), each, len(data), 1, 0o644) for each, data in zip(ids, contents, strict=True)]
     files = [NewFile(*each, lambda *_: None) for each in zip(requests, contents, strict=True)]
     stored = await cluster.ask(leader, write_batch(leader.ready.full.writer, files))
     assert all(isinstance(each, FileStored) for each in stored)

@@ -17,7 +17,7 @@ from dfs_core.replication.chunks.counted_copies import CountedCopies
 from dfs_core.replication.files import chunk_batch, reader
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.previous_version import CopyCounter, PreviousVersion
-from dfs_core.replication.files.writer import FileWriter, UploadRequest
+from dfs_core.replication.files.writer import FileWriter, WriteRequest
 from tests.ablations import with_and_without_rule
 from tests.cluster.gc_scenarios import CONTENT, ProposalGate, RaceSteps, run_race
 from tests.simulation.cluster import SimNode
@@ -34,7 +34,7 @@ async def as_stream(steps: RaceSteps, node: SimNode, content: bytes) -> None:
 
 
 async def in_batch(steps: RaceSteps, node: SimNode, content: bytes) -> None:
-    request = UploadRequest("key", VersionId(steps.cluster.random.randbytes(16)), len(content), 0, 0o644)
+    request = WriteRequest("key", VersionId(steps.cluster.random.randbytes(16)), len(content), 0, 0o644)
     file = NewFile(request, memoryview(bytearray(content)), lambda *_: None)
     (result,) = await steps.cluster.ask(node, write_batch(node.ready.full.writer, [file]))
     if isinstance(result, Exception):

@@ -31,7 +31,7 @@ from dfs_core.store.restore_point_index import read_receipts
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.transfers.job_records import JobRecords
-from dfs_tui.transfers.state import DownloadRequest, RequestedUpload
+from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import OwnTransfers
 from tests.support.cli import Cli
 from tests.support.contents import noise
@@ -130,7 +130,7 @@ async def leave_jobs(client: Client, home: Path) -> None:
     # Only the recorded releases have these.
     scan = importlib.import_module("dfs_tui.transfers.scan").scan
     plan = importlib.import_module("dfs_tui.transfers.upload_plan").plan
-    upload = RequestedUpload(plan(await scan([str(home / "card")]), "", ()), str(home / "card"))
+    upload = UploadRequest(plan(await scan([str(home / "card")]), "", ()), str(home / "card"))
     (home / "card/failed").rename(home / "away")
     await transfers.store(upload)
     (home / "away").rename(home / "card/failed")

@@ -29,7 +29,7 @@ from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.previous_version import REUSE_BYTES_MIN
 from dfs_core.replication.files.reader import OpenVersion
 from dfs_core.replication.files.version_operations import KeyRemover
-from dfs_core.replication.files.writer import BytesSource, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, WriteRequest
 from dfs_core.server.startup.full_node_parts import FullParts
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
 from tests.simulation.contents import edited, new_content
@@ -235,7 +235,7 @@ class SimClient:
             if files and remaining < 0:
                 break
             version_id = VersionId(self._random.randbytes(VersionId.size))
-            request = UploadRequest(key, version_id, len(content), 0, 0o644)
+            request = WriteRequest(key, version_id, len(content), 0, 0o644)
             attempts.append(self._history.begin(key, content, version_id.digest))
             files.append(NewFile(request, memoryview(bytearray(content)), lambda *_: None))
         results: Sequence[FileStored | Exception]
@@ -255,7 +255,7 @@ class SimClient:
         version_id = VersionId(self._random.randbytes(VersionId.size))
         size = len(content) if self._random.random() < 0.8 else -1
         confirm = _refuse if self._random.random() < ABORT_PROBABILITY else None
-        request = UploadRequest(key, version_id, size, 0, 0o644, confirm=confirm)
+        request = WriteRequest(key, version_id, size, 0, 0o644, confirm=confirm)
         full = node.ready.full
         attempt = self._history.begin(key, content, version_id.digest)
         try:

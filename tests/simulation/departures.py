@@ -14,7 +14,7 @@ from dfs_core.errors import DfsError, Refused
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES
 from dfs_core.model.ids import VersionId
-from dfs_core.replication.files.writer import BytesSource, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, WriteRequest
 from tests.simulation.clients import read_range
 from tests.simulation.cluster import SimCluster, SimNode
 
@@ -72,7 +72,7 @@ class Departure:
         while not self._is_over:
             key = f"{self._random.choice(('single', 'usual'))}/{self._random.randbytes(4).hex()}"
             content = self._random.randbytes(self._random.randint(5000, (1 + 2 * number) * CHUNK_BYTES_MIN))
-            request = UploadRequest(key, VersionId(self._random.randbytes(VersionId.size)), len(content), 0, 0o644)
+            request = WriteRequest(key, VersionId(self._random.randbytes(VersionId.size)), len(content), 0, 0o644)
             source = SlowSource(content, self._random.uniform(0.05, 0.2 + number))
             try:
                 await self._cluster.ask(node, writer.store(request, source, lambda *_: None))

@@ -37,7 +37,7 @@ from dfs_core.model.ids import Address, VersionId, partition_of
 from dfs_core.replication.chunks import condemnation
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.version_operations import KeyRemover
-from dfs_core.replication.files.writer import BytesSource, FileWriter, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, FileWriter, WriteRequest
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.workers import gc
 from tests.simulation.cluster import NodeDied, SimChunkStore, SimCluster, SimNode, run_seed
@@ -169,7 +169,7 @@ class GcSimulation:
 
     async def _store(self, node: SimNode, key: str, rng: Random) -> None:
         content = rng.choice(self.contents)
-        request = UploadRequest(key, VersionId(rng.randbytes(16)), len(content), 0, 0o644)
+        request = WriteRequest(key, VersionId(rng.randbytes(16)), len(content), 0, 0o644)
         writer = node.ready.full.writer
         if self._edits and rng.random() < 0.5:
             file = NewFile(request, memoryview(bytearray(content)), lambda *_: None)

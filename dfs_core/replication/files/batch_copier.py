@@ -16,14 +16,14 @@ from dfs_core.encoding.control_messages import FileStored
 from dfs_core.model.content.manifest import encode_page
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.version_operations import with_source
-from dfs_core.replication.files.writer import FileWriter, UploadRequest
+from dfs_core.replication.files.writer import FileWriter, WriteRequest
 
 
 class Copy(NamedTuple):
     """A current version, and the result of `copy_request` for it."""
 
     source: OpenVersion
-    request: UploadRequest
+    request: WriteRequest
 
 
 class BatchCopier:

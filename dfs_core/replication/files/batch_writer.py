@@ -33,7 +33,7 @@ from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendSta
 from dfs_core.replication.files.chunk_encoding import ON_LOOP_BYTES_MAX, PLAIN, Encoding, sealed_size
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.compression import FileEncoder
-from dfs_core.replication.files.writer import FileWriter, UploadRequest, check_size, refusal_error
+from dfs_core.replication.files.writer import FileWriter, WriteRequest, check_size, refusal_error
 from dfs_core.store.blocking_io import finish_in_thread
 
 SEAL_ON_LOOP_MAX = 16  # up to this many manifests are encrypted in the event loop, because a thread would take longer
@@ -50,7 +50,7 @@ class NewFile(NamedTuple):
     chunks.
     """
 
-    request: UploadRequest
+    request: WriteRequest
     memory: memoryview
     progress: Progress
 
@@ -58,7 +58,7 @@ class NewFile(NamedTuple):
 class _SealedFile(NamedTuple):
     """A file whose chunks have been encrypted. If `refs` is empty, its content is inline in `head`."""
 
-    request: UploadRequest
+    request: WriteRequest
     head: Head
     refs: Sequence[ChunkRef]
 
@@ -144,7 +144,7 @@ class _FileBatch:
         self._encoders: Mapping[int, FileEncoder] = {}  # of the files that have a previous version, by position
         self._encodings: dict[tuple[int, int], Encoding] = {}  # of their chunks, by position and chunk number
 
-    def _chunk_lengths(self, request: UploadRequest, chunk_bytes: int) -> list[int]:
+    def _chunk_lengths(self, request: WriteRequest, chunk_bytes: int) -> list[int]:
         """Return the lengths of a file's chunks, or an empty list if the file is stored inline."""
         if request.size <= INLINE_BYTES_MAX and self._writer.may_inline(request, request.size):
             return []
@@ -288,7 +288,7 @@ class UploadBatcher:
         self._waiting: list[_QueuedUpload] = []
         self._running_batches = 0
 
-    async def store(self, request: UploadRequest, source: ByteSource, progress: Progress) -> FileStored:
+    async def store(self, request: WriteRequest, source: ByteSource, progress: Progress) -> FileStored:
         """Store a file like `FileWriter.store`, batching it with concurrent uploads if it is small but not inline."""
         has_chunks = request.size > INLINE_BYTES_MAX or request.min_copies > self._writer.log_copies
         if not 0 < request.size <= BATCHED_FILE_BYTES_MAX or not has_chunks or request.confirm is not None:

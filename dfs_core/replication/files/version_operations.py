@@ -48,7 +48,7 @@ from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encodin
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader, OpenVersion
-from dfs_core.replication.files.writer import FileWriter, UploadRequest, refusal_error
+from dfs_core.replication.files.writer import FileWriter, WriteRequest, refusal_error
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import CHUNK_BYTES
 
@@ -67,10 +67,10 @@ class _PendingPage(NamedTuple):
     recount: Callable[[], Awaitable[int]]
 
 
-def copy_request(source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int) -> UploadRequest:
+def copy_request(source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int) -> WriteRequest:
     """Return the request for a copy of `source`. See `FileCopier.copy` for the arguments."""
     version = source.version
-    return UploadRequest(
+    return WriteRequest(
         target,
         version_id,
         version.size,
@@ -83,7 +83,7 @@ def copy_request(source: OpenVersion, target: str, version_id: VersionId, *, mov
     )
 
 
-def with_source(request: UploadRequest, commit: Commit) -> Commit:
+def with_source(request: WriteRequest, commit: Commit) -> Commit:
     """Return the commit of a `copy_request`, with the source that the catalog must check, and remove for a move."""
     source = request.source
     assert source is not None
@@ -122,7 +122,7 @@ class FileCopier:
             await self._admit_pages([source])
         return await self._commit(request, source.head, [source], partial(with_source, request))
 
-    async def compose(self, request: UploadRequest, sources: Sequence[OpenVersion], progress: Progress) -> FileStored:
+    async def compose(self, request: WriteRequest, sources: Sequence[OpenVersion], progress: Progress) -> FileStored:
         """Commit a new version whose content is the concatenation of `sources`.
 
         `progress` is called with the number of bytes read for hashing. Raises InvalidInput if there are too many parts,
@@ -137,7 +137,7 @@ class FileCopier:
         if sum(source.head.pages for source in sources) > 1:
             await self._admit(CHUNK_BYTES * sum(source.version.chunks for source in sources))
 
-    async def _head(self, request: UploadRequest, sources: Sequence[OpenVersion], progress: Progress) -> Head:
+    async def _head(self, request: WriteRequest, sources: Sequence[OpenVersion], progress: Progress) -> Head:
         nonempty = [source for source in sources if source.head.size] or sources[:1]
         heads = [source.head for source in nonempty]
         size, chunk_bytes = sum(head.size for head in heads), max(head.chunk_bytes for head in heads)
@@ -167,14 +167,14 @@ class FileCopier:
         return whole.digest()
 
     async def _commit(
-        self, request: UploadRequest, head: Head, sources: Sequence[OpenVersion], change: Callable[[Commit], Commit]
+        self, request: WriteRequest, head: Head, sources: Sequence[OpenVersion], change: Callable[[Commit], Commit]
     ) -> FileStored:
         """Commit a new version that reuses the chunks of `sources`. `change` may modify the commit command first."""
         async with self._writer.admit([request]) as (admitted,):
             return await self._commit_admitted(admitted, head, sources, change)
 
     async def _commit_admitted(
-        self, request: UploadRequest, head: Head, sources: Sequence[OpenVersion], change: Callable[[Commit], Commit]
+        self, request: WriteRequest, head: Head, sources: Sequence[OpenVersion], change: Callable[[Commit], Commit]
     ) -> FileStored:
         head, epoch, chunks = replace(head, attributes=request.attributes()), self._writer.epoch, 0
         raised = await self._added_copies.raised_to([source.version for source in sources], request.key)
@@ -231,7 +231,7 @@ class FileCopier:
 
         return _PendingPage(pending.page, min(pending.as_of, await reach_quorum()), recount)
 
-    async def _refer(self, request: UploadRequest, pages: Sequence[_PendingPage]) -> None:
+    async def _refer(self, request: WriteRequest, pages: Sequence[_PendingPage]) -> None:
         """Record these manifest pages in the log, which protects their chunks from garbage collection until the
         commit.
         """
@@ -246,7 +246,7 @@ class FileCopier:
                 raise outcome
 
     async def _pending_pages(
-        self, request: UploadRequest, sources: Sequence[OpenVersion], epoch: int, pin_owner: object
+        self, request: WriteRequest, sources: Sequence[OpenVersion], epoch: int, pin_owner: object
     ) -> AsyncIterator[_PendingPage]:
         """Yield the manifest pages of all `sources` in order, renumbered and encrypted for the new version."""
         number = 0
@@ -280,7 +280,7 @@ class FileCopier:
         return as_of
 
     async def _store_inline_part(
-        self, request: UploadRequest, content: bytes, number: int, epoch: int, pin_owner: object
+        self, request: WriteRequest, content: bytes, number: int, epoch: int, pin_owner: object
     ) -> _PendingPage:
         """Store the `content` of an inline source as a new chunk, and return manifest page `number` with just that
         chunk.

@@ -118,7 +118,7 @@ class SentSection(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class UploadRequest:
+class WriteRequest:
     """The parameters of one upload: the key, id and metadata of the new version.
 
     - `size` is the announced size in bytes, or -1 if it is unknown.
@@ -159,8 +159,8 @@ class UploadRequest:
 
 # Admission gives new versions their final attributes, modes and locks (`server/files/version_admission.py`). Its
 # context manager yields the adjusted requests, which the block then commits.
-Admitted = contextlib.AbstractAsyncContextManager[Sequence[UploadRequest]]
-Admit = Callable[[Sequence[UploadRequest]], Admitted]
+Admitted = contextlib.AbstractAsyncContextManager[Sequence[WriteRequest]]
+Admit = Callable[[Sequence[WriteRequest]], Admitted]
 
 
 class Leftovers(Protocol):
@@ -176,7 +176,7 @@ class Leftovers(Protocol):
 ReferencingCommand = Refer | Commit | KeepSnapshot
 
 
-def check_size(request: UploadRequest, size: int) -> None:
+def check_size(request: WriteRequest, size: int) -> None:
     """Raise FileChanged if the `size` that was read exceeds the maximum file size or differs from the announced one."""
     if size > FILE_BYTES_MAX:
         raise FileChanged(f"{request.key!r} is larger than the maximum file size of {FILE_BYTES_MAX} bytes")
@@ -198,7 +198,7 @@ class Upload:
     def __init__(
         self,
         writer: FileWriter,
-        request: UploadRequest,
+        request: WriteRequest,
         epoch: int,
         chunk_bytes: int,
         progress: Progress,
@@ -501,7 +501,7 @@ class FileWriter:
         self.memory = ClientMemory(UPLOADS_HELD_BYTES, UPLOADS_WORKING_BYTES, spool_directory)  # for their sections
         self.background: set[asyncio.Task[None]] = set()
 
-    async def store(self, request: UploadRequest, source: ByteSource, progress: Progress) -> FileStored:
+    async def store(self, request: WriteRequest, source: ByteSource, progress: Progress) -> FileStored:
         """Store `source` as a new version of `request.key`, and return once this node has applied the commit.
 
         A version id is committed at most once. If the upload fails or is cancelled before the commit, no version
@@ -532,7 +532,7 @@ class FileWriter:
             head = Head(chunk_bytes, length, blake3(content).digest(), content, admitted.attributes())
             return await self._commit(admitted, epoch, head, pages=[], page_count=0, upload=None)
 
-    async def first_section(self, request: UploadRequest, source: ByteSource, chunk_bytes: int) -> Section:
+    async def first_section(self, request: WriteRequest, source: ByteSource, chunk_bytes: int) -> Section:
         """Read the first section of an upload.
 
         A small file gets a buffer of its announced size plus one byte. If that byte is filled, the file has grown.
@@ -551,7 +551,7 @@ class FileWriter:
 
     async def _store_chunks(
         self,
-        request: UploadRequest,
+        request: WriteRequest,
         first: Section,
         source: ByteSource,
         progress: Progress,
@@ -577,7 +577,7 @@ class FileWriter:
         upload.finish()
         return stored
 
-    def admit(self, requests: Sequence[UploadRequest]) -> Admitted:
+    def admit(self, requests: Sequence[WriteRequest]) -> Admitted:
         """Return the `Admitted` context in which to commit `requests`. Call this once their real sizes are known."""
         return self._admit(requests) if self._admit else contextlib.nullcontext(requests)
 
@@ -592,7 +592,7 @@ class FileWriter:
             return CHUNK_BYTES_MAX
         return chunk_bytes
 
-    def may_inline(self, request: UploadRequest, length: int) -> bool:
+    def may_inline(self, request: WriteRequest, length: int) -> bool:
         """Return whether a small file of `length` bytes may be stored inline in the log instead of as a chunk.
 
         That is the case if a committed log entry is on at least `request.min_copies` nodes. An empty file has no chunks
@@ -608,7 +608,7 @@ class FileWriter:
 
     async def _commit(
         self,
-        request: UploadRequest,
+        request: WriteRequest,
         epoch: int,
         head: Head,
         pages: list[ManifestPage],
@@ -629,7 +629,7 @@ class FileWriter:
             await request.committed(outcome.version)
         return self.make_result(request, head, outcome, upload.stats if upload else SendStats())
 
-    def make_result(self, request: UploadRequest, head: Head, outcome: Outcome, stats: SendStats) -> FileStored:
+    def make_result(self, request: WriteRequest, head: Head, outcome: Outcome, stats: SendStats) -> FileStored:
         """Build the response for a committed upload.
 
         A file that is stored inline in the log has no chunks, so its number of copies is that of a committed log entry.
@@ -646,7 +646,7 @@ class FileWriter:
         )
 
     def make_commit(
-        self, request: UploadRequest, epoch: int, head: Head, pages: list[ManifestPage], page_count: int, as_of: int
+        self, request: WriteRequest, epoch: int, head: Head, pages: list[ManifestPage], page_count: int, as_of: int
     ) -> Commit:
         commit = Commit(
             id=request.version_id.digest,
@@ -739,7 +739,7 @@ class FileWriter:
         """Return a new random id for a log command."""
         return self._context.token(16)
 
-    def seal_page(self, refs: Sequence[ChunkRef], number: int, request: UploadRequest, epoch: int) -> ManifestPage:
+    def seal_page(self, refs: Sequence[ChunkRef], number: int, request: WriteRequest, epoch: int) -> ManifestPage:
         """Build page `number` of the upload's manifest from `refs`, in the encrypted form that the catalog stores."""
         page = Page(epoch, tuple(refs))
         addresses = b"".join(page.addresses)
@@ -797,7 +797,7 @@ class FileWriter:
         """The minimum number of nodes that store a committed log entry: a majority of the voters."""
         return len(self.consensus.configuration.voters) // 2 + 1
 
-    def write_quorum(self, request: UploadRequest | None = None, copies: int = 0) -> int:
+    def write_quorum(self, request: WriteRequest | None = None, copies: int = 0) -> int:
         """Return the write quorum: the number of durable copies that each chunk needs before the commit.
 
         This is `request.min_copies` if it is set, and otherwise the default quorum for a target of `copies` copies (0

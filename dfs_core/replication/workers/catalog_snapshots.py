@@ -40,7 +40,7 @@ from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.model.space.fullness import has_room, log_room
 from dfs_core.problems.advice import MAKE_SPACE, explained
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
-from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
+from dfs_core.replication.files.writer import FileWriter, Upload, WriteRequest
 from dfs_core.replication.log.changes import LogChanges
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, FORMAT_WHOLE, RootChunk, combine
@@ -141,7 +141,7 @@ class SnapshotMaker:
             catalog, temp_path = self._data_dir / "catalog.sqlite", self._data_dir / "tmp" / _TEMP_NAME
             try:
                 state = await asyncio.to_thread(catalog_state, catalog)
-                request = UploadRequest(SNAPSHOT_KEY, VersionId(self._token(VersionId.size)), state.size_bytes, 0, 0)
+                request = WriteRequest(SNAPSHOT_KEY, VersionId(self._token(VersionId.size)), state.size_bytes, 0, 0)
                 epoch, needed = self._writer.epoch, self._writer.write_quorum(request)
                 segment = await self._segments.write(catalog, state, temp_path, self._secrets(), epoch, needed)
                 if segment is None:
@@ -168,7 +168,7 @@ class SnapshotMaker:
         """Store `file`, which has the whole catalog or `segment`, and register the snapshot. Return its number."""
         size = segment.size if segment else info.size_bytes
         chunk_bytes = min(self._writer.chunk_bytes(), snapshot_chunk_bytes(size))
-        request = UploadRequest(SNAPSHOT_KEY, snapshot_id, size, 0, 0)
+        request = WriteRequest(SNAPSHOT_KEY, snapshot_id, size, 0, 0)
         upload = Upload(self._writer, request, epoch, chunk_bytes, lambda *_: None)
         try:
             source = _SnapshotFileSource(file)

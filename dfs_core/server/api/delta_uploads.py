@@ -213,7 +213,7 @@ class _BaseReader:
 class DeltaSource:
     """An upload source that rebuilds a file from the delta stream of a `StoreDelta` request.
 
-    `confirm` is for `UploadRequest.confirm`. It is None for a small file, which could otherwise not share a batch with
+    `confirm` is for `WriteRequest.confirm`. It is None for a small file, which could otherwise not share a batch with
     other uploads. The source then has the hash confirmed itself, before it reports the end of the file.
     """
 

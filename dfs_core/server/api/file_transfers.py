@@ -82,7 +82,7 @@ from dfs_core.replication.files.batch_reader import WholeFile, read_batch, read_
 from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, write_batch
 from dfs_core.replication.files.client_memory import ByteSource, OutgoingContent, Prefetch, SpoolingSource
 from dfs_core.replication.files.reader import FileReader, OpenVersion
-from dfs_core.replication.files.writer import Confirm, FileWriter, UploadRequest
+from dfs_core.replication.files.writer import Confirm, FileWriter, WriteRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.delta_uploads import BatchRebuilder, DeltaSource
@@ -606,7 +606,7 @@ class FilesApi(DownloadApi):
         prefetch: Prefetch | None,
     ) -> None:
         """Reserve space, store the content of `source` as a new version, and respond with the result."""
-        upload = UploadRequest(
+        upload = WriteRequest(
             key=check_key(request.key),
             version_id=VersionId(request.id),
             size=request.size,
@@ -703,7 +703,7 @@ class FilesApi(DownloadApi):
             valid_files = [
                 NewFile(upload, content, transfer.advance)
                 for upload, content in zip(uploads, contents, strict=True)
-                if isinstance(upload, UploadRequest)
+                if isinstance(upload, WriteRequest)
             ]
             # A view in `contents` may extend beyond the end of its file.
             trimmed_contents = [content[:size] for content, size in zip(contents, sizes, strict=True)]
@@ -711,7 +711,7 @@ class FilesApi(DownloadApi):
                 results = iter(await self._store_valid(valid_files) if valid_files else ())
         self._count_bytes(total, 0)
         # Each valid upload has the next result. An invalid one is its own error.
-        outcomes = [_outcome(next(results) if isinstance(upload, UploadRequest) else upload) for upload in uploads]
+        outcomes = [_outcome(next(results) if isinstance(upload, WriteRequest) else upload) for upload in uploads]
         return FilesStored(outcomes, self._writer.log_copies)
 
     async def _store_valid(self, files: Sequence[NewFile]) -> Sequence[FileStored | DfsError]:
@@ -739,10 +739,10 @@ class FilesApi(DownloadApi):
         await exchange.respond(StoreSettled(stored=not outcome.reason, version=outcome.version))
 
 
-def _upload_or_error(file: SmallFile, size: int, exchange: Exchange) -> UploadRequest | InvalidInput:
+def _upload_or_error(file: SmallFile, size: int, exchange: Exchange) -> WriteRequest | InvalidInput:
     try:
         attributes = attributes_of(file.attributes)
-        return UploadRequest(
+        return WriteRequest(
             key=check_key(file.key),
             version_id=VersionId(file.id),
             size=size,

@@ -23,7 +23,7 @@ from dfs_core.model.copies.layout import LEVEL_OBJECT_LOCK, LEVEL_S3
 from dfs_core.model.history.file_version import stored_mode
 from dfs_core.model.ids import VersionId, check_key
 from dfs_core.replication.files.version_operations import FileCopier
-from dfs_core.replication.files.writer import FileWriter, UploadRequest
+from dfs_core.replication.files.writer import FileWriter, WriteRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.file_transfers import Transfers
@@ -70,7 +70,7 @@ class S3Api:
         is_restore = len(sources) == 1 and request.parts[0].key == key and first.head.attributes == attributes
         if is_restore:
             await self._renames.before_restore(key, first.version.number)
-        store = UploadRequest(
+        store = WriteRequest(
             key=key,
             version_id=version_id,
             size=sum(source.head.size for source in sources),

@@ -22,7 +22,7 @@ from dfs_core.model.s3.s3_versioning import visible
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import KeyHistory, StoredBuckets
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
-from dfs_core.replication.files.writer import BytesSource, FileWriter, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, FileWriter, WriteRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
@@ -64,7 +64,7 @@ class BucketRenames:
         """Store the entry of `bucket`, with the time and mode of `like`. Raises VersionChanged if it exists."""
         attributes = attributes_of(settings)
         mtime_ns, mode = (like.mtime_ns, like.mode) if like else (0, S_IFDIR | 0o755)
-        request = UploadRequest(
+        request = WriteRequest(
             f"{bucket}/{FOLDER_PART}", self._new_id(), 0, mtime_ns, mode, expects=0, attributes=lambda: attributes
         )
         await self._writer.store(request, BytesSource(b""), lambda *_: None)

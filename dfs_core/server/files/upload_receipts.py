@@ -34,7 +34,7 @@ class Receipts:
 
     @asynccontextmanager
     async def issuing(self, exchange: Exchange) -> AsyncIterator[Callable[[SentSection], None]]:
-        """Yield a callback for `UploadRequest.sent`. Each section is reported to the client once it has settled."""
+        """Yield a callback for `WriteRequest.sent`. Each section is reported to the client once it has settled."""
         sections: asyncio.Queue[SentSection] = asyncio.Queue()
 
         async def issue() -> None:

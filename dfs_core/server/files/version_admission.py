@@ -34,7 +34,7 @@ from dfs_core.model.s3.s3_versioning import CREATED, STANDS_FOR
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import StoredBuckets
-from dfs_core.replication.files.writer import FileWriter, UploadRequest
+from dfs_core.replication.files.writer import FileWriter, WriteRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
@@ -76,7 +76,7 @@ class VersionAdmission:
         self._recording_refusal = recording_refusal
 
     @asynccontextmanager
-    async def reserve(self, request: UploadRequest, source: ByteSource) -> AsyncIterator[ReservedSource]:
+    async def reserve(self, request: WriteRequest, source: ByteSource) -> AsyncIterator[ReservedSource]:
         """Wrap the `source` of an upload so that space for all its copies is reserved before it is read.
 
         Raises QuotaExceeded if its announced size does not fit.
@@ -106,7 +106,7 @@ class VersionAdmission:
                 yield
 
     @asynccontextmanager
-    async def admit(self, requests: Sequence[UploadRequest]) -> AsyncIterator[Sequence[UploadRequest]]:
+    async def admit(self, requests: Sequence[WriteRequest]) -> AsyncIterator[Sequence[WriteRequest]]:
         """Yield `requests` with their final attributes, modes and locks, to a block that commits them.
 
         Raises QuotaExceeded unless they fit together. Raises IntegrityError if the settings of a bucket are damaged,
@@ -130,21 +130,21 @@ class VersionAdmission:
         finally:
             self._quotas.release(held)
 
-    async def _decide(self, requests: Sequence[UploadRequest]) -> Sequence[UploadRequest]:
+    async def _decide(self, requests: Sequence[WriteRequest]) -> Sequence[WriteRequest]:
         for_settings = any(
             bucket_of_entry(each.key) and (each.source or CREATED in dict(each.attributes())) for each in requests
         )
         if for_settings:
             await catch_up_or_fail(self._log)
         run = asyncio.to_thread if for_settings or len(requests) > _INLINE_FILES_MAX else self._inline.run
-        admitted: Sequence[UploadRequest] = await run(self._admit_all, requests)
+        admitted: Sequence[WriteRequest] = await run(self._admit_all, requests)
         if any(each.lock for each in admitted):
             await self._levels.raise_if_supported(LEVEL_LOCKED_COMMITS)
             if not self._levels.has_reached(LEVEL_LOCKED_COMMITS):
                 return [*map(self._locked_after_commit, admitted)]
         return admitted
 
-    def _locked_after_commit(self, request: UploadRequest) -> UploadRequest:
+    def _locked_after_commit(self, request: WriteRequest) -> WriteRequest:
         """Return the request for a cluster with a node before 0.10.0, whose commits cannot have a lock."""
         if request.lock is None:
             return request
@@ -153,11 +153,11 @@ class VersionAdmission:
     async def _lock(self, key: str, lock: VersionLock, number: int) -> None:
         await self._object_lock.lock(LockKeyVersion(key, number, lock.mode, lock.until_ms, int(lock.hold)))
 
-    def _admit_all(self, requests: Sequence[UploadRequest]) -> list[UploadRequest]:
+    def _admit_all(self, requests: Sequence[WriteRequest]) -> list[WriteRequest]:
         buckets, newest = StoredBuckets(self._reader), self._catalog.newest_two([each.key for each in requests])
         return [self._admit(request, rows, buckets) for request, rows in zip(requests, newest, strict=True)]
 
-    def _admit(self, request: UploadRequest, newest: Sequence[Version], buckets: StoredBuckets) -> UploadRequest:
+    def _admit(self, request: WriteRequest, newest: Sequence[Version], buckets: StoredBuckets) -> WriteRequest:
         """Decide one version. `newest` has the last two rows of its key. Does blocking I/O."""
         key, source = request.key, request.source
         if is_hidden(key):  # such as a part of a multipart upload, which is not a file
@@ -196,7 +196,7 @@ class VersionAdmission:
             return dict(self._reader.head_of(version).attributes) if version else {}
         return {}
 
-    def _lock_for(self, request: UploadRequest, names: Iterable[str], buckets: StoredBuckets) -> VersionLock | None:
+    def _lock_for(self, request: WriteRequest, names: Iterable[str], buckets: StoredBuckets) -> VersionLock | None:
         """Return the lock of a new version whose attributes have these names, or None if it gets none."""
         lock, (bucket, _, rest) = request.lock or VersionLock(), request.key.partition("/")
         # An older gateway sets the lock itself after the commit, and could not replace a default with a shorter one.
@@ -219,12 +219,12 @@ def is_older_client(exchange: Exchange) -> bool:
     return exchange.link.hello.protocol_max < NODE_LOCKS_PROTOCOL
 
 
-def _is_stand_in(request: UploadRequest) -> bool:
+def _is_stand_in(request: WriteRequest) -> bool:
     """Return whether an admitted copy completes the deletion of a newer version, which no quota may refuse."""
     return request.source is not None and not request.moved_from and STANDS_FOR in dict(request.attributes())
 
 
-def _original_of(request: UploadRequest, buckets: StoredBuckets) -> int:
+def _original_of(request: WriteRequest, buckets: StoredBuckets) -> int:
     """Return the number of the version for which the new one is the stand-in in a renamed bucket, or 0."""
     if request.source is None or not buckets.settings(request.key.partition("/")[0]).former_names:
         return 0
@@ -234,7 +234,7 @@ def _original_of(request: UploadRequest, buckets: StoredBuckets) -> int:
     return history.rows[0].number if history.rows else 0
 
 
-def _mode_for(request: UploadRequest, current: Version | None, *, is_folder: bool) -> int:
+def _mode_for(request: WriteRequest, current: Version | None, *, is_folder: bool) -> int:
     if current is None:
         return request.mode
     if is_folder and request.source is not None and request.source.key != request.key:

@@ -50,7 +50,7 @@ from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.stored_content import StoredContent
-from dfs_core.replication.files.writer import UploadRequest
+from dfs_core.replication.files.writer import WriteRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import LogAdmission
 from dfs_core.server.dispatch import answers
@@ -169,7 +169,7 @@ class SpaceReservations:
 
     @contextmanager
     def for_upload(
-        self, source: ByteSource, request: UploadRequest, quorum: int, target_copies: int = 0
+        self, source: ByteSource, request: WriteRequest, quorum: int, target_copies: int = 0
     ) -> Iterator[ReservedSource]:
         """Wrap an upload's `source` so that space is reserved before it is read. The reservation ends with the block.
 

@@ -24,7 +24,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.replication.files.chunk_batch import Progress
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.stored_content import StoredContent
-from dfs_core.replication.files.writer import UploadRequest
+from dfs_core.replication.files.writer import WriteRequest
 from dfs_core.server.space.growth_forecast import GrowthForecast
 
 STREAM_RESERVATION_BYTES = 256 * MIB  # how much a stream of unknown size reserves at a time
@@ -53,7 +53,7 @@ class ReservedSource:
         reservations: Reservations,
         clock: Clock,
         source: ByteSource,
-        request: UploadRequest,
+        request: WriteRequest,
         copies: int,
         wanted: int,
     ) -> None:

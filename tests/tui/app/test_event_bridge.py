@@ -9,7 +9,7 @@ from dfs_tui.app.event_bridge import SAMPLE_S, SAMPLES, Bridge
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.transfers.state import RequestedUpload
+from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.tasks import FAILURES_LOGGED_MAX, LARGE_CONCURRENCY, SMALL_BYTES, SMALL_CONCURRENCY
 from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.widgets.cells import ASCII
@@ -61,7 +61,7 @@ def upload(tmp_path):
         for number in range(count):
             (tmp_path / name / f"f{number}").write_bytes(bytes(size_bytes))
         path, key = str(tmp_path / name), f"{name}/"
-        return RequestedUpload(Plan((path,), "", key, frozenset({key}), count, count * size_bytes), path)
+        return UploadRequest(Plan((path,), "", key, frozenset({key}), count, count * size_bytes), path)
 
     return request
 

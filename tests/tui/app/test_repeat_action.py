@@ -18,7 +18,7 @@ from dfs_tui.repair.sheet_actions import confirm_recovery
 from dfs_tui.repair.state import WorkerAt, WorkerRequest
 from dfs_tui.sharing.actions import create_access
 from dfs_tui.sharing.state import NewAccessKey, Permission
-from dfs_tui.transfers.state import DownloadRequest, RequestedUpload
+from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_again, store_again
 from dfs_tui.transfers.upload_plan import Plan
 from tests.tui.generated.cluster import GeneratedCluster
@@ -83,7 +83,7 @@ async def test_an_action_without_a_command_says_what_to_do(act, why):
 def storing(paths, folder="", *, origin="", excluded=None):
     name = folder + Path(paths[0]).name if paths == [origin] else f"{folder}/"
     made = Plan(tuple(paths), folder, name, frozenset({name}))
-    return store_again(RequestedUpload(made, origin, folder, excluded or Excluded()))
+    return store_again(UploadRequest(made, origin, folder, excluded or Excluded()))
 
 
 def test_an_upload_is_repeated_with_its_folder_and_its_excludes(monkeypatch):

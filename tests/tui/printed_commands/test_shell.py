@@ -48,7 +48,7 @@ from dfs_tui.sharing.state import NewAccessKey, Permission, Route
 from dfs_tui.space import actions as space
 from dfs_tui.sync import tasks as sync
 from dfs_tui.sync.state import FolderChoices, FolderWithState
-from dfs_tui.transfers.state import DownloadRequest, RequestedUpload
+from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_line, store_line
 from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.widgets.shell_commands import with_node_options
@@ -182,7 +182,7 @@ async def _transfers(user):
     for chosen, origin in ((paths[:1], paths[0]), (paths, "")):
         keys = [f"-up/{Path(path).name}" for path in chosen]
         made = Plan(tuple(chosen), "-up/", keys[0], frozenset(keys))
-        await user.run(store_line(RequestedUpload(made, origin, "-up/")))
+        await user.run(store_line(UploadRequest(made, origin, "-up/")))
         assert made.keys <= await user.keys()
     await user.run(retrieve_line(DownloadRequest(KEY, 7, f"{user.directory}/got it")))
     await user.run(retrieve_line(DownloadRequest(f"{FOLDER}/", 14, f"{user.directory}/all/")))

@@ -10,7 +10,7 @@ from textual import events
 from dfs_core.client import Found, Root
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_tui.transfers import upload_preview
-from dfs_tui.transfers.state import RequestedUpload
+from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.store_dialog import StoreDialog
 from dfs_tui.transfers.upload_plan import Conflict, SkippedPath
 from dfs_tui.widgets.cells import UNICODE
@@ -167,7 +167,7 @@ async def test_an_unreadable_path_is_reported_and_can_be_replaced_by_typing_or_i
         await dialog.press("j", "s")
         await dialog.sees("9 files")
         await dialog.press("enter")
-        assert isinstance(dialog.app.answers[0], RequestedUpload)
+        assert isinstance(dialog.app.answers[0], UploadRequest)
 
 
 async def test_ctrl_t_selects_what_happens_to_existing_keys():

@@ -21,7 +21,7 @@ from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
-from dfs_core.replication.files.writer import BytesSource, FileWriter, Leftovers, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, FileWriter, Leftovers, WriteRequest
 from tests.support.context import context
 
 from .chunk_world import World
@@ -104,7 +104,7 @@ class Files:
 
     async def upload(self, source: ByteSource, size: int = -1, *, key: str = "key", **more: Any) -> FileStored:
         """Store the content of `source`. `size` is the size that the client announces, or -1 if unknown."""
-        request = UploadRequest(key, VersionId(os.urandom(16)), size, 1, 0o644, **more)
+        request = WriteRequest(key, VersionId(os.urandom(16)), size, 1, 0o644, **more)
         return await self.writer.store(request, source, lambda *moved: self.told.append(moved))
 
     async def settle(self) -> None:

@@ -16,7 +16,7 @@ from dfs_core.limits import BATCH_BYTES_MAX, CHUNK_BYTES_MIN, INLINE_BYTES_MAX, 
 from dfs_core.model.ids import NodeId, VersionId
 from dfs_core.replication.files.batch_reader import read_batch
 from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, write_batch
-from dfs_core.replication.files.writer import BytesSource, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, WriteRequest
 from tests.support.virtual_time import advance, advance_until
 
 from .chunk_world import World, cancel, node_id
@@ -37,7 +37,7 @@ async def store(files, wanted, *, expects=-1, progress=lambda *_: None):
     buffer = memoryview(bytearray(b"".join(wanted.values())))
     new = [
         NewFile(
-            UploadRequest(key, VersionId(os.urandom(16)), len(data), 5, 0o600, expects=expects),
+            WriteRequest(key, VersionId(os.urandom(16)), len(data), 5, 0o600, expects=expects),
             buffer[end - len(data) :],
             progress,
         )
@@ -228,7 +228,7 @@ def collector(files):
 
 
 async def collect(collector, key, data, **changed):
-    request = UploadRequest(key, VersionId(os.urandom(16)), len(data), 5, 0o600, **changed)
+    request = WriteRequest(key, VersionId(os.urandom(16)), len(data), 5, 0o600, **changed)
     return await collector.store(request, BytesSource(data), lambda *_: None)
 
 
@@ -291,7 +291,7 @@ async def test_cancelled_uploads_are_not_committed_later_and_do_not_disturb_the_
 async def test_an_upload_that_is_retried_after_a_lost_connection_succeeds(files, collector):
     data = os.urandom(5000)
     files.world.slow = OTHERS
-    request = UploadRequest("key", VersionId(os.urandom(16)), len(data), 5, 0o600)
+    request = WriteRequest("key", VersionId(os.urandom(16)), len(data), 5, 0o600)
     file = NewFile(request, memoryview(data), lambda *_: None)
     first = asyncio.create_task(collector.store_from_memory(file))
     await advance(0.01)

@@ -13,7 +13,7 @@ from dfs_core.limits import CHUNK_BYTES_MIN, INLINE_BYTES_MAX, PARTS_MAX
 from dfs_core.model.ids import VersionId
 from dfs_core.replication.files import version_operations
 from dfs_core.replication.files.version_operations import FileRepairer
-from dfs_core.replication.files.writer import BytesSource, UploadRequest
+from dfs_core.replication.files.writer import BytesSource, WriteRequest
 
 from .conftest import PAGE
 
@@ -49,7 +49,7 @@ async def sources(files, contents):
 
 async def compose(files, key, parts, **more):
     size = sum(part.head.size for part in parts)
-    request = UploadRequest(key, VersionId(os.urandom(16)), size, 1, 0o644, **more)
+    request = WriteRequest(key, VersionId(os.urandom(16)), size, 1, 0o644, **more)
     return await files.copier.compose(request, parts, lambda *_: None)
 
 

@@ -10,7 +10,7 @@ from dfs_core.errors import DfsError, FileChanged, NotEnoughCopies, Refused
 from dfs_core.limits import CHUNK_BYTES_MIN, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.ids import VersionId
 from dfs_core.replication.chunks.transfer_limits import Budget, WindowSizes
-from dfs_core.replication.files.writer import BytesSource, UploadRequest, check_size
+from dfs_core.replication.files.writer import BytesSource, WriteRequest, check_size
 from tests.support.virtual_time import advance_until
 
 from .chunk_world import cancel, node_id
@@ -87,7 +87,7 @@ async def test_a_failed_upload_leaves_no_unhandled_exception(files):
 
 def test_a_stream_is_checked_against_its_announced_length():
     def check(announced, came):
-        check_size(UploadRequest("key", VersionId(bytes(16)), announced, 1, 0o644), came)
+        check_size(WriteRequest("key", VersionId(bytes(16)), announced, 1, 0o644), came)
 
     for announced, came in ((5, 5), (-1, 5), (-1, FILE_BYTES_MAX)):
         check(announced, came)

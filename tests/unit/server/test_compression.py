@@ -14,7 +14,7 @@ from dfs_core.model.ids import Address, ClusterId, VersionId
 from dfs_core.replication.files import chunk_encoding, previous_version
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, encode_chunk
-from dfs_core.replication.files.writer import UploadRequest
+from dfs_core.replication.files.writer import WriteRequest
 from tests.support.contents import inserted, noise, text
 from tests.support.damaged_frames import damaged_frame
 from tests.support.virtual_time import advance_until
@@ -192,7 +192,7 @@ async def test_a_batch_reports_that_the_node_lacks_a_secret_that_was_just_rotate
 
     await added_by(world, world.key("a"), noise(CHUNK, 9))
     monkeypatch.setattr(world.node.full.writer, "fingerprint", lacks_secret)
-    request = UploadRequest(world.key("a"), VersionId(noise(16)), CHUNK, 0, 0o644)
+    request = WriteRequest(world.key("a"), VersionId(noise(16)), CHUNK, 0, 0o644)
     with pytest.raises(Refused, match="lacks the cluster secret"):
         await write_batch(world.node.full.writer, [NewFile(request, memoryview(bytearray(CHUNK)), lambda *_: None)])
 
