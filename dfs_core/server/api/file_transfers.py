@@ -14,6 +14,7 @@ travel in batches, with one request for many files. A file is *inline* if its co
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
@@ -782,9 +783,5 @@ def _batch_name(keys: list[str]) -> str:
     """
     if len(keys) == 1:
         return keys[0]
-    # All keys share whatever beginning the first and the last in sort order share.
-    last = max(keys)
-    folder, _, _ = min(keys).rpartition("/")
-    while folder and not last.startswith(f"{folder}/"):
-        folder, _, _ = folder.rpartition("/")
+    folder, _, _ = os.path.commonprefix(keys).rpartition("/")  # noqa: RUF071 - the result is cut at a slash
     return folder + "/"
