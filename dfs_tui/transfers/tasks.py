@@ -622,12 +622,11 @@ class OwnTransfers:
         async with self.track(own_job):
             async with asyncio.TaskGroup() as group:
                 tasks = [group.create_task(download(index, request)) for index, request in enumerate(downloads)]
-            written_paths = [task.result() for task in tasks]
-            if len(written_paths) == 1 and written_paths[0]:
-                own_job.path = written_paths[0]
-                job.place = self._shown_path(own_job.path)
+            if len(tasks) == 1 and (written_path := tasks[0].result()):
+                own_job.path = written_path
+                job.place = self._shown_path(written_path)
             job.end(job.error or None)
-        return written_paths
+        return [task.result() for task in tasks]
 
     async def continued_path(self, request: DownloadRequest) -> str:
         """Return the directory of an unfinished download of the same folder to the same place, or "".
