@@ -17,7 +17,7 @@ Frames are sent by priority: first CREDIT, PING and PONG, then messages in order
 in turn. A heartbeat therefore waits for at most one DATA frame, and no stream starves another.
 
 The caller does the I/O and supplies the time. `receive_buffer()` returns memory to fill, and `received(n, now)` must
-follow before any other call. `events()` returns what trigger, `data_to_send()` returns the buffers to write, and
+follow before any other call. `events()` returns what happened, `data_to_send()` returns the buffers to write, and
 `tick(now)` must be called at `next_deadline()`. If the other side violates the protocol, RemoteProtocolError is raised
 once and a GOODBYE with the reason is queued; the connection is then CLOSING and ignores input.
 """
