@@ -5,6 +5,11 @@ from __future__ import annotations
 import os
 import sys
 
+if sys.platform == "win32":  # before the imports that need POSIX
+    from dfs_core.util.windows import refuse
+
+    refuse("dfs-core")
+
 from dfs_core import __version__
 from dfs_core.util.process_setup import begin_imports, prepare
 

@@ -16,6 +16,11 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+if sys.platform == "win32":  # before the imports that need POSIX
+    from dfs_core.util.windows import refuse
+
+    refuse("dfs-tui")
+
 from dfs_tui.cluster.known_clusters import LOCAL, Cluster, joined_cluster, own_cluster, own_directory, usual_cluster
 
 if TYPE_CHECKING:

@@ -90,3 +90,18 @@ end_imports()
 assert gc.get_threshold() == usual and gc.get_freeze_count() > frozen + 1000
 """
     assert run(program).returncode == 0
+
+
+@pytest.mark.parametrize("program", ["dfs-core", "dfs-tui"])
+def test_on_windows_each_program_refuses_in_one_sentence(program):
+    """Windows is imitated by its name and its missing modules. The import is that of the script which pip installs."""
+    script = f"""
+import argparse, pathlib, sys
+sys.platform = "win32"
+sys.modules.update(dict.fromkeys(["fcntl", "pwd", "grp", "termios", "resource"]))
+from {program.replace("-", "_")}.__main__ import main
+main()
+"""
+    done = subprocess.run([sys.executable, "-c", script, "--version"], capture_output=True, text=True, check=False)
+    sentence = "dfs does not run on Windows; see 'Windows and Mac laptops' in docs/laptops.md"
+    assert (done.returncode, done.stdout, done.stderr) == (1, "", f"{program}: {sentence}\n")
