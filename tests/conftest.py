@@ -19,6 +19,7 @@ import uvloop
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from dfs_core.disk import fsync
 from tests import ablations
 from tests.support import isolation, pairwise
 from tests.support.autolock import autolock, encrypted_databases, encrypted_nodes, quick_passphrases
@@ -72,6 +73,7 @@ def pytest_configure(config: pytest.Config) -> None:
         # The default is longer and depends on the user's name, but the path of a socket has at most 107 bytes.
         config.option.basetemp = config.option.basetemp or str(place / "test-files")
         config.add_cleanup(lambda: config.stash.get(_HAS_FAILED, False) or isolation.remove(place))
+    fsync.USES_FULLFSYNC = False
     if not config.option.whole:
         config.pluginmanager.register(pairwise)
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # a shell's background jobs inherit an ignored SIGINT

@@ -236,8 +236,13 @@ def _set_durability(connection: SqliteConnection, durable: bool) -> None:
     connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
     if durable:  # `_check_wal` would mistake spilled pages of an open transaction for lost commits
         connection.execute("PRAGMA cache_spill = OFF")
-    connection.execute("PRAGMA fullfsync = 1")  # macOS: fsync does not flush the drive's cache
-    connection.execute("PRAGMA checkpoint_fullfsync = 1")
+    _set_fullfsync(connection)
+
+
+def _set_fullfsync(connection: SqliteConnection) -> None:
+    """Make commits and checkpoints flush the drive's cache on macOS, where fsync does not."""
+    connection.execute(f"PRAGMA fullfsync = {fsync.USES_FULLFSYNC:d}")
+    connection.execute(f"PRAGMA checkpoint_fullfsync = {fsync.USES_FULLFSYNC:d}")
 
 
 def _check_apsw() -> None:
@@ -287,7 +292,7 @@ def checkpoint_separately(path: Path) -> int:
     """
     with translate_errors(path), translate_os_errors(path), closing(_connect(path, "rw")) as connection:
         connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)  # that is left to `close_writable`
-        connection.execute("PRAGMA checkpoint_fullfsync = 1")
+        _set_fullfsync(connection)
         is_busy, pages, copied = map(int, map(str, connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()[0]))
     return -1 if is_busy else pages - copied
 

@@ -21,6 +21,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from _typeshed import StrPath
 
+# Only the tests turn this off, in their own process: they flush thousands of times, which would take a Mac minutes.
+USES_FULLFSYNC = True
 SYNCFS_FILES_MIN = 32  # from this many files on, flushing the whole file system is faster
 _CONCURRENCY = 4  # concurrent fsync calls
 _SYNCFS_KERNEL_MIN = (5, 8)  # older Linux kernels return 0 from syncfs even if a write failed
@@ -29,7 +31,7 @@ _UNSUPPORTED = {errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL}
 
 def fsync_file(file: int) -> None:
     """Make the content and size of an open file, or the entries of an open directory, durable."""
-    if sys.platform == "darwin":
+    if sys.platform == "darwin" and USES_FULLFSYNC:
         try:
             fcntl.fcntl(file, fcntl.F_FULLFSYNC)
             return

@@ -183,8 +183,9 @@ def test_an_fsync_without_space_is_reported_as_a_full_disk(path, monkeypatch):
         fsync_directory(path.parent)
 
 
-def test_on_macos_commits_flush_the_cache_of_the_drive(path):
+def test_on_macos_commits_flush_the_cache_of_the_drive(path, monkeypatch):
     """The pragmas hold everywhere and do something only there."""
+    monkeypatch.setattr(fsync, "USES_FULLFSYNC", True)
     for synced in (True, False):
         connection = open_writable(path, marker=7, schema_version=1, schema=SCHEMA, durable=synced)
         assert connection.execute("PRAGMA fullfsync").fetchone() == (1,)

@@ -3,12 +3,14 @@
 import errno
 import fcntl
 import os
+import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from dfs_core.disk import fsync
 from dfs_core.disk.fsync import fsync_files, fsync_path, fsync_tree
 from dfs_core.store.durable_io import Disk
 
@@ -45,6 +47,7 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> Calls:
 @pytest.fixture
 def macos(monkeypatch: pytest.MonkeyPatch, calls: Calls) -> Calls:
     monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(fsync, "USES_FULLFSYNC", True)
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", F_FULLFSYNC, raising=False)
     monkeypatch.setattr(fcntl, "fcntl", calls.fcntl)
     return calls
@@ -70,6 +73,12 @@ def test_on_macos_files_and_names_are_flushed_from_the_cache_of_the_drive(tmp_pa
     disk.write_new(str(tmp_path / "a"), b"tea")
     disk.fsync_directory(str(tmp_path))
     assert macos.made == [("full", str(tmp_path / "a")), ("full", str(tmp_path))]
+
+
+def test_only_the_process_of_the_tests_skips_the_full_flush():
+    program = "from dfs_core.disk import fsync; print(fsync.USES_FULLFSYNC)"
+    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "True\n"
+    assert not fsync.USES_FULLFSYNC
 
 
 @pytest.mark.parametrize("unknown", [errno.ENOTSUP, errno.ENOTTY, errno.EINVAL])
