@@ -243,6 +243,7 @@ HOST = "127.0.0.1"
 
 
 FIRST_PORTS = (3000, 7000, 5000)
+_ANSWER_TIMEOUT_S = 0.2  # a port of this machine answers or refuses at once, unless a firewall drops the attempt
 
 
 PORT_MIN, PORT_MAX = 1024, 65535  # lower ports need administrator rights
@@ -256,7 +257,21 @@ def preferred_port(index: int, base_port: int | None) -> int:
 
 
 def is_free(port: int) -> bool:
-    """Return whether a listener can be opened on `port` now."""
+    """Return whether a listener can be opened on `port` now, and no other program answers there.
+
+    On macOS, a node can listen beside a program that listens on all addresses, as AirPlay does on 5000 and 7000. Once
+    that node stops, its peers would reach the other program.
+    """
+    return _can_listen(port) and not _answers(port)
+
+
+def _answers(port: int) -> bool:
+    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
+        probe.settimeout(_ANSWER_TIMEOUT_S)
+        return probe.connect_ex((HOST, port)) == 0
+
+
+def _can_listen(port: int) -> bool:
     with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
         # Like the node's own listener, this accepts a port with old connections in TIME_WAIT.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -15,7 +15,16 @@ from dfs_core.errors import ConfigError, StoreError
 from dfs_core.limits import MIB
 from dfs_core.local import state
 from dfs_core.local.process import start_mark
-from dfs_core.local.state import ClusterRecord, NodeRecord, NodeWish, choose_port, problems, record_of, with_defaults
+from dfs_core.local.state import (
+    ClusterRecord,
+    NodeRecord,
+    NodeWish,
+    choose_port,
+    is_free,
+    problems,
+    record_of,
+    with_defaults,
+)
 from dfs_core.model.ids import NodeId
 
 
@@ -106,6 +115,14 @@ def test_an_occupied_port_is_replaced_by_the_next_free_one(monkeypatch):
     monkeypatch.setattr(state, "is_free", lambda port: False)
     with pytest.raises(ConfigError, match="--base-port"):
         choose_port(65_530, ())
+
+
+def test_a_port_that_answers_is_taken_although_a_listener_could_share_it(monkeypatch):
+    monkeypatch.setattr(socket, "SO_REUSEADDR", socket.SO_REUSEPORT)  # Linux then lets two listeners share, like macOS
+    with socket.create_server((state.HOST, 0), reuse_port=True) as other_program:
+        port = other_program.getsockname()[1]
+        assert not is_free(port)
+    assert is_free(port)
 
 
 @pytest.fixture(autouse=True)
