@@ -38,6 +38,7 @@ _POLL_S_MAX = 0.5
 
 
 PROC = Path("/proc")
+_IN_UTC = " UTC"  # ends a mark from `ps`; up to 0.15.0, such marks were in local time and had no ending
 
 
 def start_mark(pid: int) -> str | None:
@@ -45,8 +46,9 @@ def start_mark(pid: int) -> str | None:
 
     Returns None if the process does not exist or is a zombie.
     """
-    if not PROC.joinpath("self").exists():
-        return _mark_by_ps(pid)
+    if not _has_proc():
+        started = _start_by_ps(pid, TZ="UTC")  # in local time, the mark would change with the machine's time zone
+        return started and started + _IN_UTC
     try:
         stat_line = PROC.joinpath(str(pid), "stat").read_text()
     except (FileNotFoundError, ProcessLookupError):
@@ -58,18 +60,24 @@ def start_mark(pid: int) -> str | None:
     return None if state in "ZX" and threads <= 1 else f"{boot_id()}:{started}"
 
 
-def _mark_by_ps(pid: int) -> str | None:
+def _has_proc() -> bool:
+    return PROC.joinpath("self").exists()
+
+
+def _start_by_ps(pid: int, **variables: str) -> str | None:
     """Return the start time of process `pid` from `ps`, or None if it has exited. For systems without /proc (macOS)."""
-    shown = subprocess.run(
-        ["ps", "-o", "stat=,lstart=", "-p", str(pid)], capture_output=True, text=True, check=False, env={"LC_ALL": "C"}
-    )
+    arguments = ["ps", "-o", "stat=,lstart=", "-p", str(pid)]
+    shown = subprocess.run(arguments, capture_output=True, text=True, check=False, env={"LC_ALL": "C", **variables})
     state, _, started = shown.stdout.strip().partition(" ")
     return None if not state or state.startswith("Z") else started.strip()
 
 
 def is_running(pid: int, mark: str) -> bool:
     """Return whether process `pid` is still running. `mark`, from `start_mark`, detects a reuse of the pid."""
-    return pid > 0 and start_mark(pid) == mark
+    if pid <= 0:
+        return False
+    is_in_local_time = not _has_proc() and not mark.endswith(_IN_UTC)
+    return mark == (_start_by_ps(pid) if is_in_local_time else start_mark(pid))
 
 
 def send_signal(pid: int, mark: str, number: signal.Signals) -> bool:

@@ -76,6 +76,26 @@ def test_ps_is_used_where_proc_is_missing(child, tmp_path, monkeypatch):
     assert process.start_mark(child.pid) is None
 
 
+def test_a_mark_from_ps_outlasts_a_change_of_time_zone_and_one_in_local_time_matches(child, tmp_path, monkeypatch):
+    def set_zone_of_machine(zone):
+        """Stand in for /etc/localtime, which applies to a program that gets no TZ."""
+        monkeypatch.setattr(
+            subprocess, "run", lambda words, env, **more: real_run(words, env={"TZ": zone} | env, **more)
+        )
+
+    real_run = subprocess.run
+    monkeypatch.setattr(process, "PROC", tmp_path)
+    set_zone_of_machine("JST-9")
+    mark = process.start_mark(child.pid)
+    shown = subprocess.run(["ps", "-o", "lstart=", "-p", str(child.pid)], env={"LC_ALL": "C"}, capture_output=True)
+    mark_of_0_15 = shown.stdout.decode().strip()
+    assert process.is_running(child.pid, mark_of_0_15)
+    assert not process.is_running(child.pid, "Mon Jan  1 00:00:00 2001")
+
+    set_zone_of_machine("EST5")
+    assert process.is_running(child.pid, mark)
+
+
 LONG_S = 600.0
 
 
