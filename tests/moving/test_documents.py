@@ -11,6 +11,7 @@ import pytest
 import urllib3
 
 from tests.support.buckets import objects, settings
+from tests.support.manual import commands
 from tests.support.other_stores import Store
 from tests.support.programs import ended_well, found, needing
 
@@ -30,7 +31,7 @@ def run(here: Here, folder: Path, name: str, *replaced: tuple[str, str]) -> str:
     assert block.count("$ ") <= 10
     for old, new in replaced:
         block = block.replace(old, new)
-    script = block.replace("\n$ ", "\n").removeprefix("$ ")
+    script = "\n".join(commands(block))
     minio_dir = str(Path(found("minio")).parent)  # ahead of PATH: Midnight Commander is also called `mc`
     path = os.pathsep.join([str(Path(sys.executable).parent), minio_dir, os.environ["PATH"]])
     return ended_well(["sh", "-ec", script], {**here.cli.environment, "HOME": str(folder), "PATH": path}, folder)

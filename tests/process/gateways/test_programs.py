@@ -17,6 +17,7 @@ from botocore.exceptions import ClientError, EndpointConnectionError
 
 from tests.support.certificates import self_signed
 from tests.support.cli import draw_base_port
+from tests.support.manual import commands
 from tests.support.programs import ended_well
 
 from .conftest import Endpoint, create_access, refusal, start_endpoint, stop_endpoint
@@ -118,7 +119,8 @@ def test_the_aws_command_reads_what_it_has_archived(endpoint, aws, files, tmp_pa
 def documented(program: str, endpoint: Endpoint) -> str:
     """Return the code block for `program` in the manual, with the URL of `endpoint` filled in."""
     (block,) = re.findall(rf"<!-- run with {program} -->\n```\w+\n(.*?)```", DOCUMENT, re.DOTALL)
-    return block.replace("http://127.0.0.1:7480", endpoint.url).replace("\n$ ", "\n").removeprefix("$ ")
+    code = "\n".join(commands(block)) + "\n" if block.startswith("$ ") else block
+    return code.replace("http://127.0.0.1:7480", endpoint.url)
 
 
 @pytest.fixture
