@@ -17,7 +17,7 @@ ALL_THAT_IS_LEFT = "If the rejected directory is all that is left of the cluster
 
 @follows("Emergencies")
 @follows("Every full node is lost", blocks=1)
-@follows("After a recovery")
+@follows("After a recovery", blocks=1)
 @also_with_autolock
 def test_every_full_node_is_lost(site):
     *full_nodes, vault = site.cluster("vault")
