@@ -18,6 +18,7 @@ from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.model import incidents
 from dfs_core.model.alerts import format_time
 from dfs_core.model.folder_records import NO_DIRECTORY
+from dfs_core.replication import clock_trust
 from dfs_core.server.alerts import delivery, outbox, service
 from dfs_core.server.maintenance import vault_hold
 from dfs_core.server.problems import alert_conditions, member_checks
@@ -524,6 +525,7 @@ async def test_an_open_alert_of_the_health_does_not_hide_a_lagging_node(own_worl
 
 
 async def test_an_absence_is_overdue_by_its_date_and_sends_one_alert(own_world, sent_by_one, monkeypatch):
+    monkeypatch.setattr(clock_trust, "ALONE_S", OUT_S)  # by default, too, it equals the usual delay
     laptop = await with_laptop(own_world, 2)
     await advance(QUIET_S)
     sent_by_one.clear()
