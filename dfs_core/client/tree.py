@@ -159,7 +159,7 @@ def root_of(
     a symlink from the cluster and `keep_links` is false. Raises InvalidInput if the key is invalid.
     """
     path = os.fspath(path)
-    with disk.confined_to():
+    with disk.unconfined():
         if is_stored := is_stored_link(path):  # a shell's wildcard may have named it
             if not keep_links:
                 raise FileUnusable(path, f"{STORED_LINK}; give the path that it points to instead")

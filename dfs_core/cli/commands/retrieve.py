@@ -2,6 +2,8 @@
 
 Each command checks its options, and `plan_download` turns its arguments into a list of `Download`s. These run one after
 the other under one progress bar, each through `_retrieve_file`, `_retrieve_folder` or `_to_stdout`.
+
+Throughout, a `version` of 0 means the current version, or the one that was current at the time `at`.
 """
 
 from __future__ import annotations
@@ -126,9 +128,10 @@ def retrieve(
     if outside_links and not recursive:
         raise click.UsageError("--outside-links needs -r")
     if not recursive:
-        refuse_folders(names[0])
+        refuse_folders(names[0])  # only the first name is certainly a key; a DEST may end with a slash
+    # By default, only a file that -o names is replaced (see `_destination`). A DEST may have been meant as a key.
     if if_exists is None and output is None:
-        if_exists = IfExists.FAIL.value  # a DEST is not replaced by default, because it may have been meant as a key
+        if_exists = IfExists.FAIL.value
 
     async def retrieve_one(client: Client, job: RunningJob, download: Download) -> int:
         key = download.key
@@ -137,15 +140,20 @@ def retrieve(
             return await _retrieve_folder(client, job, key, path, if_exists, at, outside_links, verbose=verbose)
         if path == STDOUT:
             return await _to_stdout(client, job, key, version or 0, at, part)
-        if path and path.endswith("/") and path != output:  # a DEST directory is created, as in rclone
+        is_output_option = path == output  # the directory of '-o DIR/' must exist
+        if path and path.endswith("/") and not is_output_option:  # that of a DEST is created, as in rclone
             await asyncio.to_thread(Path(path).mkdir, parents=True, exist_ok=True)
         return await _retrieve_file(client, job, key, _destination(key, path, if_exists), version or 0, at, part)
 
     async def run(client: Client) -> int:
         downloads = await plan_download(client, names, output, KeyOptions(recursive, version or 0, at))
         job = _job_of(downloads)
+        failure_codes: set[int] = set()
         async with _progress_bar(client, job, downloads, version or 0, at, part):
-            failure_codes = {await retrieve_one(client, job, download) for download in downloads} - {OK}
+            for download in downloads:
+                exit_code = await retrieve_one(client, job, download)
+                if exit_code != OK:
+                    failure_codes.add(exit_code)
         if not failure_codes:
             return OK
         return failure_codes.pop() if len(failure_codes) == 1 else PARTIAL
@@ -266,12 +274,13 @@ async def _retrieve_file(
     client: Client, job: RunningJob, name: str, target: Place, version: int, at: datetime | None, part: ByteRange | None
 ) -> int:
     """Download one file or range to `target`, print the result, and return the exit code."""
-    resolved_version = (await client.version_at(name, at)).version if at else version
+    chosen_version = (await client.version_at(name, at)).version if at else version  # by --at or --version, or 0
     progress = job.file_progress()
     job.started(name)
-    start, end = await _bounds(client, name, resolved_version, part)
+    start, end = await _bounds(client, name, chosen_version, part)
     try:
-        # `retrieve_path` gets `at` and resolves it again, so that it replaces no file with a stale result.
+        # Pass `at`, and not `chosen_version`, which may come from a stale read. `retrieve_path` trusts a version
+        # number, whereas it has a leader confirm `at` before it replaces a file.
         result = await client.retrieve_path(
             name,
             target.path,
@@ -292,7 +301,7 @@ async def _retrieve_file(
     progress(size)
     job.file_done(name, size, unchanged=result.skipped)
     out_routine(_result_line(result, target))
-    if not result.skipped and not resolved_version:
+    if not result.skipped and not chosen_version:  # warn if this is a database whose journal was not retrieved
         # Imported late, because `cat` starts faster without it.
         from dfs_core.client.units.sqlite.stored_journals import missing_journal_warning
 
@@ -348,8 +357,7 @@ async def _retrieve_folder(
     from dfs_core.client import retrieve_folder  # `cat` starts faster without it
     from dfs_core.util.malloc import use_one_heap
 
-    use_one_heap()
-
+    use_one_heap()  # saves memory and time when many threads allocate large buffers
     await warn_if_expired(client, at)
     prefix = name.rstrip("/")
     target = Path(output if output is not None else file_name(prefix.rpartition("/")[2]))
@@ -362,10 +370,10 @@ async def _retrieve_folder(
             target,
             report,
             if_exists=policy,
-            keep_same=True,
+            keep_same=True,  # a local file that has the stored content already is not downloaded again
             at=at,
             outside_links=outside_links,
-            leave_base=True,
+            leave_base=True,  # record what was written, as the starting point of a later sync
         )
     except KeyNotFound:
         if not prefix:  # the cluster has no files at all

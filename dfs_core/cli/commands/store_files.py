@@ -3,6 +3,8 @@
 `store` checks the options and connects. `_store` decides which arguments are sources and which keys they get, and turns
 each source into a `Root`. `_store_roots` passes the roots to the client's `store_chosen`, which reports each file to
 `StoreReport`. Standard input goes through `_store_stdin` instead.
+
+The docstring of `store` is the command's --help. `put` is the same command under the name for interactive use.
 """
 
 from __future__ import annotations
@@ -208,11 +210,11 @@ async def _store(client: Client, paths: Sequence[str], options: StoreOptions, *,
             uploads = await plan_upload(client, paths, recursive=options.recursive, is_put=is_put)
     if uploads[0].path == STDIN:
         return await _store_stdin(client, options._replace(key=check_key(uploads[0].key)))
-    # A backup script must store the other files if one has vanished.
-    has_destination = len(uploads) < len(paths)
-    is_script = is_queued or not (is_put or is_interactive() or has_destination)
+    has_destination = len(uploads) < len(paths)  # `plan_upload` has taken the last path for a DEST
+    seems_typed_by_hand = not is_queued and (is_put or is_interactive() or has_destination)
     roots, problems = _roots(uploads, options)
-    if problems and not is_script:
+    # A person can correct the command, whereas a backup script must store the other files if one has vanished.
+    if problems and seems_typed_by_hand:
         return _refuse_sources(uploads, problems, recursive=options.recursive)
     return await _store_roots(client, roots, problems, options)
 
@@ -234,7 +236,8 @@ def _roots(uploads: Sequence[UploadArgument], options: StoreOptions) -> tuple[li
         paths = list(dict.fromkeys(root.path for root in roots))
         has_repeated_path = len(paths) < len(roots)
         if not has_repeated_path and len(paths) <= _COMMANDS_SHOWN:
-            with_commands(error, {"store them with their directories": one_by_one(paths, uploads[0].prefix)})
+            commands = {"store them with their directories": one_by_one(paths, uploads[0].prefix)}
+            with_commands(error, commands)  # adds them to `error` as hints
         raise
     return roots, problems
 
@@ -245,18 +248,23 @@ def _refuse_sources(uploads: Sequence[UploadArgument], problems: Sequence[Proble
         say(problem.text)
     failed = {problem.name for problem in problems}
     directories = {path for path in failed if os.path.isdir(path)}  # noqa: PTH112 - Path("") is "."
-    unusable = failed - directories
-    paths = [upload.path for upload in uploads if upload.path not in unusable]
-    # Adding -r makes a directory usable, unless the command had -r already.
-    if paths and not (directories and recursive):
-        added_options = ["-r"] if directories else []
-        if uploads[0].key:
-            added_options += ["--key", uploads[0].key]
-        elif uploads[0].prefix or len(paths) > 1:  # with --prefix, the last path cannot be taken for a destination
-            added_options += ["--prefix", uploads[0].prefix or "/"]
-        command = retyped(*paths, add=added_options)
-        say(f"nothing was stored; to store {'the others' if unusable else 'directories too'}: {command}")
+    hopeless = failed - directories  # a directory may only lack -r, but these must be left out
+    paths = [upload.path for upload in uploads if upload.path not in hopeless]
+    directory_failed_despite_r = bool(directories) and recursive
+    if paths and not directory_failed_despite_r:
+        command = _corrected_command(paths, uploads[0], adds_recursive=bool(directories))
+        say(f"nothing was stored; to store {'the others' if hopeless else 'directories too'}: {command}")
     return exit_code_of_all(problem.error for problem in problems)
+
+
+def _corrected_command(paths: Sequence[str], upload: UploadArgument, *, adds_recursive: bool) -> str:
+    """Return the user's command with only `paths` as arguments, and the destination of `upload` as an option."""
+    added_options = ["-r"] if adds_recursive else []
+    if upload.key:
+        added_options += ["--key", upload.key]
+    elif upload.prefix or len(paths) > 1:  # with --prefix, the last path cannot be taken for a destination
+        added_options += ["--prefix", upload.prefix or "/"]
+    return retyped(*paths, add=added_options)
 
 
 async def _store_stdin(client: Client, options: StoreOptions) -> int:
@@ -319,7 +327,7 @@ async def _store_roots(client: Client, roots: list[Root], problems: Sequence[Pro
     if options.dry_run:
         await _preview(client, roots, report, options)
         return exit_code_of_all(report.errors)
-    use_one_heap()
+    use_one_heap()  # saves memory and time when many threads allocate large buffers
     count_total = partial(_count_total, roots, options, len(problems))
     try:
         async with shown_job(client, job, "storing", count_total):

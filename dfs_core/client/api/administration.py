@@ -524,10 +524,10 @@ class AdministrationCalls(Calls):
         with suppress(PeerTooOld):
             for start in range(0, len(listed), _PATHS_PER_REQUEST):
                 batch = listed[start : start + _PATHS_PER_REQUEST]
-                await self._before_emptying(batch)
+                await self._watch_for_paused_links(batch)
                 await self._call(link_messages.PauseLinks(batch), Done)
 
-    async def _before_emptying(self, paths: Iterable[str]) -> None:
+    async def _watch_for_paused_links(self, paths: Iterable[str]) -> None:
         await before_emptying(self.list_paused_links, paths)
 
     async def resume_link(self, link_id: str) -> None:
@@ -643,7 +643,7 @@ class AdministrationCalls(Calls):
 
         Raises VersionChanged if the current version is not `expects`, and Refused if a node runs an older release.
         """
-        await self._before_emptying([key])
+        await self._watch_for_paused_links([key])
         await self._call(messages.MarkKeyRemoved(key, expects), Done)
 
     async def find_lock(self, version: int) -> LockFound:
@@ -679,7 +679,7 @@ class AdministrationCalls(Calls):
         Refused if the version is locked, a node runs an older release, or deletions are paused after a forced recovery.
         `in_bucket` is for a version from `page_history` with that argument.
         """
-        await self._before_emptying([key])
+        await self._watch_for_paused_links([key])
         await self._call(messages.ForgetVersion(key, version, bypass, in_bucket), Done)
 
     # -- connections between nodes; `node` must be the full id of another member, or NotFound is raised
@@ -828,7 +828,7 @@ class AdministrationCalls(Calls):
         `progress` is called with the number of chunks checked and the total. Raises KeyNotFound or VersionNotFound if
         the key or version does not exist.
         """
-        return await self._repeated(partial(self._verify, key, version, progress))
+        return await self._repeat_if_allowed(partial(self._verify, key, version, progress))
 
     async def _verify(self, key: str, version: int, progress: Callable[[int, int], None] | None) -> KeyVerified:
         await self._confirm_unmarked_read()

@@ -116,7 +116,7 @@ class HistoryCalls(Calls):
     async def purge_planned(self, keys: str | Sequence[str], up_to: int) -> KeysRemoved:
         """Purge keys of a `RemovalPage` with its `up_to`. Raises VersionChanged if one has changed since that page."""
         listed = as_list(keys, str)
-        await self._before_emptying(listed)
+        await self._watch_for_paused_links(listed)
         return await self._call(RemoveKeys(listed, purge=True, up_to=up_to), KeysRemoved)
 
     async def page_changes(

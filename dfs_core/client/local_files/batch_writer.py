@@ -12,7 +12,7 @@ from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.atomic_file_swap import rename_if_free
 from dfs_core.client.local_files.file_metadata import set_metadata
 from dfs_core.client.local_files.partial_files import (
-    EARLY_WRITEBACK_BYTES,
+    CACHE_HINTS_BYTES_MIN,
     Afterwards,
     fsync_opener,
     leave_hole,
@@ -58,7 +58,7 @@ def write_batch(files: Sequence[DownloadedFile], afterwards: Afterwards) -> list
         return [False] * len(files)
     with disk.batch():
         for path, file in zip(written, files, strict=True):
-            if path is not None and len(file.content) >= EARLY_WRITEBACK_BYTES:
+            if path is not None and len(file.content) >= CACHE_HINTS_BYTES_MIN:
                 _drop_from_cache(path)
         return [
             path is not None and _rename_new(path, *place, afterwards)
@@ -79,7 +79,7 @@ def _write(file: DownloadedFile, path: str) -> str | None:
                 if not (zeros and leave_hole(descriptor, end)):
                     write_all(descriptor, part)
             set_metadata(descriptor, mode=file.entry.mode, mtime_ns=file.entry.mtime_ns)
-            if end >= EARLY_WRITEBACK_BYTES:
+            if end >= CACHE_HINTS_BYTES_MIN:
                 start_writeback(descriptor)
         finally:
             os.close(descriptor)

@@ -95,6 +95,11 @@ def confined_to(*roots: StrPath) -> Iterator[None]:
         _scope.reset(token)
 
 
+def unconfined() -> contextlib.AbstractContextManager[None]:
+    """Lift the caller's confinement for the duration of the block."""
+    return confined_to()
+
+
 def confined_items(items: Iterator[Item], root: StrPath) -> Iterator[Item]:
     """Run the generator `items` confined to `root`, unless `root` lies within the current confinement."""
     scope = _scope.get()
@@ -103,7 +108,7 @@ def confined_items(items: Iterator[Item], root: StrPath) -> Iterator[Item]:
         return
     context = copy_context()  # a `with` block around a `yield` would confine the caller too
     context.run(_scope.set, _ConfinedRoots([root]))
-    with contextlib.suppress(StopIteration):
+    with contextlib.suppress(StopIteration):  # raised by `next` at the end of `items`
         while True:
             yield context.run(next, items)
 
@@ -124,10 +129,10 @@ def split(path: StrPath) -> tuple[Path, tuple[str, ...]]:
     return root.real, names
 
 
-def _open_subdirectory(name: str, flags: int, directory: int | None, *, follow: bool = False) -> int:
+def _open_subdirectory(name: str, flags: int, dir_fd: int | None, *, follow: bool = False) -> int:
     """Open a subdirectory. Raises NotADirectoryError for a symlink, on every system."""
     try:
-        return os.open(name, flags if follow else flags | os.O_NOFOLLOW, dir_fd=directory)
+        return os.open(name, flags if follow else flags | os.O_NOFOLLOW, dir_fd=dir_fd)
     except OSError as error:
         if not follow and error.errno in (errno.ELOOP, errno.EMLINK):
             raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), name) from None
@@ -149,25 +154,26 @@ def _open_directory(root: _RootDirectory, names: tuple[str, ...]) -> int:
     return _descend(os.open(root.path, _SEARCH), names)
 
 
+_DirectoryKey = tuple[_ConfinedRoots, str]  # identifies a directory by the scope, and its path as the caller spelled it
+
+
 class _BatchDirectory(threading.local):
     """The directory that a thread keeps open during a `batch`."""
 
     is_active = False
-    directory: tuple[_ConfinedRoots, str] | None = (
-        None  # the scope and the caller's spelling; None if no directory is open
-    )
+    key: _DirectoryKey | None = None  # None if no directory is open; the next two attributes are then meaningless
     route: _RouteFromRoot
     descriptor: int
 
-    def switch_to(self, directory: tuple[_ConfinedRoots, str], route: _RouteFromRoot) -> int:
-        """Open `directory` in place of the open one, and return its descriptor."""
-        if self.directory is not None and self._is_at_or_above(route):
-            self.directory = None  # `_descend` closes the old descriptor even if it fails
+    def switch_to(self, key: _DirectoryKey, route: _RouteFromRoot) -> int:
+        """Open the directory at `route` in place of the open one, and return its descriptor."""
+        if self.key is not None and self._is_at_or_above(route):  # only the remaining names need to be opened
+            self.key = None  # `_descend` closes the old descriptor even if it fails
             self.descriptor = _descend(self.descriptor, route.names[len(self.route.names) :])
         else:
             self.release()
             self.descriptor = _open_directory(route.root, route.names)
-        self.directory = directory
+        self.key = key
         self.route = route
         return self.descriptor
 
@@ -176,8 +182,8 @@ class _BatchDirectory(threading.local):
         return route.root == self.route.root and route.names[:depth] == self.route.names
 
     def release(self) -> None:
-        if self.directory is not None:
-            self.directory = None
+        if self.key is not None:
+            self.key = None
             os.close(self.descriptor)
 
 
@@ -222,24 +228,29 @@ class located:  # noqa: N801 - named like a function; a generator would be three
 
     def __enter__(self) -> tuple[int | None, str]:
         scope = _scope.get()
-        if scope is None:
+        if scope is None:  # no confinement: the system resolves the whole path
             return None, self._path
-        directory, slash, name = self._path.rpartition("/")
-        directory += slash
+        parent_path, slash, name = self._path.rpartition("/")
+        parent_path += slash
         is_plain_name = name not in ("", os.curdir, os.pardir)
-        if is_plain_name and _batch.directory == (scope, directory):
+        if is_plain_name and _batch.key == (scope, parent_path):  # the batch has the parent open already
             return _batch.descriptor, name
-        parent = scope.find(directory) if is_plain_name else None
-        if parent is None:  # the path is a root, lies outside all roots, or ends in "/", "." or ".."
-            root, names = scope.require(self._path)
-            if not names:
-                return None, f"{root.path}/"  # the slash makes the system follow a root that is a symlink
-            self._own_descriptor = _open_directory(root, names[:-1])
-            return self._own_descriptor, names[-1]
+        parent = scope.find(parent_path) if is_plain_name else None
+        if parent is None:
+            return self._locate_by_whole_path(scope)
+        # Open the parent: for the rest of the batch if there is one, and otherwise until `__exit__`.
         if self._uses_batch and _batch.is_active:
-            return _batch.switch_to((scope, directory), parent), name
+            return _batch.switch_to((scope, parent_path), parent), name
         self._own_descriptor = _open_directory(parent.root, parent.names)
         return self._own_descriptor, name
+
+    def _locate_by_whole_path(self, scope: _ConfinedRoots) -> tuple[int | None, str]:
+        """Handle the rare path that is a root, or ends in "/", "." or "..". Raises if it lies outside all roots."""
+        root, names = scope.require(self._path)
+        if not names:
+            return None, f"{root.path}/"  # the slash makes the system follow a root that is a symlink
+        self._own_descriptor = _open_directory(root, names[:-1])
+        return self._own_descriptor, names[-1]
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if self._own_descriptor >= 0:
@@ -249,9 +260,9 @@ class located:  # noqa: N801 - named like a function; a generator would be three
 
 
 def lstat(path: StrPath, *, follow: bool = False) -> os.stat_result:
-    """Return the attributes of `path` itself, or with `follow` those of the file that a symlink there points to."""
-    with located(path) as (directory, name):
-        return os.stat(name, dir_fd=directory, follow_symlinks=follow)
+    """Return the attributes of `path` itself. With `follow`, act like `os.stat`, which follows a symlink there."""
+    with located(path) as (dir_fd, name):
+        return os.stat(name, dir_fd=dir_fd, follow_symlinks=follow)
 
 
 def file_type(path: StrPath) -> int:
@@ -287,15 +298,15 @@ def is_link(path: StrPath) -> bool:
 
 
 def access(path: StrPath, mode: int) -> bool:
-    with contextlib.suppress(OSError), located(path) as (directory, name):
-        return os.access(name, mode, dir_fd=directory, follow_symlinks=False)
+    with contextlib.suppress(OSError), located(path) as (dir_fd, name):
+        return os.access(name, mode, dir_fd=dir_fd, follow_symlinks=False)
     return False
 
 
 def open(path: StrPath, flags: int = READ, mode: int = 0o600, *, follow: bool = False) -> int:  # noqa: A001
     """Open `path` and return the descriptor. A symlink raises OSError (ELOOP), unless `follow` is set."""
-    with located(path) as (directory, name):
-        return os.open(name, flags | os.O_CLOEXEC | (0 if follow else os.O_NOFOLLOW), mode, dir_fd=directory)
+    with located(path) as (dir_fd, name):
+        return os.open(name, flags | os.O_CLOEXEC | (0 if follow else os.O_NOFOLLOW), mode, dir_fd=dir_fd)
 
 
 def reader(path: StrPath) -> io.FileIO:
@@ -308,8 +319,8 @@ def entries(path: StrPath) -> Iterator[tuple[str, bool]]:
     scope = _scope.get()
     # Only a path that the user has named may be a symlink: a root, or any path if there is no confinement.
     follow = scope is None or not scope.require(os.fspath(path)).names
-    with located(path) as (directory, name):
-        descriptor = _open_subdirectory(name, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC, directory, follow=follow)
+    with located(path) as (dir_fd, name):
+        descriptor = _open_subdirectory(name, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC, dir_fd, follow=follow)
     try:
         with os.scandir(descriptor) as scan:
             for entry in scan:
@@ -327,18 +338,18 @@ def listdir(path: StrPath) -> list[str]:
 
 
 def readlink(path: StrPath) -> str:
-    with located(path) as (directory, name):
-        return os.readlink(name, dir_fd=directory)
+    with located(path) as (dir_fd, name):
+        return os.readlink(name, dir_fd=dir_fd)
 
 
 def symlink(text: str, path: StrPath) -> None:
-    with located(path) as (directory, name):
-        os.symlink(text, name, dir_fd=directory)
+    with located(path) as (dir_fd, name):
+        os.symlink(text, name, dir_fd=dir_fd)
 
 
 def mkdir(path: StrPath, mode: int = 0o777) -> None:
-    with located(path) as (directory, name):
-        os.mkdir(name, mode, dir_fd=directory)
+    with located(path) as (dir_fd, name):
+        os.mkdir(name, mode, dir_fd=dir_fd)
 
 
 def make_parents(root: StrPath) -> None:
@@ -347,33 +358,37 @@ def make_parents(root: StrPath) -> None:
 
 
 def rmdir(path: StrPath) -> None:
-    with located(path) as (directory, name):
-        os.rmdir(name, dir_fd=directory)
+    with located(path) as (dir_fd, name):
+        os.rmdir(name, dir_fd=dir_fd)
 
 
 def unlink(path: StrPath) -> None:
-    with located(path) as (directory, name):
-        os.unlink(name, dir_fd=directory)
+    with located(path) as (dir_fd, name):
+        os.unlink(name, dir_fd=dir_fd)
 
 
 def replace(source: StrPath, target: StrPath) -> None:
     """Rename `source` to `target`, replacing a file of that name."""
-    with located(source) as (old_directory, old), located(target, uses_batch=False) as (new_directory, new):
-        os.replace(old, new, src_dir_fd=old_directory, dst_dir_fd=new_directory)
+    with located(source) as (old_dir_fd, old), located(target, uses_batch=False) as (new_dir_fd, new):
+        os.replace(old, new, src_dir_fd=old_dir_fd, dst_dir_fd=new_dir_fd)
 
 
 def link(source: StrPath, target: StrPath) -> None:
     """Create a hard link to `source` itself, even if it is a symlink."""
-    with located(source) as (old_directory, old), located(target, uses_batch=False) as (new_directory, new):
-        os.link(old, new, src_dir_fd=old_directory, dst_dir_fd=new_directory, follow_symlinks=False)
+    with located(source) as (old_dir_fd, old), located(target, uses_batch=False) as (new_dir_fd, new):
+        os.link(old, new, src_dir_fd=old_dir_fd, dst_dir_fd=new_dir_fd, follow_symlinks=False)
 
 
 def chmod(path: StrPath, mode: int) -> None:
     """Set the permissions of a file or directory. The target of a symlink is never changed."""
-    with located(path) as (directory, name), contextlib.suppress(NotImplementedError, ValueError):
-        os.chmod(name, mode, dir_fd=directory, follow_symlinks=False)
-        return
-    descriptor = open(path)  # the C library lacks `follow_symlinks=False`, or `path` is a symlink and this fails
+    with located(path) as (dir_fd, name):
+        try:
+            os.chmod(name, mode, dir_fd=dir_fd, follow_symlinks=False)
+        except (NotImplementedError, ValueError):
+            pass  # the C library lacks `follow_symlinks=False`, or `path` is a symlink; use a descriptor below
+        else:
+            return
+    descriptor = open(path)  # raises for a symlink
     try:
         os.fchmod(descriptor, mode)
     finally:
@@ -383,5 +398,5 @@ def chmod(path: StrPath, mode: int) -> None:
 def utime(path: StrPath, mtime_ns: int, atime_ns: int | None = None) -> None:
     """Set the mtime of `path` itself, and its access time, which defaults to the mtime."""
     times = (mtime_ns if atime_ns is None else atime_ns, mtime_ns)
-    with located(path) as (directory, name):
-        os.utime(name, ns=times, dir_fd=directory, follow_symlinks=False)
+    with located(path) as (dir_fd, name):
+        os.utime(name, ns=times, dir_fd=dir_fd, follow_symlinks=False)

@@ -10,7 +10,7 @@ the data itself; `accept_written` or `hash_appended` then takes the place of `ap
 fsyncs the directory and deletes the temporary files of earlier attempts.
 
 Blocks of zeros become holes. Operations that the file system does not support (permissions, times, locks, fsync of a
-directory) are skipped.
+directory) are skipped: `with where_supported()` swallows their errors, and execution continues after the block.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 _SUFFIX = ".dfs-partial"
 _WRITEBACK_STEP_BYTES = 4 * MIB
-EARLY_WRITEBACK_BYTES = 256 * KIB  # smaller files wait for the batch's fsync
+CACHE_HINTS_BYTES_MIN = 256 * KIB  # a smaller file is not worth starting its writeback or dropping it from the cache
 
 
 def partial_name(target_name: str, content_hash: str) -> str:
@@ -76,7 +76,7 @@ class PartialFile:
         self._hasher = blake3()
         self._hash_from_node = ""  # replaces `_hasher` if the node has written and hashed all data
         self._lock = threading.Lock()  # after a cancellation, a worker thread may still be writing
-        self._aborted = False
+        self._aborted = False  # set without the lock, so that a `finish` that is running sees it
         self._has_file_lock = True  # false if the file system does not support locks
         self._writeback_offset = 0
         self.size = 0
@@ -164,7 +164,8 @@ class PartialFile:
     def _start_writeback(self) -> None:
         """Start writeback of the new data, so that the fsync in `finish` takes less time.
 
-        Older data that has reached the disk leaves the page cache, so that the next writes can reuse its memory.
+        `drop_cached` has two effects on Linux. It starts writing the pages that are not on the disk yet, and it frees
+        those that are, so that the next writes can reuse their memory.
         """
         if self.size - self._writeback_offset >= _WRITEBACK_STEP_BYTES and self._descriptor >= 0:
             drop_cached(self._descriptor, 0, self.size)
@@ -205,7 +206,7 @@ class PartialFile:
             set_metadata(self._descriptor, mode=mode, mtime_ns=mtime_ns)
             with where_supported():
                 fsync_file(self._descriptor)
-            if self.size >= EARLY_WRITEBACK_BYTES:
+            if self.size >= CACHE_HINTS_BYTES_MIN:
                 drop_cached(self._descriptor)
             if self._aborted:  # cancelled during the fsync: the caller would never learn that the file exists
                 raise Cancelled(f"{self.target}: the download was cancelled; nothing was written")
@@ -264,7 +265,7 @@ def _lock(descriptor: int) -> bool:
     with where_supported():
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         return True
-    return False
+    return False  # `where_supported` has swallowed the error
 
 
 def _open_locked(path: Path) -> tuple[int, bool] | None:
@@ -285,7 +286,7 @@ def _open_locked(path: Path) -> tuple[int, bool] | None:
             return None
         file_stat = os.fstat(descriptor)
         with contextlib.suppress(FileNotFoundError):
-            if os.path.samestat(file_stat, disk.lstat(path)):
+            if os.path.samestat(file_stat, disk.lstat(path)):  # `path` still names the file that is locked
                 if file_stat.st_nlink <= 1:  # some file systems always report 0
                     return descriptor, locked
                 disk.unlink(path)  # a crash between link and unlink left this as a hard link to the finished file
@@ -295,8 +296,9 @@ def _open_locked(path: Path) -> tuple[int, bool] | None:
 class Afterwards:
     """Cleanup after downloads: fsyncs the directories of new files and deletes their leftover temporary files.
 
-    Directories are fsynced either after each file or once for many files. Each directory is scanned for leftover
-    temporary files only once.
+    Call `named` or `named_in` once a file has been renamed to its final name, which is durable only after the fsync
+    of its directory. For many files, pass `together=True` and call `settle` at the end, which fsyncs each directory
+    once. Call `clear` for a file that needed no download. Each directory is scanned for leftovers only once (`search`).
     """
 
     def __init__(self, *, together: bool = False) -> None:
@@ -317,11 +319,11 @@ class Afterwards:
             self._unsynced.add(folder)
         else:
             _fsync_directory(folder)
-        self._clear(folder, name)
+        self._delete_leftovers(folder, name)
 
     def settle(self) -> None:
         """Fsync all directories in which files were created since the last call."""
-        if len(self._unsynced) >= SYNCFS_FILES_MIN:
+        if len(self._unsynced) >= SYNCFS_FILES_MIN:  # for so many, one sync of the whole file system is faster
             folders = self._unsynced.copy()
             # If this fails, the loop below tries each directory, and tells a real fault from a lack of support.
             with contextlib.suppress(OSError):
@@ -334,13 +336,13 @@ class Afterwards:
         """Scan the directory for leftover temporary files now, before new ones are created in it."""
         with self._lock:
             if folder not in self._leftovers:
-                self._leftovers[folder] = _partial_files(folder)
+                self._leftovers[folder] = _find_leftovers(folder)
 
     def clear(self, target: StrPath) -> None:
         """Delete the leftover temporary files of the existing file `target`, unless they are in use."""
-        self._clear(*split_path(target))
+        self._delete_leftovers(*split_path(target))
 
-    def _clear(self, folder: str, name: str) -> None:
+    def _delete_leftovers(self, folder: str, name: str) -> None:
         self.search(folder)
         if leftovers := self._leftovers[folder]:
             for leftover in leftovers.pop(_name_hash(name), ()):
@@ -348,7 +350,7 @@ class Afterwards:
                     remove_unused_partial(Path(folder, leftover))
 
 
-def _partial_files(folder: str) -> dict[str, list[str]]:
+def _find_leftovers(folder: str) -> dict[str, list[str]]:
     """Return the names of the temporary files in a directory, grouped by the hash of their target's name."""
     found: dict[str, list[str]] = {}
     with contextlib.suppress(OSError):
@@ -365,7 +367,8 @@ def remove_unused_partial(path: Path) -> None:
         disk.unlink(path)
         return
     with contextlib.ExitStack() as stack:
-        # NFS needs write access for the lock, but the file may already have its final, read-only mode.
+        # Take the lock, which fails if a download has it. NFS needs write access for that, but the file may already
+        # have its final, read-only mode. A file that permits neither kind of access is deleted without the lock.
         for flags in (os.O_RDWR, disk.READ):
             with contextlib.suppress(PermissionError):
                 descriptor = disk.open(path, flags)
@@ -387,7 +390,7 @@ def leave_hole(descriptor: int, end: int) -> bool:
             os.ftruncate(descriptor, end)
         os.lseek(descriptor, end, os.SEEK_SET)
         return True
-    return False
+    return False  # `where_supported` has swallowed the error
 
 
 def _fsync_directory(folder: str) -> None:

@@ -26,10 +26,7 @@ from blake3 import blake3
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found, mtime_of
 from dfs_core.client.local_files.symlink_following import open_followed
-from dfs_core.errors import (
-    FileChanged,
-    FileUnusable,
-)
+from dfs_core.errors import FileChanged, FileUnusable
 from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB
 from dfs_core.model.history.file_version import stored_mode
 
@@ -88,8 +85,11 @@ class StreamSource:
 class FileSource:
     """An upload source for a regular file, or for the target path of a symlink. Use `open_file` or `open_found`.
 
-    `first_block` is read when the file is opened. For a file smaller than CLIENT_BLOCK_BYTES it is the whole content,
-    and the file has already been checked for changes and closed.
+    Before its upload, a source is in one of two states:
+
+    - *In memory*: `first_block` is the whole content, and no file is open. This holds for a symlink, for a file smaller
+      than CLIENT_BLOCK_BYTES, and after `read_whole`. The file has been checked for changes already.
+    - *Open*: `first_block` is only the beginning. `blocks` takes it, leaves it empty, and reads the rest.
 
     A file is uploaded with the length that it had when reading began. If a program writes to it during the upload, the
     uploaded part is read again. The upload succeeds if that part is unchanged, as in a log file that has only grown.
@@ -117,8 +117,8 @@ class FileSource:
         self.first_block = first_block
         self._first_block_for_rewind = first_block  # `blocks` clears `first_block`
         is_large = self._is_open and self.size >= CLIENT_BLOCK_BYTES
-        self._end_hash = _hash_end(descriptor, self.size) if is_large else None
-        self._earlier_hash: bytes | None = None  # the result of `hash_ahead`, if that was called
+        self._end_hash = _hash_end(descriptor, self.size) if is_large else None  # see _END_BYTES
+        self._hash_read_ahead: bytes | None = None  # the result of `hash_ahead`, if that was called
         self._on_hash: Callable[[str], None] = lambda content_hash: None
         self._running_hash: blake3 | None = None  # created lazily, since the hash is often not needed
         self._lock = threading.Lock()  # after a cancellation, a worker thread may still be reading
@@ -154,7 +154,7 @@ class FileSource:
     async def close(self) -> None:
         self.release()
 
-    def check_small(self) -> None:
+    def check_and_close(self) -> None:
         """Finish reading a file that fits in `first_block`: check that it has not changed, and close it."""
         try:
             self._check(len(self.first_block), lambda: self._hasher().digest())
@@ -174,7 +174,7 @@ class FileSource:
             parts.append(block)
             done += len(block)
         self.first_block = b"".join(parts)
-        self.check_small()
+        self.check_and_close()
 
     def read_at(self, offset: int, length: int) -> bytes:
         """Read a range of the file without affecting `blocks`. Does blocking I/O."""
@@ -193,7 +193,7 @@ class FileSource:
 
         for start in range(0, self.size, _HASH_SECTION_BYTES):
             await asyncio.to_thread(hash_section, start)
-        self._earlier_hash = hasher.digest()
+        self._hash_read_ahead = hasher.digest()
         return hasher.hexdigest()
 
     def rewind(self) -> None:
@@ -213,7 +213,7 @@ class FileSource:
         """Return the BLAKE3 hash of the blocks read so far, in hexadecimal."""
         return self._hasher().hexdigest()
 
-    def report_hash(self, on_hash: Callable[[str], None]) -> None:
+    def when_hashed(self, on_hash: Callable[[str], None]) -> None:
         """Call `on_hash` with the hash of the whole content, before an upload of it can be committed.
 
         The call is made at once if the file has been read already, and otherwise in a worker thread. It may block.
@@ -277,8 +277,10 @@ class FileSource:
             # A file that was rewritten before the upload read it has not merely grown, and would be stored cut off.
             if has_grown and self._end_hash is not None and self._end_hash != _hash_end(self._descriptor, self.size):
                 raise file_changed_error(self.path)
-            if self._earlier_hash is not None and self._earlier_hash != digest():
+            # Did it change between `hash_ahead` and the upload's own read?
+            if self._hash_read_ahead is not None and self._hash_read_ahead != digest():
                 raise file_changed_error(self.path)
+            # Did it change after the upload's read? Read the uploaded part once more to see.
             if _hash_beginning(self._descriptor, self.size) != digest():
                 raise file_changed_error(self.path)
             self.touched = True
@@ -354,7 +356,7 @@ async def open_file(path: Path) -> FileSource:
 
     Raises FileUnusable if it cannot be read or is not a regular file. A fifo or socket is rejected without blocking.
     """
-    with disk.confined_to():  # no confinement, because the user has named this path
+    with disk.unconfined():  # the user has named this path
         return await asyncio.to_thread(open_file_blocking, path)
 
 
@@ -382,10 +384,10 @@ def open_file_blocking(path: Path | str, expected: os.stat_result | None = None)
         except BaseException:
             os.close(descriptor)
             raise
-        if source.descriptor < 0:
+        if source.descriptor < 0:  # the source has all content in memory, and has not taken over the descriptor
             os.close(descriptor)
         elif source.size < CLIENT_BLOCK_BYTES:
-            source.check_small()
+            source.check_and_close()
         return source
 
 
@@ -398,11 +400,13 @@ def _read_beginning(path: Path | str, descriptor: int, began_ns: int) -> FileSou
     expected_length = min(file_stat.st_size, CLIENT_BLOCK_BYTES)
     block = os.read(descriptor, expected_length or CLIENT_BLOCK_BYTES)  # a file of size 0 may have content too
     if block and len(block) != expected_length:
-        # Either the file is changing, which `_check` will notice, or st_size is not its length, as in /proc and /sys.
+        # Either st_size is not the file's length, as in /proc and /sys, or the file is changing.
         content = _read_rest(path, descriptor, block)
         current_size = os.fstat(descriptor).st_size
-        if current_size == file_stat.st_size and current_size != len(content):
-            return FileSource(path, -1, file_stat, content, began_ns=began_ns)
+        reports_wrong_size = current_size == file_stat.st_size and current_size != len(content)
+        if reports_wrong_size:
+            return FileSource(path, descriptor=-1, file_stat=file_stat, first_block=content, began_ns=began_ns)
+        # The file is changing. Go on as usual, and let `_check` decide.
     return FileSource(path, descriptor, file_stat, block[:expected_length], began_ns=began_ns)
 
 

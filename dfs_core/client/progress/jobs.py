@@ -7,6 +7,13 @@ them with `job_progress.py`, so their figures agree.
 
 An interrupted job can be continued by a new attempt, whose progress must not fall back to zero. The files that the
 earlier attempt finished are therefore *carried* over: each counts as done until the new attempt reaches it again.
+
+Bytes are counted in four ways:
+
+- `bytes_complete` is the size of the files that are done.
+- `_bytes_moved` adds up all calls of `moved`, so it includes the files in progress. It drops when a transfer restarts.
+- `bytes_done`, which is displayed, rises with `_bytes_moved`. After a restart it waits, so the bar does not run back.
+- `_earlier_bytes_done` is where an earlier attempt left `bytes_done`. Until the end, `bytes_done` is never less.
 """
 
 from __future__ import annotations
@@ -31,19 +38,17 @@ class RunningJob:
         self.syncs = syncs  # files may also travel in the other direction
         self.state = "active"
         self.error = ""
-        self.is_command = False
+        self.is_command = False  # the job is a command line, which the user can repeat to continue the job
         self.files = self.size = -1  # the totals, or -1 until they have been counted
         self.files_done = self.files_unchanged = self.files_failed = self.files_skipped = self.folders_failed = 0
-        self.bytes_done = 0  # includes the files in progress
-        self.bytes_complete = 0  # the size of the files that are done
+        self.bytes_done = self.bytes_complete = self._bytes_moved = self._earlier_bytes_done = 0
         self.problems: list[JobProblem] = []
         self.is_shown = asyncio.Event()  # set once somebody can see the job, so that counting its total is worthwhile
         self.on_progress: Callable[[], None] = lambda: None
         self.on_end: Callable[[], None] = lambda: None
-        self.done: dict[str, int] | None = None  # the sizes of finished files by key, if the job can be continued
+        # The size of each finished file, by key. Only a job that can be continued needs it: None until `continue_from`.
+        self.done: dict[str, int] | None = None
         self.carried: set[str] = set()  # the keys in `done` that this attempt has not reached yet
-        self._earlier_bytes_done = 0  # `bytes_done` of the earlier attempt
-        self._bytes_moved = 0  # drops when a transfer restarts, whereas `bytes_done` waits until it has caught up
         self._in_progress: dict[str, None] = {}  # a set of keys, in the order in which they were started
         self._last_key = ""
         self._began = time.monotonic()
@@ -93,7 +98,7 @@ class RunningJob:
         self._in_progress[key] = None
 
     def stopped(self, key: str) -> None:
-        """End the attempt to transfer `key`, without counting it."""
+        """Note that the file `key` is no longer in progress, without counting it. The job goes on; compare `stop`."""
         self._in_progress.pop(key, None)
 
     def moved(self, count: int) -> None:
@@ -182,7 +187,7 @@ class RunningJob:
         self.bytes_done = self.bytes_complete
 
     def stop(self) -> None:
-        """End a job that nobody has cancelled, because its program ends."""
+        """End the whole job because its program ends, although nobody has cancelled the job."""
         self.state = "stopped"
         self.on_end()
 
@@ -216,7 +221,7 @@ class RunningJob:
             ],
             elapsed_s=time.monotonic() - self._began,
             is_command=self.is_command,
-            serial=time.time_ns() // 1000,
+            serial=time.time_ns() // 1000,  # in µs; tells the receiver which of two snapshots is newer
         )
 
 

@@ -4,6 +4,7 @@
 
 - `retrieve_to` downloads to a path. It chooses the final name, and `_retrieve_file` opens a temporary file. `_receive`
   fills that file, and `_finish` verifies and renames it. `_resume` continues a temporary file that has data already.
+  If reused local data spoils the hash, `_restart` downloads the whole file once more.
 - `PipeDownload` writes into a pipe or device, from which nothing can be taken back.
 
 The node verifies every chunk. The client also verifies the BLAKE3 hash of the whole file against the hash recorded at
@@ -191,7 +192,7 @@ class Retrieval:
             self._node_waiting = False
             await self._exchange.finish()  # no file is passed, so the node sends the stream
         self._stream = self._stream or await open_stream(self._exchange, delta=self._request.delta, base=self.base)
-        self._exchange.widen_window(2 * len(buffer))
+        self._exchange.widen_window(2 * len(buffer))  # the node may send two blocks ahead
         size = await self._stream.read_into(buffer)
         self._remaining -= size
         has_ended = size < len(buffer)
@@ -253,7 +254,8 @@ class Retrieval:
         """Yield the blocks as views of reused buffers. Each view is valid only until the next one is requested.
 
         Unlike plain iteration, this withholds the last block until the hash has been verified. `block_bytes` returns
-        the size of the next block. The download needs five times that much memory.
+        the size of the next block. The download needs five times that much memory: three buffers, and the two blocks
+        that the node may send ahead (see `read_into`).
         """
         if self.content:
             async for content in self:
@@ -325,7 +327,7 @@ async def retrieve_to(
     place: Place,
     progress: Progress | None,
     *,
-    resume: ReconnectingRunner,
+    with_reconnect: ReconnectingRunner,
     follow: bool = True,
     afterwards: Afterwards | None = None,
 ) -> Retrieved:
@@ -335,7 +337,7 @@ async def retrieve_to(
     a failure or cancellation the target is unchanged, and the received part of a whole file is kept in a hidden file
     for the next attempt.
 
-    If the target is a device or fifo, the data is written into it, and `resume` handles lost connections. A
+    If the target is a device or fifo, the data is written into it, and `with_reconnect` handles lost connections. A
     stored symlink is recreated as a symlink. With `follow=False`, a symlink at the target is itself replaced, instead
     of the file that it points to. Callers that download many files should share one `afterwards`.
 
@@ -354,14 +356,16 @@ async def retrieve_to(
             return await _retrieve_symlink(retrieval, place)
         target, final_name = await asyncio.to_thread(_choose_target, place, follow, afterwards)
         if final_name is not None:
-            with contextlib.suppress(FileThere):  # the file appeared during the download
+            try:
                 if is_whole:
                     return await _retrieve_file(link, file_request, retrieval, final_name, progress)
                 return await _retrieve_range(retrieval, final_name, progress)
+            except FileThere:
+                pass  # a file appeared during the download; treat it below like one that was there from the start
         await retrieval.stop()
     # Nothing was written, because the target is a device or fifo, or a file that must be kept.
     if target.special:
-        return await _retrieve_special(request, target.path, progress, resume)
+        return await _retrieve_special(request, target.path, progress, with_reconnect)
     if place.if_exists is IfExists.SKIP:
         return Retrieved(retrieval.entry, target.path, length=0, resumed=0, stale=retrieval.stale, skipped=True)
     if not is_whole:
@@ -387,10 +391,12 @@ def _choose_target(place: Place, follow: bool, afterwards: Afterwards) -> tuple[
     The `FinalName` is None if the destination is a device or fifo, or an existing file that must be kept.
     """
     target = resolve_target(place.path, follow=follow)
-    if not target.special:
-        with contextlib.suppress(FileThere):
-            return target, FinalName.choose(target.path, place, afterwards)
-    return target, None
+    if target.special:
+        return target, None
+    try:
+        return target, FinalName.choose(target.path, place, afterwards)
+    except FileThere:
+        return target, None
 
 
 async def existing_file_result(entry: KeyEntry, target: Path, *, stale: bool, afterwards: Afterwards) -> Retrieved:
@@ -455,15 +461,15 @@ async def _retrieve_file(
         if 0 < partial.size <= entry.size:
             await retrieval.stop()  # `_resume` sends a new request, and the node would read ahead for both
             return await _resume(link, request, partial, final_name, entry, progress, retrieval.base)
-        if partial.size > entry.size:
+        if partial.size > entry.size:  # too long to be the beginning of this file
             await asyncio.to_thread(partial.restart)
         await _receive(retrieval, partial, progress)
         try:
             return await _finish(partial, final_name, entry, resumed=0, stale=retrieval.stale)
         except IntegrityError:
-            if not retrieval.base:
+            if not retrieval.base:  # all data came from the node, so a second download would be no better
                 raise
-        # The base of the delta has changed during the download.
+        # The hash is wrong, and the delta's base may have changed during the download. Try again without the base.
         return await _restart(link, request, partial, final_name, entry, progress)
     except (IntegrityError, FileThere):
         partial.discard()
@@ -490,8 +496,10 @@ async def _resume(
         progress(resumed)
     async with Retrieval(link, _request_again(request, entry, start=resumed), base=base) as rest:
         await _receive(rest, partial, progress)
-    with contextlib.suppress(IntegrityError):
+    try:
         return await _finish(partial, final_name, entry, resumed=resumed, stale=rest.stale)
+    except IntegrityError:
+        pass  # the data of the interrupted download may be damaged, so try again without it
     return await _restart(link, request, partial, final_name, entry, progress)
 
 
@@ -529,15 +537,16 @@ async def _finish(
         partial.check(entry.hash)
         mode = final_name.mode or entry.mode
         put: Callable[[Path], Path] = final_name.put
-        if final_name.replaces is None and has_database_size(entry.size) and is_database(partial.path):
+        # A caller such as a sync names the exact file that may be replaced, and retries by itself.
+        is_conditional = final_name.replaces is not None
+        if not is_conditional and has_database_size(entry.size) and is_database(partial.path):
             from dfs_core.client.units.sqlite.journals import database_putter  # other files need no SQLite
 
             put = database_putter(final_name)  # the journals of a replaced database must not stay beside the new one
         try:
             partial.finish(mode=mode, mtime_ns=entry.mtime_ns, put=put, afterwards=final_name.afterwards)
         except FileUnusable:
-            # A sync sets `replaces` and tries again by itself, so the kept file saves it a second download.
-            if final_name.replaces is None:
+            if not is_conditional:  # otherwise the kept file saves the retry a second download
                 partial.discard()
             raise
 
@@ -644,7 +653,7 @@ class PipeDownload:
 
 
 async def _retrieve_special(
-    request: RetrieveFile, path: Path, progress: Progress | None, resume: ReconnectingRunner
+    request: RetrieveFile, path: Path, progress: Progress | None, with_reconnect: ReconnectingRunner
 ) -> Retrieved:
     """Download a file or range into the device or fifo at `path`."""
     try:
@@ -656,7 +665,7 @@ async def _retrieve_special(
     with file:
         pipe_download = PipeDownload(request, file.write, progress)
         try:
-            result = await resume(pipe_download.run)
+            result = await with_reconnect(pipe_download.run)
             return result._replace(path=path)
         except (NodeNotRunning, PeerUnreachable, PeerTimeout) as error:
             if not pipe_download.done:

@@ -124,7 +124,7 @@ async def test_content_that_the_cluster_has_is_not_sent(world, laptop, file, mon
     os.utime(file, ns=(5, 10**18))
     for name in ("a", "b"):
         source, hashes, progress = await upload_sources.open_file(file), [], []
-        source.report_hash(hashes.append)
+        source.when_hashed(hashes.append)
         assert (
             await laptop.cost(laptop.client.store_source(source, world.key(name), progress=progress.append)) < 2 * KIB
         )

@@ -95,7 +95,7 @@ async def _merge_stored_journals(run: Execution, unit: Database, step: Step, ent
     """
     with private_path() as copy:
         await retrieve_combined(run.client, entry, unit.stored_journals, copy, str(unit.path))
-        with disk.confined_to():
+        with disk.unconfined():
             mode = (entry.mode or stat.S_IFREG | stat.S_IWUSR) | stat.S_IRUSR
             await asyncio.to_thread(set_metadata, copy, mode=mode, mtime_ns=entry.mtime_ns)
             new = await run.client.store_path(copy, entry.key, expects=entry.version)

@@ -34,7 +34,7 @@ from dfs_core.client.local_files.upload_sources import FileSource
 from dfs_core.client.transfers.download import Retrieved
 from dfs_core.client.tree import Problem
 from dfs_core.client.units.sqlite.snapshot import open_consistent
-from dfs_core.client.units.sqlite.sources import open_whole_blocking
+from dfs_core.client.units.sqlite.sources import open_or_snapshot_blocking
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere, InvalidInput, NotEnoughCopies, QuotaExceeded
 
@@ -208,7 +208,7 @@ def upload_candidate(step: Step) -> UploadCandidate:
 
 
 def _open_with_similar(key: str, found: Found) -> FileSource:
-    source = open_whole_blocking(found)
+    source = open_or_snapshot_blocking(found)
     source.similar_key = key
     return source
 

@@ -102,7 +102,7 @@ def was_set_aside(name: str) -> bool:
 
 def install(copy: Path, path: Path, mode: int, mtime_ns: int, put: Callable[[Path], Path]) -> None:
     """Copy the file at the private path `copy` next to `path`, and let `put` rename it."""
-    with disk.confined_to():
+    with disk.unconfined():
         source = disk.reader(copy)
     with source:
         target = PartialFile.create(path)

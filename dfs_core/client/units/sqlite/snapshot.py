@@ -155,7 +155,7 @@ def hash_file(path: Path) -> str:
 
 def hash_copy(copy: Path) -> str:
     """Return the hash of the file at a private path."""
-    with disk.confined_to():
+    with disk.unconfined():
         return hash_file(copy)
 
 
@@ -252,7 +252,7 @@ def open_consistent(found: Found, *, replaces: bool) -> FileSource:
             raise FileChanged(f"{path}: this database was replaced during the sync. Sync it again")
         if replaces:
             require_sound(copy, path)
-        with disk.confined_to():
+        with disk.unconfined():
             os.utime(copy, ns=(found.facts.st_mtime_ns, found.facts.st_mtime_ns))
             source = open_file_blocking(copy)
     source.mode, source.path = stored_mode(found.facts.st_mode), path

@@ -19,19 +19,19 @@ from dfs_core.client.local_files.upload_sources import (
 )
 
 
-async def open_whole(path: Path) -> FileSource:
+async def open_or_snapshot(path: Path) -> FileSource:
     """Open a file like `open_file`, but an SQLite database with the rows of its journal."""
-    with disk.confined_to():
+    with disk.unconfined():
         return await asyncio.to_thread(lambda: _with_journal(open_file_blocking(path)))
 
 
-def open_whole_blocking(found: Found) -> FileSource:
+def open_or_snapshot_blocking(found: Found) -> FileSource:
     """Open a file like `open_found_blocking`, but an SQLite database with the rows of its journal."""
     return _with_journal(open_found_blocking(found))
 
 
-def is_whole_by_itself(source: FileSource) -> bool:
-    """Return whether a small file that is read at once can do without `open_whole_blocking`. Does blocking I/O."""
+def needs_no_snapshot(source: FileSource) -> bool:
+    """Return whether a small file that is read at once needs no snapshot of a database. Does blocking I/O."""
     if not source.first_block.startswith(sqlite.HEADER):
         return True
     with contextlib.suppress(OSError):
