@@ -1,9 +1,9 @@
 """The Raft state machine: apply committed log entries to the catalog, with the same result on every full node.
 
 An entry contains one Batch: a list of commands, and an increment of *log time* (a clock that advances only with the
-log). A new command is either executed, or refused with a reason and without any change, and its outcome is stored under
-its id. If that id already has an outcome, the outcome is returned and nothing is executed. A command that is proposed
-twice, by a retrying client or by two leaders, is therefore applied only once.
+log). A new command is either executed, or refused without any change. Its *outcome*, whose `reason` is empty unless it
+was refused, is stored under its id. If that id already has an outcome, the outcome is returned and nothing is executed.
+A command that is proposed twice, by a retrying client or by two leaders, is therefore applied only once.
 
 `Applier.apply` splits the entries into transactions, `_apply_entry` decodes each entry, and `_execute` calls the
 function that `_HANDLERS` names for each command.
@@ -130,6 +130,7 @@ __all__ = ["Applier", "ApplyResult", "LogMoment"]
 
 ELAPSED_MS_MAX = 60_000  # the most that one entry can advance log time
 CONDEMNED_REASONS = ("condemned", "stale")  # of refusals because garbage collection may have deleted a chunk
+_NOT_FOUND_REASONS = ("missing", "source")  # of refusals because the key, or the source of a copy or move, is gone
 COMPARED_EVERY = 1024  # nodes compare their digests at multiples of this log index
 SHORT_BYTES = 64 * 1024  # entries up to this total size are applied within a few milliseconds
 DIGESTS_KEPT = 256  # `digest_at` knows the digests after this many transactions
@@ -224,11 +225,11 @@ class Applier:
     - `quotas`: the quota and the use of each folder that has one.
     - `deleted_versions`: how many versions and tombstones have ever been purged or have expired.
 
-    These attributes name the newest log entry of a kind since the catalog was opened. They are set before the
-    transaction commits. The first two tell the node up to which entry its files may contain the names of purged files.
+    These attributes name the newest log entry of a kind since the catalog was opened, and are set before the commit:
 
-    - `last_purge`: an entry that has purged a file. The end of an installed snapshot counts if it may hide a purge.
-    - `last_miss`: an entry that was refused because its file does not exist, which a purge may have caused.
+    - `last_purge`: an entry that has purged a file. The node must erase that file's name from its own files, up to this
+      entry. The end of an installed snapshot counts if it may hide a purge.
+    - `last_miss`: an entry that was refused because its file does not exist. It may repeat the name of a purged file.
     - `last_revert`: the index of an entry that has made an earlier version current again. Entries that were applied
       before the catalog was opened, or that came in a snapshot, count too, because their effects are unknown.
     """
@@ -240,7 +241,7 @@ class Applier:
         self._touched_lock = threading.Lock()
         self._touched: set[int] = set()  # the partitions for `take_touched`
         self.reference_journal = ReferenceJournal()
-        self._digests: dict[int, bytes] = {}
+        self._digests: dict[int, bytes] = {}  # by log index, oldest first
         self._wal_pages = 0  # the size of SQLite's write-ahead log
         self.last_purge = LogMoment()
         self.last_miss = LogMoment()
@@ -256,7 +257,7 @@ class Applier:
         self.reference_journal.skip_to(self.applied_index)
 
     def _configure(self, connection: apsw.Connection) -> None:
-        connection.pragma("cache_size", -CACHE_BYTES // 1024)
+        connection.pragma("cache_size", -CACHE_BYTES // 1024)  # a negative size is in KiB
         connection.set_wal_hook(self._on_wal_commit)  # replaces SQLite's automatic checkpoints
         connection.pragma("journal_size_limit", CHECKPOINT_PAGES * PAGE_BYTES)
 
@@ -454,7 +455,7 @@ class Applier:
             index = self.applied_index
             term = self.applied_term
             deleted = self.deleted_versions
-            unused_numbers = self._unused_numbers()
+            unused_before = self._unused_numbers()
             for entry in entries:
                 if entry.index <= index:
                     self._check_same_term(entry)
@@ -466,7 +467,7 @@ class Applier:
                 self._apply_entry(entry, results)
             if index != self.applied_index:
                 self._finish_run(index, term)
-            if self._unused_numbers() != unused_numbers:  # an upload does not change this, and so needs no query
+            if self._unused_numbers() != unused_before:  # otherwise nothing was deleted, and the query can be saved
                 deleted = count_deleted_versions(self._connection)
         self.deleted_versions = deleted
 
@@ -481,7 +482,9 @@ class Applier:
 
     def _unused_numbers(self) -> int:
         """Return how many version numbers were skipped, or belong to deleted versions."""
-        return self._rows.counter("version") - self._rows.counter("versions")
+        newest_number = self._rows.counter("version")
+        retained_rows = self._rows.counter("versions")
+        return newest_number - retained_rows
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
@@ -515,7 +518,7 @@ class Applier:
         except RemoteProtocolError as error:
             raise CatalogHalted(entry.index, str(error)) from error
         elapsed_ms = min(max(batch.elapsed_ms, 0), ELAPSED_MS_MAX)
-        log_ms = self._rows.count("log_ms", elapsed_ms)
+        log_ms = self._rows.count("log_ms", elapsed_ms)  # adds to the counter, and returns its new value
         for command in commands:
             context = ApplyContext(self._rows, self._references, self._outcomes, entry.index, log_ms, [], self._sizes)
             outcome = self._outcomes.find(command.id)
@@ -523,25 +526,26 @@ class Applier:
                 outcome = self._execute(context, command)
                 if self._needs_outcome_row(command, outcome):
                     self._outcomes.add(command.id, outcome, log_ms)
-            if _is_purge(command, outcome):
-                self.last_purge = LogMoment(entry.index, log_ms)
-            elif outcome.reason in ("missing", "source"):
-                self.last_miss = LogMoment(entry.index, log_ms)
-            if isinstance(command, EndVersion) and any(map(_is_new_current, context.changes)):
-                self.last_revert = entry.index
+            self._note_purge_miss_or_revert(context, command, outcome)
             results.append(ApplyResult(entry.index, command.id, outcome, tuple(context.changes)))
         self._outcomes.delete_expired(log_ms)
 
+    def _note_purge_miss_or_revert(self, context: ApplyContext, command: AnyCommand, outcome: Outcome) -> None:
+        if _is_purge(command, outcome):
+            self.last_purge = LogMoment(context.index, context.log_ms)
+        elif outcome.reason in _NOT_FOUND_REASONS:
+            self.last_miss = LogMoment(context.index, context.log_ms)
+        if isinstance(command, EndVersion) and any(map(_is_new_current, context.changes)):
+            self.last_revert = context.index
+
     @staticmethod
     def _needs_outcome_row(command: AnyCommand, outcome: Outcome) -> bool:
-        """Return whether a command's outcome must be stored in the `outcome` table.
-
-        A successful commit usually needs no row, since `Outcomes.find` derives its outcome from the version that it
-        created. A Commit or Refer gets no row if it was refused because its chunks may have been garbage-collected. The
-        uploader will check the chunks and retry with the same id, and a stored refusal would make that retry fail.
-        """
+        """Return whether a command's outcome must be stored in the `outcome` table."""
         if isinstance(command, Commit) and not outcome.reason:
+            # A commit usually has the id of its version. `Outcomes.find` then derives the outcome from that version.
             return command.id != command.version_id
+        # If chunks may have been garbage-collected, the uploader checks them and retries with the same id. A stored
+        # refusal would make that retry fail.
         will_be_retried = isinstance(command, Commit | Refer) and outcome.reason in CONDEMNED_REASONS
         return not will_be_retried
 
@@ -574,7 +578,7 @@ class Applier:
         outcome = self._outcomes.find(command.target)
         if outcome is None:
             outcome = Outcome(reason=VOID, text="the command was not applied and never will be", revision=context.index)
-            if command.target != command.id:
+            if command.target != command.id:  # the caller stores the outcome under `command.id`, and only once
                 self._outcomes.add(command.target, outcome, context.log_ms)
         return outcome
 

@@ -13,8 +13,12 @@ table `current` contains the keys whose newest row is a version, so that a listi
 and expiry act on a *file*, which includes its rows under the keys that it had before it was renamed (`moves.py`).
 
 Each command makes all its checks before its first write, because a refused command must change nothing. The totals
-are kept in counters, which `rows.counter` reads and `rows.count` adds to. The counter "version" is the newest version
-number, and "versions" is the number of rows. "level" is the cluster's feature level.
+are kept in counters: `rows.counter` reads one, and `rows.count` adds to one and returns the sum. The counter "version"
+is the newest version number, and "versions" is the number of rows. "level" is the cluster's feature level.
+
+Commands also keep two other records current. `apply_links` pauses a shared link whose file is gone. And a folder may
+have its own number of copies, so each page is *counted* under the number that its chunks need. If that number changes,
+a *recount* corrects the pages in later log entries (`folder_target_copies.py`).
 """
 
 from __future__ import annotations
@@ -42,7 +46,7 @@ from dfs_core.catalog.folder_target_copies import (
     recount_if_changed,
     schedule_recount,
 )
-from dfs_core.catalog.moves import Moves, record_move, update_links
+from dfs_core.catalog.moves import Moves, record_move, update_moves
 from dfs_core.catalog.schema import CURRENT, FOLDER_COPIES, HEAD, LOCKED, PAGE, PAGE_COPIES, UPLOAD, VERSION, Row
 from dfs_core.encoding.commands import Abandon, Commit, Expire, ManifestPage, Outcome, PurgePlanned, Refer, Remove
 from dfs_core.errors import ChunksCondemned, Refused
@@ -90,10 +94,7 @@ NumberAndSize = tuple[int, int]  # of a key's current version
 
 
 def refer(context: ApplyContext, command: Refer) -> Outcome:
-    """Store a manifest page (a part of the chunk list) of an upload in progress.
-
-    If the page is already stored, this only resets the upload's timeout.
-    """
+    """Store a manifest page of an upload in progress. If it is already stored, only reset the upload's timeout."""
     rows = context.rows
     require(len(command.upload) == VersionId.size, "malformed command: an upload's id must be 16 bytes")
     check_page(command.page, rows.counter("level"))
@@ -129,9 +130,9 @@ def abandon(context: ApplyContext, command: Abandon) -> Outcome:
 def commit(context: ApplyContext, command: Commit) -> Outcome:
     """Create a version and make it the current version of its key."""
     _check_commit(command, context.rows.counter("level"))
-    # Usually the command has the id of its version. The applier has then already looked for a version with that id.
-    must_check_versions = command.version_id != command.id
-    if is_committed(context, command.version_id, as_version=must_check_versions):
+    # The applier has already looked for a version with the id `command.id`, so only another id needs that query.
+    may_be_version = command.version_id != command.id
+    if (may_be_version and _is_version(context, command.version_id)) or _is_snapshot(context, command.version_id):
         raise Refused("committed", "the upload with the given id has already been committed")
     replaced = current_of(context, command.key)
     _check_expected(context, command, replaced)
@@ -158,9 +159,11 @@ def _remove_move_source(context: ApplyContext, command: Commit, target_number: i
     # A move to a hidden key only serves to delete the source if it is unchanged, so the histories are not linked.
     if context.rows.counter("level") < LEVEL_MOVES or is_hidden(source_key) or is_hidden(target_key):
         return
+    # The move takes the rows with numbers above `start`. Any others belong to an earlier file under the source key.
     start, needs_tombstone = Moves.applying(context.rows).left_behind(source_key, target_key)
-    record_move(context.rows, Move(source_key, tombstone, source_number, target_key, target_number, start))
-    if needs_tombstone:  # the history of an earlier file stays under the source key, and must end as deleted
+    move = Move(source_key, tombstone, source=source_number, target=target_key, arrival=target_number, start=start)
+    record_move(context.rows, move)
+    if needs_tombstone:  # the history of that earlier file must end as deleted
         add_tombstone(context, source_key, None, command.wall_ms)
     # The older versions of the file now need the number of copies that applies to the target key.
     is_recounting = context.rows.counter("recount")
@@ -241,8 +244,9 @@ def add_tombstone(context: ApplyContext, key: str, current: NumberAndSize | None
     """Mark `key` as removed, and return the number of the tombstone."""
     rows = context.rows
     number = rows.count("version", 1)
-    removed = 1  # the columns that describe content are empty
-    rows.insert(VERSION, (key, number, b"", 0, 0, 0, wall_ms, 0, removed, 0, b"", b"", context.index, context.log_ms))
+    no_file = (b"", 0, 0, 0)  # version_id, size, mtime_ns, mode
+    no_content = (0, 1, 0, b"", b"")  # chunks, removed, page_count, content_token, stored_by
+    rows.insert(VERSION, (key, number, *no_file, wall_ms, *no_content, context.index, context.log_ms))
     rows.count("versions", 1)
     set_current(context, key, current, None)
     apply_links.row_added(rows, key, number)
@@ -308,8 +312,8 @@ def end_version(context: ApplyContext, version: Row) -> list[bytes]:
     rows.count("versions", -1)
     rows.count("history_bytes", -version[_SIZE])
     # If the record of a move is dropped, its versions belong to their old key again, and need that key's copies.
-    for dropped_move in update_links(rows, version[_KEY], number):
-        if rows.counter(FOLDER_COPIES.name) or rows.counter(PAGE_COPIES.name):
+    for dropped_move in update_moves(rows, version[_KEY], number):
+        if rows.counter(FOLDER_COPIES.name) or rows.counter(PAGE_COPIES.name):  # some numbers of copies differ
             schedule_recount(context, dropped_move.key)
             recount_earlier_keys(context, Moves.applying(rows).current_key(dropped_move.key, dropped_move.number))
     return unreferenced
@@ -371,7 +375,7 @@ def current_of(context: ApplyContext, key: str) -> NumberAndSize | None:
 def _check_expected(context: ApplyContext, command: Commit, current: NumberAndSize | None) -> None:
     """Refuse a commit if its key, or the source of its copy or move, is no longer as the client expects."""
     number, _ = current or (0, 0)
-    if command.expects >= 0 and command.expects != number:
+    if command.expects >= 0 and command.expects != number:  # -1 accepts any version, and 0 only an absent key
         raise Refused(
             "changed", f"the key was changed in the meantime: its current version is {number}, not {command.expects}"
         )
@@ -482,18 +486,20 @@ def _policy(context: ApplyContext) -> Policy:
 # under the same page number is a bug in the proposer, and is refused.
 
 
-def is_committed(context: ApplyContext, version_id: bytes, *, as_version: bool = True) -> bool:
-    """Return whether the upload `version_id` has become a version or a catalog snapshot, which has pages too.
+def is_committed(context: ApplyContext, version_id: bytes) -> bool:
+    """Return whether the upload `version_id` has become a version or a catalog snapshot, which has pages too."""
+    return _is_version(context, version_id) or _is_snapshot(context, version_id)
 
-    If `as_version` is false, only the snapshots are searched.
-    """
-    execute = context.rows.execute
-    values = (version_id,)
-    if as_version and execute("SELECT 1 FROM version WHERE version_id = ? AND removed = 0", values).fetchone():
-        return True
+
+def _is_version(context: ApplyContext, version_id: bytes) -> bool:
+    query = "SELECT 1 FROM version WHERE version_id = ? AND removed = 0"
+    return context.rows.execute(query, (version_id,)).fetchone() is not None
+
+
+def _is_snapshot(context: ApplyContext, version_id: bytes) -> bool:
     if not context.rows.counter("snapshot"):
         return False
-    return execute("SELECT 1 FROM snapshot WHERE snapshot_id = ?", values).fetchone() is not None
+    return context.rows.execute("SELECT 1 FROM snapshot WHERE snapshot_id = ?", (version_id,)).fetchone() is not None
 
 
 def check_page(page: ManifestPage, level: int = 0) -> None:
@@ -638,7 +644,7 @@ def delete_pages(context: ApplyContext, version_id: bytes) -> list[bytes]:
             return unreferenced
         _, number, joined_addresses, *_ = row
         addresses = split_addresses(joined_addresses)
-        count_page(context, version_id, number, addresses, 0)  # the page no longer asks for its own number of copies
+        count_page(context, version_id, number, addresses, copies=0)  # 0 is the default, so this deletes the record
         unreferenced += context.references.drop(addresses, context.log_ms)
         context.rows.delete(PAGE, row)
 

@@ -177,7 +177,7 @@ def record_move(rows: Rows, move: Move) -> None:
     rows.count(MOVE.name, 1)
 
 
-def update_links(rows: Rows, key: str, number: int) -> list[Move]:
+def update_moves(rows: Rows, key: str, number: int) -> list[Move]:
     """Update the table `move` after row `number` of `key` was deleted.
 
     Returns the moves that were dropped although rows of their stretches remain. Those rows now belong to their own key

@@ -2,8 +2,14 @@
 
 `ranked` orders the nodes for a chunk, and `holders` returns the first R of them, where R is the number of copies. Both
 depend only on the address and the *layout* (the members with their zones and capacities), so all nodes agree without
-communicating. A *zone* is a group of nodes that can fail together. `_plan` computes the weights once for each layout,
-`_scored` scores the nodes for one chunk, and `_default_order` then spreads them over the zones.
+communicating. A *zone* is a group of nodes that can fail together. Each function in this chain deals with one of the
+cases below, and calls the next:
+
+    ranked                      placement groups
+    _compute_order              intermittent nodes
+    _order_as_always_on         copies per folder, through `_order_for_other_copies`
+    _order_for_cluster_copies   zones; vaults and full nodes
+    _scored                     the scores, with the weights that `_plan` computes once for each layout
 
 Each node gets a score for each chunk, and the lowest scores win. With u uniform in (0, 1], computed from the address
 and the node id, the score is −log2(u) / weight. This is an exponential variable with a rate proportional to the weight,
@@ -28,7 +34,7 @@ The vaults together then hold everything. The kind with fewer zones to spare cho
 these zones. Up to three copies thus always lie in as many zones as possible, and more copies nearly always do.
 
 **Copies per folder.** A folder may be set to more or fewer copies than the cluster's setting R. For every number, the
-holders are a prefix of the same order (`_prefix_order`), so the holders of fewer copies are among the holders of more.
+holders are a prefix of the same order, so the holders of fewer copies are among the holders of more.
 Two nodes that assume different numbers therefore never both delete a copy because the other has it. The first R nodes
 of this order are the holders described above, so that nothing moves in folders without their own number. Among them,
 nodes are ordered by zone and capacity; if there are vaults, a vault comes first and a full node second.
@@ -90,14 +96,14 @@ class _Kind(NamedTuple):
         return len({member.failure_domain for member in self.members}) - self.copies
 
 
-class _PreparedLayout(NamedTuple):
+class _Plan(NamedTuple):
     """The values that placement precomputes once for each layout."""
 
     candidates: tuple[_CandidateNode, ...]
     zone_count: int
     inverse_weights: Mapping[NodeId, int]
     inverse_capacities: Mapping[NodeId, int]
-    # The remaining fields are set only if vaults and full nodes each get a fixed number of copies.
+    has_kinds: bool = False  # vaults and full nodes each get a fixed number of copies; only then is the rest set
     first_kind: frozenset[NodeId] = frozenset()  # the nodes of the kind that chooses first
     first_kind_copies: int = 0
     second_kind_copies: int = 0
@@ -113,53 +119,54 @@ def ranked(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ...
     storing members.
     """
     if layout.placement_groups:
-        return _group_order(address[:GROUP_BYTES], layout, copies)
-    return _order(address, layout, copies)
+        return _cached_group_order(address[:GROUP_BYTES], layout, copies)
+    return _compute_order(address, layout, copies)
 
 
 @lru_cache(maxsize=256)  # the orders of all groups would be too large, and bulk work goes through addresses in order
-def _group_order(group: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
-    return _order(group, layout, copies)
+def _cached_group_order(group: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
+    return _compute_order(group, layout, copies)
 
 
-def _order(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
+def _compute_order(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
     """Return the placement order, with the intermittent nodes at its end."""
     if not layout.intermittent:
-        return _plain_order(address, layout, copies)
-    always_on = _plain_order(address, layout.without_intermittent, copies)
-    return *always_on, *(node for node in _plain_order(address, layout, copies) if node in layout.intermittent)
+        return _order_as_always_on(address, layout, copies)
+    always_on = _order_as_always_on(address, layout.without_intermittent, copies)
+    all_nodes = _order_as_always_on(address, layout, copies)
+    return *always_on, *(node for node in all_nodes if node in layout.intermittent)
 
 
-def _plain_order(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
-    """Return the placement order in which intermittent nodes count as ordinary ones."""
+def _order_as_always_on(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
+    """Return the placement order as if all nodes in `layout` were always on."""
     if copies in (0, layout.copies):
-        return _default_order(address, layout)
-    return _prefix_order(address, layout)
+        return _order_for_cluster_copies(address, layout)
+    return _order_for_other_copies(address, layout)
 
 
-def _prefix_order(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
+def _order_for_other_copies(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
     """Return the placement order for a chunk whose number of copies differs from the cluster's setting.
 
     If the chunk has n copies, the first n nodes hold them, whatever n is. The order begins with the nodes that would
     hold the chunk under the cluster's setting, rearranged by zone and capacity.
     """
     plan = _plan(layout)
-    default_order = _default_order(address, layout)
+    default_order = _order_for_cluster_copies(address, layout)
     default_holders = frozenset(default_order[: layout.target_copies()])
-    # The weights suit only the cluster's number of copies, so score the holders again by their capacity alone.
+    # The weights suit only the cluster's number of copies, so replace each holder's weight with its capacity.
     rescored = [
         (score // plan.inverse_weights[node] * plan.inverse_capacities[node], node, zone)
         for score, node, zone in _scored(address, plan)
         if node in default_holders
     ]
-    front = _spread(sorted(rescored), [0] * plan.zone_count)
-    holder_zones = {node: zone for _, node, zone in front}
-    order = [*holder_zones, *default_order[len(front) :]]
-    return _with_vault_and_full_node_first(order, holder_zones, plan)
+    spread_holders = _spread(sorted(rescored), [0] * plan.zone_count)
+    holder_zones = {node: zone for _, node, zone in spread_holders}  # in their new order
+    other_nodes = default_order[len(spread_holders) :]
+    return _with_vault_and_full_node_first([*holder_zones, *other_nodes], holder_zones, plan)
 
 
 def _with_vault_and_full_node_first(
-    order: list[NodeId], holder_zones: Mapping[NodeId, int], plan: _PreparedLayout
+    order: list[NodeId], holder_zones: Mapping[NodeId, int], plan: _Plan
 ) -> tuple[NodeId, ...]:
     """Move a vault and a full node to the front of `order`, from different zones if possible.
 
@@ -178,11 +185,11 @@ def _with_vault_and_full_node_first(
     return *pair, *(node for node in order if node not in pair)
 
 
-def _default_order(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
+def _order_for_cluster_copies(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
     """Return the placement order for a chunk that has the cluster's number of copies."""
     plan = _plan(layout)
     order = _scored(address, plan)
-    if plan.first_kind:
+    if plan.has_kinds:
         chosen, zone_uses = _choose_by_kind(order, plan)
         others = _spread([(score, node, zone) for score, node, zone in order if node not in chosen], zone_uses)
         # Vaults come first, so that another vault stands in for a vault whose disk is full.
@@ -203,42 +210,43 @@ def holders(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ..
     if not layout.placement_groups:
         return _compute_holders(address, layout, copies)
     group = address[:GROUP_BYTES]
-    holders_by_group = _holder_cache(layout.placement)[copies]
+    holders_by_group = _holder_tables(layout.placement)[copies]
     group_number = int.from_bytes(group, "big")
     found = holders_by_group[group_number]
     if found is None:
-        found = holders_by_group[group_number] = _compute_holders(group, layout, copies)
+        found = _compute_holders(group, layout, copies)
+        holders_by_group[group_number] = found
     return found
 
 
 @lru_cache(maxsize=4)
-def _holder_cache(placement: str) -> Mapping[int, list[tuple[NodeId, ...] | None]]:
-    """Return the table in which `holders` keeps its results, by number of copies and group: 5 MB for each number.
+def _holder_tables(placement: str) -> Mapping[int, list[tuple[NodeId, ...] | None]]:
+    """Return the tables that `holders` fills with its results: one of 5 MB, indexed by group, per number of copies.
 
-    `placement` is only the key of the cache. Layouts that place all chunks alike have the same one.
+    Only `lru_cache` uses `placement`. Layouts that place all chunks alike have the same one, and so share the tables.
     """
     return defaultdict(lambda: [None] * GROUP_COUNT)
 
 
 def _compute_holders(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
     """Return the holders among the nodes that are always on, followed by the intermittent holders."""
-    plain_holders = _plain_holders(address, layout, copies)
+    among_all_nodes = _holders_as_always_on(address, layout, copies)
     if not layout.intermittent:
-        return plain_holders
-    always_on = _plain_holders(address, layout.without_intermittent, copies)
-    return *always_on, *(node for node in plain_holders if node in layout.intermittent)
+        return among_all_nodes
+    always_on = _holders_as_always_on(address, layout.without_intermittent, copies)
+    return *always_on, *(node for node in among_all_nodes if node in layout.intermittent)
 
 
-def _plain_holders(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
-    """Return the first nodes of `_plain_order`, one for each copy."""
+def _holders_as_always_on(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
+    """Return the first nodes of `_order_as_always_on`, one for each copy."""
     plan = _plan(layout)
-    if plan.first_kind and copies in (0, layout.copies):  # the same result, without ordering the other nodes
+    if plan.has_kinds and copies in (0, layout.copies):  # the same result, without ordering the other nodes
         chosen, _ = _choose_by_kind(_scored(address, plan), plan)
         return tuple(chosen)
-    return _plain_order(address, layout, copies)[: layout.target_copies(copies)]
+    return _order_as_always_on(address, layout, copies)[: layout.target_copies(copies)]
 
 
-def _scored(address: bytes, plan: _PreparedLayout) -> list[_Scored]:
+def _scored(address: bytes, plan: _Plan) -> list[_Scored]:
     """Score all candidates for this chunk and return them best first.
 
     The arithmetic is inlined because it runs for each chunk and node.
@@ -277,7 +285,7 @@ def _spread(order: Sequence[_Scored], zone_uses: list[int]) -> list[_Scored]:
     return [order[position] for _, position in sort_keys]
 
 
-def _choose_by_kind(order: Sequence[_Scored], plan: _PreparedLayout) -> tuple[list[NodeId], list[int]]:
+def _choose_by_kind(order: Sequence[_Scored], plan: _Plan) -> tuple[list[NodeId], list[int]]:
     """Choose a chunk's holders when vaults and full nodes each get a fixed number of copies.
 
     Each holder is the best remaining node of its kind in the least used zones. Returns the holders, and how many of
@@ -303,7 +311,7 @@ def _choose_by_kind(order: Sequence[_Scored], plan: _PreparedLayout) -> tuple[li
 
 
 @lru_cache(maxsize=16)
-def _plan(layout: Layout) -> _PreparedLayout:
+def _plan(layout: Layout) -> _Plan:
     members = sorted(layout.storing(), key=lambda member: member.node)
     zone_numbers: dict[str | NodeId, int] = {}  # number of each zone, assigned in the order of node ids
     for member in members:
@@ -323,6 +331,7 @@ def _plan(layout: Layout) -> _PreparedLayout:
         [_Kind(vaults, vault_copies), _Kind(full_nodes, full_copies)], key=lambda kind: (kind.spare_zones, kind.copies)
     )
     return _plan_without_kinds(members, candidates, len(zone_numbers))._replace(
+        has_kinds=True,
         first_kind=frozenset(member.node for member in first.members),
         first_kind_copies=first.copies,
         second_kind_copies=second.copies,
@@ -330,12 +339,10 @@ def _plan(layout: Layout) -> _PreparedLayout:
     )
 
 
-def _plan_without_kinds(
-    members: Sequence[Member], candidates: tuple[_CandidateNode, ...], zone_count: int
-) -> _PreparedLayout:
+def _plan_without_kinds(members: Sequence[Member], candidates: tuple[_CandidateNode, ...], zone_count: int) -> _Plan:
     inverse_weights = {candidate.node: candidate.inverse_weight for candidate in candidates}
     inverse_capacities = {member.node: 2**64 // _capacity_mib(member) for member in members}
-    return _PreparedLayout(candidates, zone_count, inverse_weights, inverse_capacities)
+    return _Plan(candidates, zone_count, inverse_weights, inverse_capacities)
 
 
 def _candidates(
@@ -483,15 +490,17 @@ def _probabilities(weights: Sequence[float], draws: int) -> list[float]:
         u = (point + 0.5) / _POINTS
         t = scale * u / (1.0 - u)
         width = scale / ((1.0 - u) * (1.0 - u)) / _POINTS
-        waits = [_exp_minus(weight * t) for weight in weights]  # each node's probability of arriving after t
-        # How many have arrived by t, of the nodes before each node in the list and of those after it
-        before = _arrivals_before(waits, draws)
-        after = _arrivals_before(waits[::-1], draws)[::-1]
+        not_arrived = [_exp_minus(weight * t) for weight in weights]  # each node's probability of arriving after t
+        # A node's rivals are those to its left in the list and those to its right. `left[node][count]` is the
+        # probability that exactly `count` of those to its left have arrived by t.
+        left = _arrivals_to_the_left(not_arrived, draws)
+        right = _arrivals_to_the_left(not_arrived[::-1], draws)[::-1]
         for node, weight in enumerate(weights):
             in_time = 0.0  # the probability that fewer than `draws` others have arrived by t
-            for count, chance in enumerate(before[node]):
-                in_time += chance * _add_in_order(after[node][: draws - count])
-            chances[node] += weight * waits[node] * in_time * width
+            for count, chance in enumerate(left[node]):
+                in_time += chance * _add_in_order(right[node][: draws - count])
+            arrival_density = weight * not_arrived[node]
+            chances[node] += arrival_density * in_time * width
     total = _add_in_order(chances)
     return [chance * draws / total for chance in chances]
 
@@ -504,17 +513,17 @@ def _add_in_order(numbers: Sequence[float]) -> float:
     return total
 
 
-def _arrivals_before(waits: Sequence[float], draws: int) -> list[list[float]]:
-    """Return, for each node in the list, the probabilities that exactly 0 … draws-1 of those before it have arrived.
+def _arrivals_to_the_left(not_arrived: Sequence[float], draws: int) -> list[list[float]]:
+    """Return, for each node in a list, the probabilities that exactly 0 … draws-1 of those to its left have arrived.
 
-    `waits` has each node's probability of not having arrived yet, in the race that `_probabilities` describes.
+    `not_arrived` has each node's probability of not having arrived yet, in the race that `_probabilities` describes.
     """
     counts = [1.0] + [0.0] * (draws - 1)
     rows = []
-    for wait in waits:
+    for absent in not_arrived:
         rows.append(counts)
-        arrived = 1.0 - wait
-        counts = [counts[0] * wait] + [counts[k] * wait + counts[k - 1] * arrived for k in range(1, draws)]
+        arrived = 1.0 - absent
+        counts = [counts[0] * absent] + [counts[k] * absent + counts[k - 1] * arrived for k in range(1, draws)]
     return rows
 
 

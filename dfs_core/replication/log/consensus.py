@@ -13,6 +13,8 @@ It proposes commands, applies committed entries and serves linearizable reads (R
 
 The leader also keeps *log time*, a clock on which all nodes agree: each entry records the time since the previous one.
 A *witness* is a node that votes and stores the log in encrypted form, but has no catalog.
+A node is *reachable* (or alive) if it has a link and was heard recently. The *connected* nodes also include those that
+have a link and have been silent so briefly that they may only be busy.
 """
 
 from __future__ import annotations
@@ -104,8 +106,9 @@ from dfs_core.transport.mesh import Mesh
 _log = logging.getLogger(__name__)
 
 TICK_S = 60.0  # the most that one entry can advance log time
-# An idle leader appends entries so that log time advances. The pause between them starts at TICK_S, and grows to half
-# of the time since the last command, but to at most six hours. Disks can thus spin down, and a deadline in log time is
+# An idle leader appends `Tick` commands so that log time advances; they are unrelated to Raft's clock ticks. It pauses,
+# and then appends one Tick for each minute of the pause, all at once. The pause starts at TICK_S, and grows to half of
+# the time since the last command, but to at most six hours. Disks can thus spin down, and a deadline in log time is
 # late by at most half of the idle time.
 IDLE_DIVISOR = 2
 TICK_INTERVAL_S_MAX = 6 * 3600.0
@@ -256,8 +259,9 @@ class Consensus:
         self._apply_wake = asyncio.Event()
         self._to_apply: deque[Ready] = deque()
         self._inline = InlineRunner()
-        self._installing_until = 0  # the number of the last Ready that waits for a snapshot to be installed, or 0
-        self._queued_until = 0  # the number of the last Ready that was queued for the applier
+        # While a snapshot waits to be installed, Readys are *held*: they reach the applier only through the writer.
+        self._last_held_ready = 0  # a Ready's number, or 0 if none is held
+        self._last_queued_ready = 0  # a Ready's number, so that no Ready is queued for the applier twice
         self._progress = asyncio.Condition()  # notified when the applied index may have grown
         # Reads and proposals
         self._read_confirmer = ReadConfirmer(self._raft, peers, clock)
@@ -366,10 +370,14 @@ class Consensus:
         why = self.why_unavailable()
         if not why and self.leader is not None:  # the default advice is to wait for an election
             why = explained(f"the leader {self.leader.short} did not confirm the request in time", SEE_HEALTH())
+        # `lost` lets the default advice suggest a forced recovery. It has no effect unless voters are `missing`.
         return NoMajority(missing, detail, lost=True, why=why)
 
     def why_unavailable(self) -> Explanation:
-        """Return why this node cannot commit changes, with advice. It is empty if there is nothing to report."""
+        """Return why this node cannot commit changes, with advice. It is empty if there is nothing to report.
+
+        This also notes when a majority was last missing, and so relies on `HealthBoard`, which calls it every second.
+        """
         if self.waits_for_space:
             return explained("the disk of this node is full, so it cannot write to its log", FREE_DISK())
         if self.has_other_history:
@@ -380,9 +388,11 @@ class Consensus:
         voters = [NodeId(voter) for voter in self.configuration.voters]
         why_waiting = self._why_voters_wait(self.awaited_voters(), voters) if self.leader is None else Explanation()
         if missing and not has_majority:
-            self._electable_since = self._clock.now()  # stays current, since `HealthBoard` calls this every second
+            self._electable_since = self._clock.now()  # time without a majority must not count as a slow election
             return self._why_refused(voters) or self._explain_missing_voters(missing, voters, why_waiting)
-        if self.leader is not None or why_waiting:
+        if self.leader is not None:
+            return Explanation()
+        if why_waiting:
             return why_waiting
         if not has_majority:  # no voter is known: this node has just joined and has not received the log yet
             return Explanation()
@@ -422,7 +432,10 @@ class Consensus:
         voters = [NodeId(voter) for voter in self.configuration.voters]
         if 2 * len(self._connected().intersection(voters)) <= len(voters):
             return False
-        return self.leader is not None or not self._why_voters_wait(self.awaited_voters(), voters)
+        if self.leader is not None:
+            return True
+        is_election_blocked = bool(self._why_voters_wait(self.awaited_voters(), voters))
+        return not is_election_blocked
 
     def can_catch_up(self) -> bool:
         """Return whether this node can expect to get the leader's commit index, and to apply the log up to it."""
@@ -671,8 +684,8 @@ class Consensus:
             if self.leads:
                 self._start_log_time(now)
                 with suppress(NotLeader):  # a leadership transfer is in progress
-                    if self._is_tick_due(now):
-                        self._advance_log_time(now)
+                    if self._is_idle_pause_over(now):
+                        self._append_idle_minutes(now)
             while ready := self._raft.ready():
                 self._handle_ready(ready)
             state = self._watched_state()
@@ -697,17 +710,18 @@ class Consensus:
         if ready.snapshot_wanted is not None:
             self._snapshots.want(ready.snapshot_wanted)
         self._confirm_reads(ready)
-        if ready.snapshot is not None or self._installing_until:
+        if ready.snapshot is not None or self._last_held_ready:
             # The entries after a snapshot can be applied only once it is installed, so `_after_persist` queues them.
-            self._installing_until = ready.number
-        if not self._installing_until:  # committed entries are durable, so they need not wait for later writes
+            self._last_held_ready = ready.number
+        if not self._last_held_ready:  # committed entries are durable, so they need not wait for later writes
             self._queue_for_applier(ready)
         self._queue_for_writer(ready)
 
     def _queue_for_writer(self, ready: Ready) -> None:
         """Queue `ready` if it needs a write or must wait for an earlier one. Otherwise finish it at once."""
-        if len(self._to_write) >= BACKLOG_MAX and not ready.must_persist and not self._installing_until:
-            self._raft.withdraw(ready)  # dropping it bounds the memory while a write hangs, or waits for space
+        if len(self._to_write) >= BACKLOG_MAX and not ready.must_persist and not self._last_held_ready:
+            # Bound the memory while a write hangs or waits for space. This drops only messages, as the network may too.
+            self._raft.withdraw(ready)
         elif ready.must_persist or ready.snapshot is not None or self._is_writing or self._to_write:
             self._to_write.append(ready)
             self._write_wake.set()
@@ -722,8 +736,9 @@ class Consensus:
     def _wake_at(self, due: float) -> None:
         """Make sure that the driver task wakes up no later than `due`.
 
-        Each heartbeat postpones a follower's deadline, so a timer that is too early usually stays in place. It is moved
-        if it would fire before an idle leader's next heartbeat, because that would wake an idle node for nothing.
+        Each heartbeat postpones a follower's deadline, which leaves the timer too early. Say that `due` is in 3 s, and
+        an idle leader's next heartbeat in 1 s. A timer in 2 s stays, since that heartbeat comes first and leads to
+        another call. A timer in 0.5 s would wake an idle node for nothing, so it is moved.
         """
         loop = asyncio.get_running_loop()
         wake_time = loop.time() + max(0.0, due - self._clock.now())
@@ -746,10 +761,10 @@ class Consensus:
             self._write_wake.clear()
             self._is_writing = True
             while self._to_write:
-                await self._write_waiting()
+                await self._write_queued()
             self._is_writing = False
 
-    async def _write_waiting(self) -> None:
+    async def _write_queued(self) -> None:
         """Write all queued Raft output to disk, then send the messages that depend on it.
 
         This is a separate method so that the loop in `_write` does not keep the last entries in memory while idle.
@@ -759,7 +774,7 @@ class Consensus:
         has_snapshot = any(ready.snapshot for ready in batch)
         if any(ready.must_persist for ready in batch):
             for step in self._write_steps(batch):
-                await self._retry_while_disk_full(step, is_short=not has_snapshot)
+                await self._retry_while_disk_full(step, detects_hang=not has_snapshot)
         if has_snapshot:
             self._snapshots.installed()
             self._on_changed()
@@ -774,15 +789,15 @@ class Consensus:
         for ready in batch:
             self._raft.persisted(ready, now)
             self._send(ready.messages_after)
-            if self._installing_until:
+            if self._last_held_ready:
                 self._queue_for_applier(ready)
-                if ready.number == self._installing_until:
-                    self._installing_until = 0
+                if ready.number == self._last_held_ready:
+                    self._last_held_ready = 0
         self._forwarder.written()
 
     def _queue_for_applier(self, ready: Ready) -> None:
-        if ready.number > self._queued_until and (ready.committed or ready.fetch):
-            self._queued_until = ready.number
+        if ready.number > self._last_queued_ready and (ready.committed or ready.fetch):
+            self._last_queued_ready = ready.number
             self._to_apply.append(ready)
             self._apply_wake.set()
 
@@ -793,15 +808,15 @@ class Consensus:
             if future is not None and not future.done():
                 future.set_result(read.index)
 
-    async def _retry_while_disk_full(self, work: Callable[[], Result], *, is_short: bool = False) -> Result:
+    async def _retry_while_disk_full(self, work: Callable[[], Result], *, detects_hang: bool = False) -> Result:
         """Run `work` in a thread, and retry for as long as the disk is full.
 
         In the meantime this node acknowledges no new entries, and tries to transfer leadership if it is the leader.
-        If the work `is_short`, its duration is measured, because a long delay then means a fault of the disk.
+        `detects_hang` is for work that should be quick: if it takes long, the disk counts as hanging.
         """
         while True:
             try:
-                with self._log_writes.running() if is_short else nullcontext():
+                with self._log_writes.running() if detects_hang else nullcontext():
                     result = await asyncio.to_thread(work)
                 self._waiting_for_space.discard(work)
                 return result
@@ -825,7 +840,7 @@ class Consensus:
         snapshot ends a transaction, because the entries after it belong to the new log.
         """
         steps: list[Callable[[], None]] = []
-        hard_state = None
+        hard_state = None  # Raft's term and vote
         entries: list[LogEntry] = []
         for ready in batch:
             if ready.snapshot is not None:
@@ -848,9 +863,9 @@ class Consensus:
             await self._apply_wake.wait()
             self._apply_wake.clear()
             while self._to_apply:
-                await self._apply_waiting()
+                await self._apply_queued()
 
-    async def _apply_waiting(self) -> None:
+    async def _apply_queued(self) -> None:
         """Apply all queued committed entries, and read the older entries that Raft needs for lagging followers.
 
         This is a separate method so that the loop in `_apply` does not keep the last entries in memory while idle.
@@ -888,9 +903,10 @@ class Consensus:
         demotion = demotion_for_removal(commands, self.configuration)
         if demotion is not None:
             self._demote_before_removal(demotion)
-        now = self._last_command_at = self._clock.now()
+        now = self._clock.now()
+        self._last_command_at = now
         self._start_log_time(now)
-        self._advance_log_time(now)
+        self._append_idle_minutes(now)
         elapsed_ms = int((now - self._last_entry_at) * 1000)
         index = self._raft.propose(encode_batch(elapsed_ms, commands), now)
         self._last_entry_at = now
@@ -900,15 +916,19 @@ class Consensus:
         return Proposed(self.term, index)
 
     def _demote_before_removal(self, demotion: Configuration) -> None:
-        """Append the configuration `demotion`. If that is not possible yet, raise NotLeader so that callers retry."""
+        """Append the configuration `demotion`. Raises NotLeader if that is not possible yet."""
         if not demotion.voters:  # `VoterManager` must first promote a successor
             self._leaving_until = self._clock.now() + COMMIT_TIMEOUT_S
             self._wake.set()
-            raise NotLeader(self._node.digest.hex())
+            raise self._retry_here()
         try:
             self.change_configuration(demotion)
         except Refused:  # the previous configuration change is not committed yet
-            raise NotLeader(self._node.digest.hex()) from None
+            raise self._retry_here() from None
+
+    def _retry_here(self) -> NotLeader:
+        """Build the error that makes a proposer try again with this node, by naming it as the leader."""
+        return NotLeader(self._node.digest.hex())
 
     def _start_log_time(self, now: float) -> None:
         """Count log time from `now` if this node has just been elected. The time without a leader does not count."""
@@ -917,13 +937,13 @@ class Consensus:
             self._last_entry_at = now
             self._last_command_at = now  # the previous leader may have appended a command just now
 
-    def _is_tick_due(self, now: float) -> bool:
+    def _is_idle_pause_over(self, now: float) -> bool:
         pause_s = now - self._last_entry_at
         if pause_s >= TICK_INTERVAL_S_MAX:
             return True
         return pause_s >= max(TICK_S, (now - self._last_command_at) / IDLE_DIVISOR)
 
-    def _advance_log_time(self, now: float) -> None:
+    def _append_idle_minutes(self, now: float) -> None:
         """Keep the log's clock running in an idle cluster, by appending one Tick entry for each elapsed minute."""
         while now - self._last_entry_at >= TICK_S:
             self._raft.propose(encode_batch(int(TICK_S * 1000), [encode_command(Tick(b"\0" * 16))]), now)

@@ -19,7 +19,7 @@ an entry that is no longer a regular file, which listings report with size 0. `e
 takes it out of use in one of three ways. In each case, the chunk counts as missing.
 
 - A file with wrong bytes is moved to `quarantine/`.
-- A file that cannot be read is *set aside*: it stays in place until it has been read after all, replaced or deleted.
+- A file that cannot be read is *set aside* (`unreadable`): it stays until it is read after all, replaced or deleted.
 - A file that cannot be moved, or that belongs to another user, is *blocked*: it stays, and is ignored until a restart.
 """
 
@@ -35,7 +35,6 @@ import stat
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import NoReturn
 
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import open_file, read_range, restore_owner_access
@@ -132,7 +131,7 @@ class ChunkFiles:
                 try:
                     self._disk.unlink(f"{self._tmp}/{name}")
                 except OSError as error:
-                    self._skip_damaged(f"{self._tmp}/{name}", error, deleting=True)
+                    self._raise_unless_file_damage(f"{self._tmp}/{name}", error, deleting=True)
             self._device = os.stat(self._directory).st_dev
             self._disk_id = disk_id(Path(self._directory))
             self._is_in_pool = is_in_pool(Path(self._directory))
@@ -223,15 +222,17 @@ class ChunkFiles:
     def _rename_into_place(self, address: Address, temporary: str, damaged: bool) -> None:
         """Durably rename a temporary file to the chunk's path. On error, the file is deleted.
 
-        If `damaged` is set, the existing file is examined first, and stays if it is intact after all.
+        `damaged` means that a file has this path already, and that its first read has failed.
         """
         path = self._path(address)
         partition = os.path.dirname(path)
         with contextlib.ExitStack() as stack:  # keeps the partition's summary marked as changing until the end
             try:
-                if damaged and address not in self.unreadable and not self._take_out_if_damaged(address):
-                    self._disk.unlink(temporary)
-                    return
+                if damaged and address not in self.unreadable:  # a file that is set aside is simply replaced
+                    was_taken_out = self._take_out_if_damaged(address)
+                    if not was_taken_out:  # it is intact after all
+                        self._disk.unlink(temporary)
+                        return
                 stack.enter_context(self._summaries.changing(address.partition))
                 self._ensure_partition(partition)
                 self._rename_not_durable.add(address)
@@ -312,8 +313,8 @@ class ChunkFiles:
         if self._durable:
             self._disk.fsync_directory(directory)
 
-    def _skip_damaged(self, path: str, error: OSError, *, deleting: bool = False) -> None:
-        """Let the caller continue if `error` concerns only the file at `path`. Otherwise raise an error."""
+    def _raise_unless_file_damage(self, path: str, error: OSError, *, deleting: bool = False) -> None:
+        """Raise an error if the whole disk may be at fault. If only the file at `path` is, log that and return."""
         if isinstance(error, PermissionError):
             self.check_mounted()
         self._disk.skip_damaged_file(path, error, temporary=self._tmp, deleting=deleting)
@@ -324,9 +325,9 @@ class ChunkFiles:
             size_bytes = os.fstat(file).st_size
             if size_bytes > SEALED_BYTES_MAX:  # before reading it into memory
                 raise ChunkCorrupt(str(address), _HERE)
-            # A read without `verify` is a download, which may bypass the page cache. `_first_reads` returns None if
-            # the read should use the cache.
-            data = None if verify else self._first_reads.read(file, size_bytes, address)
+            data = None
+            if not verify:  # a download, which may bypass the page cache; None means that it should use the cache
+                data = self._first_reads.read(file, size_bytes, address)
             if data is None:
                 data = self._read(file, address, size_bytes)
         if verify:
@@ -347,7 +348,7 @@ class ChunkFiles:
                 except OSError as error:
                     if is_unreadable_file(error) and self.size_of(address) is not None:  # it can be quarantined
                         raise ChunkCorrupt(str(address), f"{_HERE} ({error.strerror})") from error
-                    self._skip_damaged(path, error)
+                    self._raise_unless_file_damage(path, error)
             if file is None:
                 self.check_mounted()
                 raise ChunkNotFound(str(address), "this node has no copy")
@@ -377,9 +378,10 @@ class ChunkFiles:
         return present
 
     def size_of(self, address: Address) -> int | None:
-        """Return the size of a chunk's file, or 0 if the entry is not a readable regular file.
+        """Return the size of a chunk's file, or None if the chunk counts as missing. May raise OSError.
 
-        Returns None if the file does not exist or its inode is damaged. Other errors are raised.
+        A chunk counts as missing if its file does not exist, is blocked or set aside, or has a damaged inode. The size
+        is 0 if something other than a readable regular file has its name; a read then reports the damage.
         """
         size = self._file_size(address)
         return None if size is None else size.size_bytes
@@ -394,11 +396,11 @@ class ChunkFiles:
         except FileNotFoundError:
             return None
         except OSError as error:
-            self._skip_damaged(path, error)
+            self._raise_unless_file_damage(path, error)
             return None
 
-    def is_blocked(self, address: Address) -> bool:
-        """Return whether a damaged file or directory occupies the chunk's path, so that no new file can go there."""
+    def is_path_unusable(self, address: Address) -> bool:
+        """Return whether a blocked file, or a damaged inode or directory, keeps a new file from the chunk's path."""
         path = self._path(address)
         try:
             os.lstat(path)
@@ -456,7 +458,7 @@ class ChunkFiles:
                 try:
                     self._disk.unlink(path)
                 except OSError as error:
-                    self._skip_damaged(path, error, deleting=True)
+                    self._raise_unless_file_damage(path, error, deleting=True)
                     return False
                 self._summaries.remove(address, size)
                 self._fsync_directory(os.path.dirname(path))
@@ -490,7 +492,7 @@ class ChunkFiles:
                 return False
         except PermissionError as error:  # another user's file may be intact, and its owner can grant access
             with self._summaries.changing(address.partition):
-                self._block(address, size, error)
+                raise self._block(address, size, error) from error
         except OSError as error:
             self.check_online(error)
             with self._summaries.changing(address.partition):
@@ -506,13 +508,14 @@ class ChunkFiles:
             raise error
         self._disk.check_online(error, temporary=self._tmp)
 
-    def _block(self, address: Address, size: FileSize, error: PermissionError) -> NoReturn:
-        self._skip_damaged(self._path(address), error)
+    def _block(self, address: Address, size: FileSize, error: PermissionError) -> _UnreplaceableFile:
+        """Ignore the chunk's file until a restart, and return the error for the caller to raise."""
+        self._raise_unless_file_damage(self._path(address), error)
         self._blocked.add(address)
         self._summaries.remove(address, size)
-        raise _UnreplaceableFile(*error.args) from error
+        return _UnreplaceableFile(*error.args)
 
-    def take_back(self, address: Address) -> None:
+    def return_to_use(self, address: Address) -> None:
         """Return a file that was set aside to use. Raises OSError if it still cannot be read."""
         path = self._path(address)
         with self._lock_address(address):
@@ -536,7 +539,7 @@ class ChunkFiles:
             try:
                 self._disk.rename(path, self._quarantine_path(address))
             except PermissionError as error:
-                self._block(address, size, error)
+                raise self._block(address, size, error) from error
             self._summaries.remove(address, size)
             self._fsync_directory(self._quarantine)
             self._fsync_directory(os.path.dirname(path))
@@ -597,7 +600,7 @@ class ChunkFiles:
         except OSError as error:
             if isinstance(error, PermissionError) and restore_owner_access(directory):
                 return self._names_in(partition)
-            self._skip_damaged(directory, error)
+            self._raise_unless_file_damage(directory, error)
             return []
         return sorted(name for name in names if _CHUNK.fullmatch(name) and name.startswith(partition))
 
@@ -614,7 +617,10 @@ class ChunkFiles:
         return [(each, size) for each in self.addresses_in(partition) if (size := self._file_size(each)) is not None]
 
     def summarize(self, partitions: range, *, reread: bool = False) -> Summaries:
-        """Return the checksums of the first of `partitions`, up to the result's `end`. `reread` lists them anew."""
+        """Return the checksums of a leading part of `partitions`; the caller continues at the result's `end`.
+
+        With `reread`, the directories are listed again even if their checksums are known.
+        """
         with translate_os_errors(self._directory):
             self.check_mounted()
             existing = partitions if len(partitions) == 1 else [int(name, 16) for name in self._list_partitions()]
@@ -625,7 +631,7 @@ class ChunkFiles:
         first = 0
         while first < PARTITION_COUNT:
             first = self.summarize(range(first, PARTITION_COUNT), reread=True).end
-        self._summaries.vanished = 0
+        self._summaries.vanished = 0  # `usage` reports how many files were found missing since the last recount
 
     def usage(self) -> Usage:
         """Return the used and the free space, including packs. Both the capacity and the disk limit the free space."""

@@ -1,7 +1,8 @@
 """The chunk store on a local disk: small chunks share packs (`Packs`), larger ones get a file each (`ChunkFiles`).
 
 `BlockingChunkStore` combines the two, and `FileChunkStore` runs it in threads behind the interface `ChunkStore`, whose
-docstrings describe the methods. A put returns only after its chunk is fsynced, unless durability is relaxed.
+docstrings describe the methods. `finish_in` makes such a call, and awaits its end even if the task is cancelled. A put
+returns only after its chunk is fsynced, unless durability is relaxed.
 
 Small chunks that are stored concurrently are written and fsynced as one batch: while one batch is being written, the
 next one accumulates. Older releases stored small chunks as files too; those files stay where they are.
@@ -56,7 +57,7 @@ RETRY_S = 10.0  # after a failed compaction step
 
 
 def own_threads(name: str) -> Executor | None:
-    """Return a new pool of threads. Tests in virtual time return None instead, which selects the event loop's pool."""
+    """Return a new pool of threads. Tests replace this with a function that returns None, the event loop's pool."""
     return ThreadPoolExecutor(thread_name_prefix=name)
 
 
@@ -76,8 +77,8 @@ class FileChunkStore(ChunkStore):
     Create it with `open`. Only one process may use the directory; `DataDir` holds the lock.
     """
 
-    def __init__(self, chunks: BlockingChunkStore, packed_bytes: int) -> None:
-        self._chunks = chunks
+    def __init__(self, blocking: BlockingChunkStore, packed_bytes: int) -> None:
+        self._blocking = blocking
         self._packed_bytes = packed_bytes
         # Writes that hang in the kernel must leave threads for reads, and both must leave threads for the log.
         self._readers = own_threads("read chunks")
@@ -107,9 +108,11 @@ class FileChunkStore(ChunkStore):
         `capacity_bytes` defaults to the size of the file system. Chunks of up to `packed_bytes` are stored in packs; -1
         disables packs. Raises StoreError if the directory is missing or unusable.
         """
-        chunks = BlockingChunkStore(data_dir, capacity_bytes=capacity_bytes, durability=durability, disk=disk or Disk())
-        store = cls(chunks, packed_bytes)
-        await finish_in(store._writers, chunks.open)
+        blocking = BlockingChunkStore(
+            data_dir, capacity_bytes=capacity_bytes, durability=durability, disk=disk or Disk()
+        )
+        store = cls(blocking, packed_bytes)
+        await finish_in(store._writers, blocking.open)
         store.compact_soon()
         return store
 
@@ -125,7 +128,7 @@ class FileChunkStore(ChunkStore):
 
     async def _put_file(self, address: Address, data: Buffer, verify: bool = True) -> bool:
         with self._compacting_when_full():
-            return await finish_in(self._writers, self._chunks.put_file, address, data, verify)
+            return await finish_in(self._writers, self._blocking.put_file, address, data, verify)
 
     @contextlib.contextmanager
     def _compacting_when_full(self) -> Iterator[None]:
@@ -137,7 +140,7 @@ class FileChunkStore(ChunkStore):
             raise
 
     async def _put_batched(self, chunks: Sequence[tuple[Address, Buffer]], verify: bool) -> list[bool]:
-        self._chunks.check_open()
+        self._blocking.check_open()
         future: asyncio.Future[list[bool]] = asyncio.get_running_loop().create_future()
         size_bytes = sum(len(data) for _, data in chunks)
         self._put_queue.append(_PutRequest(chunks, size_bytes, verify, future))
@@ -152,7 +155,7 @@ class FileChunkStore(ChunkStore):
         try:
             while self._put_queue:
                 batch = self._take_batch()
-                results = await finish_in(self._writers, self._chunks.put_packed, batch)
+                results = await finish_in(self._writers, self._blocking.put_packed, batch)
                 for request, result in zip(batch, results, strict=True):
                     if isinstance(result, BaseException):
                         request.future.set_exception(result)
@@ -180,33 +183,33 @@ class FileChunkStore(ChunkStore):
         return batch
 
     async def settle(self, addresses: Sequence[Address]) -> None:
-        await finish_in(self._writers, self._chunks.files.settle, addresses)
+        await finish_in(self._writers, self._blocking.files.settle, addresses)
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
-        return await finish_in(self._readers, self._chunks.get, address, verify)
+        return await finish_in(self._readers, self._blocking.get, address, verify)
 
     async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
-        return await finish_in(self._readers, self._chunks.get_many, addresses, size_max)
+        return await finish_in(self._readers, self._blocking.get_many, addresses, size_max)
 
     async def has(self, address: Address) -> bool:
         return (await self.which([address]))[0]
 
     async def which(self, addresses: Sequence[Address]) -> list[bool]:
-        return await finish_in(self._readers, self._chunks.which, addresses)
+        return await finish_in(self._readers, self._blocking.which, addresses)
 
     async def which_packed(self, addresses: Sequence[Address]) -> list[bool]:
-        return [self._chunks.packs.size_of(address) is not None for address in addresses]
+        return [self._blocking.packs.size_of(address) is not None for address in addresses]
 
     async def list_packed(self, after: bytes, limit: int) -> list[tuple[bytes, Address, int]]:
-        return await finish_in(self._readers, self._chunks.packs.in_order, after, limit)
+        return await finish_in(self._readers, self._blocking.packs.in_order, after, limit)
 
     async def delete(self, address: Address) -> bool:
         with self._compacting_afterwards():
-            return await finish_in(self._writers, self._chunks.delete, address)
+            return await finish_in(self._writers, self._blocking.delete, address)
 
     async def delete_many(self, addresses: Sequence[Address]) -> list[bool]:
         with self._compacting_afterwards():
-            were_packed = await finish_in(self._writers, self._chunks.delete_packed, addresses)
+            were_packed = await finish_in(self._writers, self._blocking.delete_packed, addresses)
             unpacked = [address for address, was_packed in zip(addresses, were_packed, strict=True) if not was_packed]
             file_results = iter(await super().delete_many(unpacked))
         return [was_packed or next(file_results) for was_packed in were_packed]
@@ -218,7 +221,7 @@ class FileChunkStore(ChunkStore):
         try:
             yield
         finally:
-            self._running_deletions = self._running_deletions - 1
+            self._running_deletions -= 1
             self._deleted_at = asyncio.get_running_loop().time()
         self.compact_soon()
 
@@ -226,54 +229,55 @@ class FileChunkStore(ChunkStore):
         return self._running_deletions > 0 or asyncio.get_running_loop().time() - self._deleted_at < _QUIET_S
 
     async def quarantine(self, address: Address) -> bool:
-        return await finish_in(self._writers, self._chunks.quarantine, address)
+        return await finish_in(self._writers, self._blocking.quarantine, address)
 
     async def list_bucket(self, bucket: int, after: Address | None, limit: int) -> list[tuple[Address, int]]:
-        return await finish_in(self._readers, self._chunks.page, after, limit, bucket)
+        return await finish_in(self._readers, self._blocking.page, after, limit, partition=bucket)  # unrelated to S3
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         if limit < 1:
             raise ValueError(f"cannot list chunks: the argument 'limit' must be at least one chunk, not {limit}")
-        return await finish_in(self._readers, self._chunks.page, after, limit)
+        return await finish_in(self._readers, self._blocking.page, after, limit)
 
     async def summarize(self, partitions: range, *, reread: bool = False) -> Summaries:
-        return await finish_in(self._readers, self._chunks.summarize, partitions, reread)
+        return await finish_in(self._readers, self._blocking.summarize, partitions, reread)
 
     def set_capacity(self, capacity_bytes: int) -> None:
-        self._chunks.files.set_capacity(capacity_bytes)
+        self._blocking.files.set_capacity(capacity_bytes)
 
     async def usage(self) -> Usage:
-        usage = await finish_in(self._meters, self._chunks.files.usage)
+        usage = await finish_in(self._meters, self._blocking.files.usage)
         # Other nodes send no chunks to a node that reports little space, so no failed write would start compaction.
-        if self._chunks.is_low_on_space(usage):
+        if self._blocking.is_low_on_space(usage):
             self.compact_soon()
-        packs = self._chunks.packs
+        packs = self._blocking.packs
         return replace(
             usage,
             dead_bytes=packs.wasted_bytes,
             header_bytes=packs.totals.chunks * RECORD_BYTES,
-            checks_due=int(self._chunks.is_check_due(asyncio.get_running_loop().time())),
+            # A 1 asks the node to call `take_loss`. It is a number because a node adds up those of its disks.
+            checks_due=int(self._blocking.is_check_due(asyncio.get_running_loop().time())),
         )
 
     async def recount(self) -> None:
-        await finish_in(self._readers, self._chunks.recount)
+        await finish_in(self._readers, self._blocking.recount)
 
     async def lacking(self, addresses: Sequence[Address]) -> Sequence[Address]:
-        return await finish_in(self._readers, self._chunks.lacking, addresses)
+        return await finish_in(self._readers, self._blocking.lacking, addresses)
 
     async def take_loss(self) -> bool:
-        return await finish_in(self._readers, self._chunks.take_loss, asyncio.get_running_loop().time())
+        return await finish_in(self._readers, self._blocking.take_loss, asyncio.get_running_loop().time())
 
     async def remaining(self) -> Sequence[Address]:
         """Return all chunks on this disk, even unreadable ones. Raises StoreError if they cannot all be listed."""
-        return await finish_in(self._readers, self._chunks.remaining)
+        return await finish_in(self._readers, self._blocking.remaining)
 
     async def probe(self, data: bytes) -> None:
-        await finish_in(self._writers, self._chunks.files.write_probe, data)
-        check_content(Address.of(data), await finish_in(self._readers, self._chunks.files.take_probe), _HERE)
+        await finish_in(self._writers, self._blocking.files.write_probe, data)
+        check_content(Address.of(data), await finish_in(self._readers, self._blocking.files.take_probe), _HERE)
 
     async def reclaim(self) -> None:
-        self._chunks.packs.request_compaction()
+        self._blocking.packs.request_compaction()
         self._hurry_until = asyncio.get_running_loop().time() + _HURRY_S
         self.compact_soon()
         if self._compactor is not None:
@@ -281,15 +285,15 @@ class FileChunkStore(ChunkStore):
 
     def has_partition(self, partition: int) -> bool:
         """Return whether this store may have chunks of `partition`. This does no I/O."""
-        return self._chunks.files.has_partition(partition) or self._chunks.packs.has_partition(partition)
+        return self._blocking.files.has_partition(partition) or self._blocking.packs.has_partition(partition)
 
     async def drop_empty_partitions(self, partitions: Sequence[int]) -> None:
         """Delete the empty directories of these partitions. The caller must keep writes out of the partitions."""
-        await finish_in(self._writers, self._chunks.drop_empty_partitions, partitions)
+        await finish_in(self._writers, self._blocking.drop_empty_partitions, partitions)
 
     async def flush(self) -> None:
         """Make all chunks durable, even if durability is relaxed."""
-        await finish_in(self._writers, self._chunks.files.flush)
+        await finish_in(self._writers, self._blocking.files.flush)
 
     async def compact(self) -> None:
         """Compact the packs that are due now, without pauses. Raises StoreError if a step fails."""
@@ -298,14 +302,14 @@ class FileChunkStore(ChunkStore):
 
     async def compact_step(self) -> bool:
         """Run one compaction step. Return False if there is nothing to compact."""
-        return await finish_in(self._writers, self._chunks.compact)
+        return await finish_in(self._writers, self._blocking.compact)
 
     async def close(self) -> None:
         if self._compactor is not None:
             self._compactor.cancel()
             await asyncio.wait([self._compactor])
         try:
-            await finish_in(self._meters, self._chunks.close)
+            await finish_in(self._meters, self._blocking.close)
         finally:
             for threads in filter(None, (self._readers, self._writers, self._meters)):
                 threads.shutdown(wait=False)
@@ -319,9 +323,9 @@ class FileChunkStore(ChunkStore):
     async def _compact(self) -> None:
         """Compact packs until there is nothing left to do, pausing between steps and retrying after errors."""
         loop = asyncio.get_running_loop()
-        waits_left = _QUIET_WAITS
+        waits_left = _QUIET_WAITS  # for all steps together, so that endless deletions delay compaction only once
         while True:
-            with self.compaction_task.attempt(StoreError):
+            with self.compaction_task.attempt(StoreError):  # catches that error, and keeps it in `error`
                 # A step would slow down a series of deletions, and move the chunks that are deleted next.
                 while waits_left and self._is_deleting():
                     waits_left -= 1
@@ -385,16 +389,20 @@ class BlockingChunkStore:
 
     def put_file(self, address: Address, data: Buffer, verify: bool) -> bool:
         """Store a chunk as its own file, or in a pack if a damaged file occupies its path. Return whether it is new."""
-        # A large chunk is in a pack if its path was blocked, or if the size limit for packs used to be higher.
+        # A large chunk is in a pack if its path was unusable, or if the size limit for packs used to be higher.
         if self.packs.size_of(address) is not None:
             with self._lock_addresses(address):
-                if self._has_intact_copy(address):
+                if self._verify_existing(address):
                     return False
         try:
             return self.files.put(address, data, verify)
         except StoreError:
-            if not self.files.is_blocked(address):
+            if not self.files.is_path_unusable(address):
                 raise
+        return self._put_in_pack_instead(address, data)
+
+    def _put_in_pack_instead(self, address: Address, data: Buffer) -> bool:
+        """Store a large chunk in a pack because its path is unusable. Return whether it is new."""
         with self._lock_addresses(address):
             if self.packs.size_of(address) is not None:
                 return False
@@ -436,7 +444,7 @@ class BlockingChunkStore:
         new_chunks: dict[Address, Buffer] = {}
         results = []
         for address, data in request.chunks:
-            is_new = address not in batch and address not in new_chunks and not self._has_intact_copy(address)
+            is_new = address not in batch and address not in new_chunks and not self._verify_existing(address)
             results.append(is_new)
             if is_new:
                 new_chunks[address] = data
@@ -446,8 +454,8 @@ class BlockingChunkStore:
         batch.update(new_chunks)
         return results
 
-    def _has_intact_copy(self, address: Address) -> bool:
-        """Return whether there is an intact copy of the chunk. A damaged copy is quarantined."""
+    def _verify_existing(self, address: Address) -> bool:
+        """Return whether an intact copy of the chunk is in use. A damaged copy is quarantined or set aside."""
         if self.packs.size_of(address) is None and self.files.size_of(address) is None:
             return False
         return self._examine(address) is True
@@ -505,13 +513,14 @@ class BlockingChunkStore:
     def _retry(self, address: Address) -> bool:
         """Try to read a copy that was set aside, or delete it if it was replaced. Return False if it stays aside."""
         with self._lock_addresses(address), contextlib.suppress(OSError, StoreError):
-            if self._has_intact_copy(address):
+            has_replacement = self._verify_existing(address)  # this does not see the copy that is set aside
+            if has_replacement:
                 self._delete_set_aside([address])
             else:
                 owner = self.packs if address in self.packs.unreadable else self.files
-                owner.take_back(address)
+                owner.return_to_use(address)
                 self._has_unreported_change = True
-                self._examine(address)
+                self._examine(address)  # it is readable now, but its bytes may be wrong
         return not self._is_set_aside(address)
 
     def is_check_due(self, now_s: float) -> bool:
@@ -520,11 +529,14 @@ class BlockingChunkStore:
             return True
         return self._retries.is_due(now_s) and self.has_unreadable
 
-    def take_loss(self, now_s: float) -> bool:
-        """Retry unreadable copies if that is due. Return whether chunks were lost or returned since the last call."""
+    def _retry_unreadable_if_due(self, now_s: float) -> None:
         if self._retries.is_due(now_s) and self.has_unreadable:
             self.packs.load_incomplete()
             self._retries.run_round(now_s, {*self.packs.unreadable, *self.files.unreadable}, self._retry)
+
+    def take_loss(self, now_s: float) -> bool:
+        """Return whether chunks were lost, or have become readable again, since the last call."""
+        self._retry_unreadable_if_due(now_s)
         lost_packs = self.packs.lost_packs
         has_changed = self.files.take_loss() or self._has_unreported_change or lost_packs != self._reported_lost_packs
         if not has_changed:
@@ -647,13 +659,15 @@ class BlockingChunkStore:
     # -- all chunks
 
     def summarize(self, partitions: range, reread: bool) -> Summaries:
-        files = self.files.summarize(partitions, reread=reread)
-        summaries = files.plus(self.packs.summarize(range(partitions.start, files.end)))
+        """Return the checksums of a leading part of `partitions`, over both files and packs."""
+        of_files = self.files.summarize(partitions, reread=reread)
+        summaries = of_files.plus(self.packs.summarize(range(partitions.start, of_files.end)))
         if not reread:
             return summaries
-        # An older release may have stored a packed chunk as a file, too. Its partition's checksum is then wrong.
+        # An older release may have stored a packed chunk as a file, too. Its partition's checksum then counts it twice,
+        # and is marked as `unknown`, so that the caller lists that partition instead.
         with translate_os_errors(self._data_dir):
-            in_files = (address for partition in files.sums for address in self.files.addresses_in(partition))
+            in_files = (address for partition in of_files.sums for address in self.files.addresses_in(partition))
             with_duplicates = {address.partition for address in in_files if self.packs.size_of(address) is not None}
         return summaries._replace(unknown=summaries.unknown | with_duplicates)
 

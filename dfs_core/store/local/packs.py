@@ -11,9 +11,9 @@ deleted chunks are first released in place.
 
 Reads are not verified here. When a pack is opened, only records that a crash may have left incomplete are verified.
 
-A chunk that cannot be read is *set aside*: it leaves the index, but its pack is not compacted until the chunk has been
-read after all, replaced or deleted. Nor is a pack compacted while it is *incomplete*, which means that a read error has
-hidden a part of its list of chunks.
+A chunk that cannot be read is *set aside*: it moves from the index to `unreadable`, and its pack is not compacted until
+the chunk has been read after all, replaced or deleted. Nor is a pack compacted while it is *incomplete*, which means
+that a read error has hidden a part of its list of chunks.
 
 In a pack, each chunk is a *record*: a header of RECORD_BYTES, followed by the chunk's bytes. An index has one *entry*
 for each chunk: its digest (the bytes of its address), its offset and its size.
@@ -66,8 +66,8 @@ from dfs_core.store.local.pack_index import ChunkLocation, PackIndex
 from dfs_core.store.local.pack_index_cache import PackIndexCache
 
 PACK_BYTES = 64 * MIB  # a new pack begins at this size
-MOVED_BYTES = 2 * MIB  # per compaction step
-# Each step costs two fsyncs. With plenty of space, it continues up to this size or this number of chunks.
+MOVED_BYTES = 2 * MIB  # a compaction step ends once it has moved this much
+# Each step costs two fsyncs. With plenty of space, a *long step* therefore goes on until it reaches one of these.
 LONG_STEP_BYTES = 16 * MIB
 LONG_STEP_CHUNKS = 512
 _GARBAGE = 0.25  # a pack is compacted if a larger share of its bytes is deleted
@@ -96,7 +96,9 @@ class _Pack:
     live_bytes: int = 0  # the size of the records whose chunks are not deleted
     must_compact: bool = False  # however few of its bytes are deleted
     has_holes: bool = False  # the blocks of all its deleted chunks have been released in place
-    damaged: bool = False  # a chunk could not be moved; the pack stays until that chunk has been examined
+    # Compaction has failed to read a chunk or to shrink the file. It skips the pack until one of its chunks is deleted
+    # or returned to use.
+    is_stuck: bool = False
     incomplete: bool = False  # it may have chunks that are not known, because of a read error
 
 
@@ -130,7 +132,8 @@ class Packs:
         self._disk = disk
         self._durable = durable
         self.pack_bytes = PACK_BYTES
-        self._write_lock = threading.Lock()  # held while files change; guards the next eight attributes
+
+        self._write_lock = threading.Lock()  # held while files change; guards this group of attributes
         self._index_cache = PackIndexCache(self._directory, PACK_BYTES)
         self._deletions = PackDeletions(self._directory, self._tmp, disk, durable=durable)
         self._current: _Pack | None = None
@@ -139,7 +142,8 @@ class Packs:
         self._entries = bytearray()  # the index entries of the current pack
         self._compaction: _Compaction | None = None
         self._step_bytes = MOVED_BYTES  # smaller while the disk is full
-        self._index_lock = threading.Lock()  # held only briefly; guards all attributes below
+
+        self._index_lock = threading.Lock()  # held only briefly; guards this group of attributes
         self._index = PackIndex()
         self._packs: dict[int, _Pack] = {}
         self.unreadable: dict[Address, ChunkLocation] = {}  # the chunks that are set aside
@@ -205,41 +209,41 @@ class Packs:
     def _remove_duplicates(self) -> None:
         """Keep one copy of each chunk that is in several packs.
 
-        Such a chunk was being moved during a crash, or was stored again while its pack was unreadable.
+        Such a chunk was being moved during a crash, or was stored again while its pack was unreadable. Each round
+        removes the copy that comes first in the index, so an intact copy is moved to the back, where it survives.
         """
         while duplicates := list(self._index.duplicates()):
             removable = []
             for digest in duplicates:
-                if self._prefer_intact(digest):
-                    removable.append(digest)
+                first_copy = self._index.find(digest)
+                assert first_copy is not None
+                try:
+                    data = self._read_at(first_copy)
+                except OSError:  # it may be the only intact copy, so it is not deleted
+                    self.set_aside(Address(digest))
+                    continue
+                if blake3(data).digest() == digest:
+                    self._move_to_back(digest, first_copy)
+                removable.append(digest)
             if self._read_only:
                 for digest in removable:
                     self._index.remove(digest)
             else:
                 self._drop(removable)
 
+    def _move_to_back(self, digest: bytes, first_copy: ChunkLocation) -> None:
+        """Put a chunk's first copy behind its other copies in the index."""
+        self._index.remove(digest)
+        self._index.add_all(ENTRY.pack(digest, first_copy.at, first_copy.size), first_copy.pack)
+
+    def _save_deletions(self) -> None:
+        """Make sure that `packs/deleted` exists and has all deletions so far, even those whose write has failed."""
+        self._deletions.prepare(0)  # writes a new file in these cases, although no free slot is asked for
+
     def _preallocate_deletions(self) -> None:
         """Create `packs/deleted` while there is space, because the first deletion may happen on a full disk."""
         with contextlib.suppress(OSError):  # the next deletion tries again
-            self._deletions.prepare(0)
-
-    def _prefer_intact(self, digest: bytes) -> bool:
-        """Choose which copy survives of a chunk that is in several packs, preferring an intact one.
-
-        The caller deletes the first copy in the index, so an intact first copy is moved behind the others. If the
-        first copy cannot be read, it is set aside, and the result is False: the caller must then delete no copy.
-        """
-        location = self._index.find(digest)
-        assert location is not None
-        try:
-            data = self._read_at(location)
-        except OSError:
-            self.set_aside(Address(digest))
-            return False
-        if blake3(data).digest() == digest:
-            self._index.remove(digest)
-            self._index.add_all(ENTRY.pack(digest, location.at, location.size), location.pack)  # after the other copies
-        return True
+            self._save_deletions()
 
     def _open_pack(self, pack: _Pack, pack_count: int) -> None:
         pack.size = size_of_file(pack.path)
@@ -257,8 +261,8 @@ class Packs:
         errors: list[OSError] = []
         indexed_bytes, entries = self._read_index(pack, pack_count)
         if indexed_bytes < pack.size:
-            self._correct_size(pack, indexed_bytes)  # may reduce `pack.size`
-        if indexed_bytes < pack.size:
+            self._correct_size(pack, indexed_bytes)
+        if indexed_bytes < pack.size:  # even after the correction, which may have reduced `pack.size`
             if not self._read_only:
                 self._fsync(pack)  # the process may have died before its fsync
             entries += self._scan_pack(pack, indexed_bytes, errors.append)
@@ -300,7 +304,8 @@ class Packs:
     def _read_index(self, pack: _Pack, pack_count: int = 0) -> tuple[int, bytes]:
         """Read a pack's index file. Return the pack size that it covers and its entries, or (0, b"") if unusable.
 
-        `open` passes the number of packs. If there are many, their index files are also kept in one cache file.
+        To speed up the next start, the file is copied into `_index_cache` if `pack_count`, the number of all packs, is
+        high. Only `open` passes that number, so that later reads do not copy the file again.
         """
         cached = decode_index(self._index_cache.take(pack.id, pack_count))
         if cached is not None:
@@ -554,7 +559,7 @@ class Packs:
     # -- chunks that cannot be read
 
     def set_aside(self, address: Address) -> None:
-        """Count a chunk as missing, without deleting it. `take_back` or the next start finds it again."""
+        """Count a chunk as missing, without deleting it. `return_to_use` or the next start finds it again."""
         with self._write_lock:
             with self._index_lock:
                 location = self._index.remove(address.digest)
@@ -574,7 +579,7 @@ class Packs:
             # Only one copy of a chunk can be set aside. `load_incomplete` finds this second copy again later.
             self._packs[location.pack].incomplete = True
 
-    def take_back(self, address: Address) -> None:
+    def return_to_use(self, address: Address) -> None:
         """Return a chunk that was set aside to the index, which must have no other copy of it.
 
         Raises OSError if it still cannot be read.
@@ -583,7 +588,7 @@ class Packs:
             if location := self.unreadable.get(address):
                 self._read_at(location)  # only to see whether reading fails; the caller deals with wrong bytes
                 pack = self._packs[location.pack]
-                pack.damaged = False
+                pack.is_stuck = False
                 with self._index_lock:
                     self._add_entries(pack, ENTRY.pack(address.digest, location.at, location.size))
                     del self.unreadable[address]
@@ -596,7 +601,7 @@ class Packs:
                 self._deletions.prepare(1)
                 with self._index_lock:
                     del self.unreadable[address]
-                pack.damaged = False
+                pack.is_stuck = False
                 self._deletions.add([(pack.id, location.at)])
 
     def incomplete_packs(self) -> list[str]:
@@ -612,7 +617,7 @@ class Packs:
             return [*self.unreadable, *(address for address, _ in self.page(None, sys.maxsize, PARTITION_COUNT))]
 
     def load_incomplete(self) -> None:
-        """Read the incomplete packs again. Newly found chunks are set aside, so that `take_back` can add them."""
+        """Read the incomplete packs again. Newly found chunks are set aside, so that `return_to_use` can add them."""
         with self._write_lock:
             for pack in [pack for pack in self._packs.values() if pack.incomplete]:
                 try:
@@ -648,10 +653,10 @@ class Packs:
         return were_packed
 
     def _drop(self, digests: Collection[bytes]) -> None:
-        """Delete one copy of each of these chunks: remove it from the index and record it in `packs/deleted`."""
+        """Delete the first copy of each of these chunks: remove it from the index and record it in `packs/deleted`."""
         if not digests:
             return
-        self._deletions.prepare(len(digests))
+        self._deletions.prepare(len(digests))  # makes room in that file first, since this can fail
         locations: list[tuple[bytes, int]] = []
         with self._index_lock:
             for digest in digests:
@@ -660,7 +665,7 @@ class Packs:
                     continue
                 pack = self._packs[location.pack]
                 self._add_to_count(pack, -1, -location.size)
-                pack.damaged = False  # this may have been the damaged chunk
+                pack.is_stuck = False  # this may have been the damaged chunk
                 pack.has_holes = False
                 locations.append((pack.id, location.at))
         self._deletions.add(locations)
@@ -765,7 +770,7 @@ class Packs:
         if were_intact:
             self._shrink(pack, records)
         else:
-            self._compaction = None
+            self._compaction = None  # the pack is stuck
 
     def _stop_compacting(self, pack: _Pack) -> None:
         if self._compaction is not None and self._compaction.pack is pack:
@@ -780,7 +785,7 @@ class Packs:
             self._remove(pack)
         except OSError as error:
             skip_damaged_file(pack.path, error, deleting=True)
-            pack.damaged = True  # the other packs can still be compacted
+            pack.is_stuck = True  # the other packs can still be compacted
         self._stop_compacting(pack)
 
     def _adapt_to_full_disk(self) -> bool:
@@ -789,7 +794,7 @@ class Packs:
         if wasteful:
             self._release_in_place(max(wasteful, key=lambda pack: pack.size - pack.live_bytes))
             return True
-        self._step_bytes //= 8
+        self._step_bytes //= 8  # a step moves at least one chunk; 0 means that even this has failed
         if self._step_bytes:
             return True
         self._compaction = None  # by the next attempt, another pack may be easier to compact
@@ -809,8 +814,7 @@ class Packs:
             gaps.append((previous_end, record.offset - RECORD_BYTES))
             previous_end = record.offset + record.size
         with contextlib.suppress(OSError):  # not every file system supports holes
-            # This saves any deletion whose write has failed. Its chunk would otherwise return as zeros after a restart.
-            self._deletions.prepare(0)
+            self._save_deletions()  # a chunk whose deletion is not saved would return as zeros after a restart
             self._disk.punch_holes(pack.path, gaps)
 
     def _compactable_packs(self) -> list[_Pack]:
@@ -819,7 +823,7 @@ class Packs:
             with_unreadable = {location.pack for location in self.unreadable.values()}
             complete = [pack for pack in self._packs.values() if not pack.incomplete]
         readable = [pack for pack in complete if pack.number not in with_unreadable]
-        return [pack for pack in readable if pack.size and not pack.damaged]
+        return [pack for pack in readable if pack.size and not pack.is_stuck]
 
     def _next_to_compact(self, share: float) -> _Pack | None:
         """Choose the next pack to compact, or return None if there is none.
@@ -864,6 +868,7 @@ class Packs:
         moved_bytes = 0
         remaining = len(records)
         while remaining:
+            # After LONG_STEP_CHUNKS chunks, a long step ends as soon as an ordinary step would.
             bytes_max = LONG_STEP_BYTES if long_step and len(moved) < LONG_STEP_CHUNKS else self._step_bytes
             if moved_bytes >= bytes_max:
                 break
@@ -874,7 +879,7 @@ class Packs:
                     continue
             data = _read_intact(pack.path, size, offset, digest)
             if data is None:
-                pack.damaged = True
+                pack.is_stuck = True
                 with self._index_lock:
                     self._suspects.append(Address(digest))
                 return False
