@@ -100,7 +100,7 @@ class PurgedNames:
         self._keys = keys
         self._folders = {key[: slash.end()] for key in keys for slash in re.finditer("/", key)}
 
-    def ends(self, job: Job) -> bool:
+    def hides(self, job: Job) -> bool:
         """Return whether an ended job must be forgotten. The failure of a folder stays, as its other files need it."""
         names = {job.name, *re.sub(r" and [\d,]+ more$", "", job.name).split(", ", 1)}
         is_settled = job.state in ("done", "cancelled")

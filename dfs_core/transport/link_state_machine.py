@@ -1,8 +1,9 @@
 """The wire protocol of one link as a state machine without I/O: bytes in, events and bytes out.
 
-    GREETING ──HELLO──► OPEN ──our GOODBYE──► CLOSING ──EOF──► CLOSED
-        │                 └──their GOODBYE, or EOF───────────────▲
-        └──our GOODBYE──► CLOSING        theirs, or EOF──────────┘
+    GREETING          ──their HELLO────►  OPEN
+    GREETING or OPEN  ──our GOODBYE────►  CLOSING
+    GREETING or OPEN  ──their GOODBYE──►  CLOSED
+    any state         ──EOF────────────►  CLOSED
 
 A link carries frames (`encoding/frame.py`); capitals such as HELLO name their kinds and flags. The *dialler*, the side
 that connected, sends its HELLO first, and the listener replies with its own. Then both sides may send requests. Each
@@ -360,10 +361,11 @@ class Outbox:
 # These times are multiples of `Timing.ping_s`. Nodes send each other a report once per such interval. The times lie
 # between whole intervals, so that a link that carries reports needs no extra packets for pings.
 #
-# Pings that check whether a silent peer is alive:
+# Pings that check whether a silent peer is alive. With the default interval of 1 s, a peer that falls silent at 0 s is
+# pinged so that its PONG arrives between 1.875 s and 2.25 s. At 3 s (SUSPECT_AFTER_S), it would count as suspect.
 _SILENCE_MIN = 1.125  # the shortest silence before a ping, which applies if round trips are slow or unknown
-_SILENCE_USUAL = 1.875  # the silence before a ping, less a round trip, so that its PONG precedes any suspicion
-_TURN_DELAY = 0.4  # the side that sent the last ping waits this much longer, so that the sides take turns
+_SILENCE_USUAL = 1.875  # the silence after which the PONG should arrive; the ping goes a round trip earlier
+_TURN_DELAY = 0.4  # silence counts only from this long after an own ping, so that the other side pings next
 _WAKE_UP_GRID = 0.375  # pings are delayed to a multiple of this, so that the pings of many links share one wake-up
 # Pings that measure the round trip time (RTT), even if the peer is not silent:
 _RTT_FIRST_MAX = 2.125  # the longest time before the first measurement
@@ -471,11 +473,14 @@ class Deadlines:
         return ""
 
     def ping(self, now: float, *, early: bool = False) -> bytes | None:
-        """Return the payload of a PING if one is due now, or with `early` if one is due soon. Otherwise return None."""
+        """Return the payload of a PING if one is due, and otherwise None.
+
+        With `early`, a ping is due as soon as the last one is _RTT_INTERVAL_EARLY old.
+        """
         ping_s = self._timing.ping_s
         if ping_s is None or self._hello_due is not None:
             return None
-        due = self._pinged_at + _RTT_INTERVAL_EARLY * ping_s if early else self._next_ping(ping_s)
+        due = (self._pinged_at + _RTT_INTERVAL_EARLY * ping_s) if early else self._next_ping(ping_s)
         if now < due:
             return None
         self._pings_count += 1
@@ -496,6 +501,7 @@ class Deadlines:
         """
         frame_began = self.received_at
         if self._frame_due is not None:
+            # The deadline was set to `frame_s` after the frame's start. A suspension moves it, and so does not count.
             frame_began = self._frame_due - (self._timing.frame_s or 0.0)
         return max(self.trips.slow_s, self.received_at - frame_began)
 
@@ -506,15 +512,17 @@ class Deadlines:
 
     def _next_ping(self, ping_s: float) -> float:
         """Return when the next ping is due: after a silence of the peer, or for the next measurement if sooner."""
-        if self.trips.needs_more and not self._unanswered:
+        if self.trips.needs_more and not self._unanswered:  # a new link that seems slow
             return max(self.received_at, self._pinged_at + _RTT_INTERVAL_NEW_LINK * ping_s)
         after_shortest_silence = max(self.received_at, self._pinged_at) + _SILENCE_MIN * ping_s
-        if self.trips.last_s is None:
-            return min(after_shortest_silence, self._pinged_at + _RTT_FIRST_MAX * ping_s)
+        if self.trips.last_s is None:  # the round trip time is not known yet
+            first_measurement = self._pinged_at + _RTT_FIRST_MAX * ping_s
+            return min(after_shortest_silence, first_measurement)
         silent_since = max(self.received_at, self._pinged_at + _TURN_DELAY * ping_s)
         after_usual_silence = silent_since + _SILENCE_USUAL * ping_s - self.trips.slow_s
         after_silence = max(after_shortest_silence, self._next_wake_up(after_usual_silence, ping_s))
-        return min(after_silence, self._pinged_at + _RTT_INTERVAL_MAX * ping_s)
+        next_measurement = self._pinged_at + _RTT_INTERVAL_MAX * ping_s
+        return min(after_silence, next_measurement)
 
     def _next_wake_up(self, time: float, ping_s: float) -> float:
         """Round `time` up to the grid of times at which all links of this node send their pings."""
@@ -531,6 +539,11 @@ class Deadlines:
 
 _INPUTS = {Kind.HELLO: Input.HELLO, Kind.GOODBYE: Input.GOODBYE}  # every other kind is Input.FRAME
 _CREDIT_MAX = 2**40
+
+
+def _end_without_data(stream: ReceiveStream) -> None:
+    """End `stream` as if the header (`ending`) and the payload (`ended`) of its last DATA frame had arrived."""
+    stream.ending = stream.ended = True
 
 
 class LinkStateMachine:
@@ -550,8 +563,8 @@ class LinkStateMachine:
         """Start a connection with this side's `hello`.
 
         A dialler queues its HELLO immediately; a listener waits for the dialler's and adopts its `purpose`. `judge`
-        returns a reason to reject the peer's HELLO, or "" to accept it. `on_ping` is called when a PING or PONG is
-        about to begin a packet, which other messages may share.
+        returns a reason to reject the peer's HELLO, or "" to accept it. `on_ping` is called when a PING or PONG was
+        queued, so that the caller can send its waiting messages in the same packet.
         """
         self._on_ping = on_ping
         self.state = State.GREETING
@@ -666,6 +679,7 @@ class LinkStateMachine:
         """
         theirs = self.hello
         if theirs is not None and not is_understood(message, theirs.protocol_max):
+            # A control socket sends no node id. For the user of the local client, its node is "this node".
             node = f"node {theirs.node.hex()[:12]}" if theirs.node else "this node"
             is_client = not self._dialled and theirs.purpose != "peer"
             raise PeerTooOld("the client" if is_client else node, theirs.version)
@@ -700,7 +714,10 @@ class LinkStateMachine:
             self._end(exchange)
 
     def send_interim(self, exchange: OpenExchange, message: msgspec.Struct) -> bool:
-        """Queue an interim message for a request. Returns False if flow control credit is lacking."""
+        """Queue an interim message for a request, or drop it if the exchange has ended.
+
+        Returns False if the caller must try again, because flow control credit is lacking.
+        """
         if exchange.over:
             return True
         if exchange.ours:
@@ -873,7 +890,7 @@ class LinkStateMachine:
         exchange.replied = True
         self._events.append(ReplyReceived(exchange, self._decode(payload)))
         if last:
-            exchange.incoming.ending = exchange.incoming.ended = True
+            _end_without_data(exchange.incoming)
             self._end(exchange)
 
     def _on_request(self, id_: int, message: msgspec.Struct, *, last: bool) -> None:
@@ -905,7 +922,7 @@ class LinkStateMachine:
         if last and ours:
             outgoing.drop()
         elif last:
-            incoming.ending = incoming.ended = True
+            _end_without_data(incoming)
         return incoming, outgoing
 
     def _end(self, exchange: OpenExchange, *, lost: bool = False) -> None:

@@ -342,7 +342,7 @@ def purged_rows(transfers: Transfers, keys: Collection[str]) -> tuple[str, ...]:
     """Return the ids of the finished rows that show a name of the purged `keys`. A purge must leave no name behind."""
     purged = PurgedNames(keys)
     ended = (row for row in transfers.values() if row.ended)
-    return tuple(row.id for row in ended if purged.ends(row.job) or (row.is_source and row.job.current in keys))
+    return tuple(row.id for row in ended if purged.hides(row.job) or (row.is_source and row.job.current in keys))
 
 
 def new_failure(before: Transfers, after: Transfers, job_id: str) -> Transfer | None:

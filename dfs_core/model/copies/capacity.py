@@ -40,11 +40,11 @@ class NodeSpace(NamedTuple):
 class CapacityEstimate(NamedTuple):
     """An estimate of how much more a cluster can store.
 
-    `stored_bytes` is the amount of chunk data that still fits, not counting extra copies. Once that is stored, the
+    `free_bytes` is the amount of chunk data that still fits, not counting extra copies. Once that is stored, the
     nodes in `full` have no free space, and the other nodes have `left_bytes` that cannot be used.
     """
 
-    stored_bytes: int
+    free_bytes: int
     full: frozenset[NodeId]
     left_bytes: int
 
@@ -103,7 +103,7 @@ def storable_bytes(
     the end of each node is too small for a chunk. Neither matters as long as `copies` nodes could each take everything.
     The other arguments are as for `estimate_capacity`.
     """
-    average = estimate_capacity(layout, spaces, copies, wanted).stored_bytes
+    average = estimate_capacity(layout, spaces, copies, wanted).free_bytes
     storing = [spaces[each.node] for each in layout.without_intermittent.storing() if each.node in spaces]
     sharing = Counter(space.disk for space in storing if space.disk)
     sizes = sorted(min(space.own_bytes, space.disk_bytes // max(1, sharing[space.disk])) for space in storing)

@@ -143,8 +143,8 @@ def preview(
         moved_chunks=round(sum(map(len, moves.values())) * of_chunks),
         moved_bytes=round(sum(sum(sizes.values()) for sizes in moves.values()) * of_bytes),
         sampled_moves=moves,
-        usable_before=estimate_capacity(before, spaces(before)).stored_bytes,
-        usable_after=estimate_capacity(after, spaces(after)).stored_bytes,
+        usable_before=estimate_capacity(before, spaces(before)).free_bytes,
+        usable_after=estimate_capacity(after, spaces(after)).free_bytes,
         at_risk_chunks=round(at_risk * of_chunks),
         lost_chunks=round(lost * of_chunks),
         shares=tuple(

@@ -6,10 +6,13 @@ whose copy was damaged or missing is told to check it. If this node should hold 
 copy that it has fetched (`arrivals.py`).
 
 `fetch_many` and `fetch_small` get many small chunks with one request per holder. They leave out what they cannot get,
-and the caller uses `fetch` for those chunks.
+and the caller uses `fetch` for those chunks. The hedging of `fetch_many` is recursive: if a node is slow,
+`_hedge_batch` calls `_fetch_from_peers` for the other nodes. Those requests are hedged in turn, until no node is left.
 
 Reads are *hedged*: if a holder or the local disk is slow to respond, the next holder is asked as well, and the first
 response wins. A node that has lost such a race is tried last for a while.
+
+`copies` is a chunk's target number of copies, or 0 for the cluster's setting. It decides which nodes are its holders.
 
 Cancelling a call of the local chunk store does not interrupt the disk. A read therefore never waits for a request that
 it has cancelled, since the disk may hang.
@@ -141,7 +144,7 @@ class ChunkFetcher:
         while True:
             disconnected: set[NodeId] = set()
             try:
-                return await self._try_each_node(address, disconnected, verify=verify, remote_only=remote_only)
+                return await self._try_each_node(address, disconnected, verify=verify, is_repair=remote_only)
             except (PeerError, ChunkCorrupt):  # a holder that is about to reconnect may have a good copy
                 if not await reconnect.wait_for_any(frozenset(disconnected)):
                     raise
@@ -235,8 +238,8 @@ class ChunkFetcher:
     ) -> Batch | None:
         """Wait for a `request` for small chunks to the nearby `node`, and ask other holders too if `node` is slow.
 
-        Returns the chunks from the other holders if they were faster. Returns None if `request` has ended, in which
-        case the caller uses its result. `slow_nodes` were asked earlier, and are not asked again.
+        Returns the chunks from the other holders if they were faster. Returns None if `request` has won, in which
+        case the caller uses `request.result()`. `slow_nodes` were asked earlier, and are not asked again.
         """
         tasks = [request]
         try:
@@ -252,6 +255,7 @@ class ChunkFetcher:
                 await asyncio.wait([request], timeout=HEDGE_NEAR_TO_FAR_S)
             if request.done():
                 return None
+            # The hedge does not say which holders have delivered, so assume that the nearest ones have.
             winners = self._group_by_nearest(list(hedge.result()), target_copies={}, excluded=slow_nodes)
             self._avoid(node, request, winners)
             return hedge.result()
@@ -329,7 +333,8 @@ class ChunkFetcher:
             with suppress(DfsError):  # the chunk may have been stored since the first attempt
                 return await self._store.get(address, verify=verify)
             fetched = await self._try_each_node(address, disconnected, verify=verify, missing_here=True)
-            # `keep` stores only claimed chunks. If a stalled transfer still holds the claim, pass a substitute.
+            # `claims` is empty if a stalled transfer still holds the claim. The chunk must be stored all the same, and
+            # `keep` stores only claimed chunks, so it then gets a claim that `arrivals` does not know.
             self._read_copies.keep({address: fetched}, claims or {address: Claim(sender=None, since=0.0)})
             return fetched
 
@@ -355,13 +360,15 @@ class ChunkFetcher:
         disconnected: set[NodeId],
         *,
         verify: bool,
-        remote_only: bool = False,
+        is_repair: bool = False,
         missing_here: bool = False,
     ) -> bytes | bytearray:
         """Try each reachable node once for the chunk, with the result and the errors of `fetch`.
 
-        Nodes without a connection are added to `disconnected`, so that `fetch` can wait for them. `missing_here` means
-        that this node is already known to lack its copy.
+        Nodes without a connection are added to `disconnected`, so that `fetch` can wait for them.
+
+        If this node turns out to lack a copy that it should hold, `_fetch_own_missing_copy` takes over. It calls this
+        method once more with `missing_here`, which skips the local chunk store, so that the recursion ends.
         """
         unreachable: dict[NodeId, str] = {}  # the nodes that gave no answer, with the reason
         lacking = [self._node] if missing_here else []  # the holders that have no copy
@@ -369,7 +376,7 @@ class ChunkFetcher:
         copies = (await self._target_copies.for_chunks([address])).get(address, 0)
         order = self._read_order(address, copies)
         reachable = self._peers.alive() | {self._node}
-        skips_own_store = remote_only or missing_here
+        skips_own_store = is_repair or missing_here
         to_try = []
         for node in order:
             if node not in reachable:
@@ -377,12 +384,12 @@ class ChunkFetcher:
                 disconnected.add(node)
             elif node != self._node or not skips_own_store:
                 to_try.append(node)
-        async with aclosing(self._hedged_requests(to_try, address, verify, is_repair=remote_only)) as responses:
+        async with aclosing(self._hedged_requests(to_try, address, verify, is_repair=is_repair)) as responses:
             async for node, response in responses:
                 try:
                     data = await response
                 except ChunkNotFound:
-                    if not remote_only and node in holders(address.digest, self._members.layout, copies):
+                    if not is_repair and node in holders(address.digest, self._members.layout, copies):
                         if node == self._node:
                             return await self._fetch_own_missing_copy(address, copies, disconnected, verify=verify)
                         lacking.append(node)
@@ -400,7 +407,7 @@ class ChunkFetcher:
                     return data
         # A chunk that no node has was usually garbage collected. It is not queued for repair, because each failed
         # repair attempt would queue it again, forever.
-        self._request_checks(lacking, address, repair=bool(corrupt or unreachable))
+        self._request_checks(lacking, address, report_missing=bool(corrupt or unreachable))
         raise _fetch_error(address, corrupt, unreachable)
 
     async def _hedged_requests(
@@ -518,16 +525,16 @@ class ChunkFetcher:
             raise ChunkCorrupt(str(address), node.short)
         return data
 
-    def _request_checks(self, nodes: Sequence[NodeId], address: Address, *, repair: bool = True) -> None:
-        """Have `nodes` check their copies of the chunk in the background. With `repair`, report the missing copies."""
+    def _request_checks(self, nodes: Sequence[NodeId], address: Address, *, report_missing: bool = True) -> None:
+        """Have `nodes` check their copies of the chunk in the background."""
         for node in nodes:
             if node != self._node:
-                checking = self._request_check(node, address, repair)
+                checking = self._request_check(node, address, report_missing)
                 self._background.add(asyncio.create_task(checking, name=f"check-{str(address)[:8]}"))
-            elif repair:
+            elif report_missing:
                 self._on_missing(address, node)
 
-    async def _request_check(self, node: NodeId, address: Address, repair: bool) -> None:
+    async def _request_check(self, node: NodeId, address: Address, report_missing: bool) -> None:
         try:
             response = await self._peers.call(node, CheckChunk(address.digest), timeout_s=CHECK_TIMEOUT_S)
         except DfsError:
@@ -535,7 +542,7 @@ class ChunkFetcher:
         assert isinstance(response, ChunkChecked)
         if response.damaged:
             self._on_damaged(node, address, "a damaged copy was found and quarantined")
-        if repair and not response.held:
+        if report_missing and not response.held:
             self._on_missing(address, node)
 
     async def close(self) -> None:

@@ -2,16 +2,19 @@
 
 An upload (`files/chunk_batch.py`) makes two calls of `ChunkManager` for each batch of chunks:
 
-1. `held_by_targets` finds out which of the chunks their holders already have.
+1. `held_by_targets` finds out which of the chunks their holders already have. It chooses the nodes, and queries them
+   with `held_by_prompt_nodes`. Code that can afford to wait for every node uses `held_by` instead.
 2. `replicate` sends the rest. `send_plans` chooses the nodes, and `_Replication.run` sends to them until each chunk
    has its write quorum. The chunk's future `OutgoingChunk.durable` resolves at that moment.
 
 Three rules keep uploads fast:
 
 - A holder that is unreachable or *behind* is replaced by the next node in the chunk's placement order. A holder is
-  behind while it has kept uploads waiting for too long (`lagging_holders.py`).
+  behind, or *lagging*, while it has kept uploads waiting for too long (`lagging_holders.py`), and *prompt* otherwise.
+  The limit depends on the `Urgency` of its requests for the write quorum: EXTRA < REPLACEABLE < REQUIRED.
 - A large batch travels in a *chain*: one holder gets it from this node, and each further holder copies it from an
-  earlier one, so that it leaves this node only once (`chain_routes.py`).
+  earlier one, so that it leaves this node only once (`chain_routes.py`). A holder is *late* if a single response
+  takes much longer than those of the others. It keeps its copy, but the chain does not wait for it.
 - A holder that is *distant* (has high latency) or *slow* (has low throughput) is left out if the write quorum can
   spare it. Another holder, the *forwarder*, sends it the chunk afterwards (`slow_holders.py`).
 
@@ -66,6 +69,7 @@ from dfs_core.store.base import Buffer, ChunkStore
 from dfs_core.util.shield import finish_future
 
 Item = TypeVar("Item")
+SendPlan = tuple[list[NodeId], int]  # a chunk's candidate nodes, best first, and to how many of them this node sends it
 
 # Up to this size, chunks that are new to this node are sent without first querying a high-latency holder, because the
 # round trip costs more than sending the data twice.
@@ -121,7 +125,7 @@ class ChunkManager:
         self.peers = context.peers
         self.store = store
         self.fence = fence
-        self.space = space or ReportedSpace(dict, int)  # without any reports
+        self.space = space or ReportedSpace(reports=dict, chunk_bytes=lambda: 0)  # `dict()`: no reports
         self.on_missing = on_missing
         self.on_short = on_short
         self.replications = 0  # calls of `replicate` in progress, which may outlast the acknowledgement of their upload
@@ -173,9 +177,9 @@ class ChunkManager:
     ) -> dict[NodeId, set[Address]]:
         """Query each of `nodes`, and return for each the subset of `addresses` of which it has a durable copy.
 
-        A node is omitted if it does not respond, or if its deletions stall before the log index `as_of`. With `settle`,
-        a node before 0.12.0 first flushes the chunks whose fsync it has deferred. With `verify`, each node reads its
-        copies, and a damaged copy is replaced instead of counted.
+        A node is omitted if it does not respond, or if its deletions stall before the log index `as_of`. With `verify`,
+        each node reads its copies, and a damaged copy is replaced instead of counted. `settle` affects only a node
+        before 0.12.0, which then first flushes the chunks whose fsync it has deferred.
         """
         held: dict[NodeId, set[Address]] = {}
 
@@ -200,7 +204,7 @@ class ChunkManager:
             if self.lagging.is_behind(self.node):
                 raise StoreError("this node's disk does not respond")
 
-    async def held_for_upload(
+    async def held_by_prompt_nodes(
         self,
         addresses: Sequence[Address],
         nodes: Iterable[NodeId],
@@ -281,11 +285,13 @@ class ChunkManager:
         spare = fewest_targets - needed
         is_sending_cheap = size_bytes <= SKIP_QUERY_BYTES or not any(map(self.distance, targets))
         if self.node in targets and is_sending_cheap:
-            local = await self.held_for_upload(addresses, [self.node], as_of, needed=needed, spare=spare, verify=False)
+            local = await self.held_by_prompt_nodes(
+                addresses, [self.node], as_of, needed=needed, spare=spare, verify=False
+            )
             if local.get(self.node) == set():  # this node has responded, and has none of the chunks
                 return {}
         self.peers.prepare(filter(self.distance, targets))  # lanes to distant nodes open during the query
-        return await self.held_for_upload(addresses, targets, as_of, needed=needed, spare=spare, verify=True)
+        return await self.held_by_prompt_nodes(addresses, targets, as_of, needed=needed, spare=spare, verify=True)
 
     def prepare(self, count: int) -> None:
         """Open lanes to distant nodes early, while `count` chunks are still being encrypted.
@@ -298,8 +304,8 @@ class ChunkManager:
 
     def send_plans(
         self, addresses: Iterable[Address], needed: int, copies: int = 0, slow: frozenset[NodeId] = frozenset()
-    ) -> dict[Address, tuple[list[NodeId], int]]:
-        """Return for each chunk the candidate nodes in order of preference, and how many copies this node sends.
+    ) -> dict[Address, SendPlan]:
+        """Return for each chunk to which nodes this node sends it.
 
         On a slow network link, copies beyond the quorum would take bandwidth from the copies that the upload waits for.
         So if such a copy belongs on a distant node, this node sends only to the `needed` nearest holders, and one of
@@ -314,19 +320,20 @@ class ChunkManager:
         plans = {}
         for address, order in orders.items():
             targets = order[:target_copies]
-            spares = order[target_copies:]
+            substitutes = order[target_copies:]
             slow_targets = {node for node in targets if node in slow}
-            if spares:  # a holder that is behind may hang, so a spare node should take its place instead
+            if substitutes:
+                # A holder that is also behind may hang. It stays in the plan, so that `_queue_next_nodes` replaces it.
                 slow_targets = {node for node in slow_targets if not self.lagging.is_behind(node)}
             # The nearest holders come first. Among equally near ones, the slow ones come last, ordered by their speed.
             best_first = sorted(
                 targets, key=lambda node: (distances[node], self.speeds.pace(node) if node in slow_targets else 0)
             )
             beyond_quorum = best_first[needed:]
-            if any(distances[node] for node in beyond_quorum):
-                plans[address] = [*best_first, *spares], needed
-            elif left_out := slow_targets.intersection(beyond_quorum):
-                plans[address] = [*best_first, *spares], len(targets) - len(left_out)
+            if any(distances[node] for node in beyond_quorum):  # send only the copies of the quorum
+                plans[address] = [*best_first, *substitutes], needed
+            elif left_out := slow_targets.intersection(beyond_quorum):  # send all copies but the slow ones
+                plans[address] = [*best_first, *substitutes], len(targets) - len(left_out)
             else:
                 plans[address] = order, target_copies
         return plans
@@ -425,7 +432,7 @@ class _Replication:
     """The state of one `ChunkManager.replicate` call, which sends a set of chunks in one batch per holder.
 
     Each chunk has a `ChunkTransfer`, in which a holder passes through three stages: it waits for its turn in the chain
-    (`queued`), is getting the chunk (`began`), and has stored it (`took_s`).
+    (`queued`), is getting the chunk (`receiving_since`), and has stored it (`stored_in_s`).
     """
 
     def __init__(
@@ -450,6 +457,7 @@ class _Replication:
         self._is_aborted = False
         self._transfers: list[ChunkTransfer] = []
         self._sends: Sends = {}  # the running requests, each with its node and its chunks
+        # `SlowHolders` keeps both containers, and so sees what is added to them later.
         self._slow = SlowHolders(manager, self._size_bytes, self._transfers, self._sends)
 
         # Now and then a slow holder is treated like the others, to measure its speed again.
@@ -534,7 +542,7 @@ class _Replication:
             return
         is_forwarded = transfer.forwarder in placement.holders  # the forwarder serves every holder except this node
         for node in holders(transfer.address.digest, self._layout, self._requested_copies):
-            is_on_its_way = node in transfer.began or (is_forwarded and node != self._manager.node)
+            is_on_its_way = node in transfer.receiving_since or (is_forwarded and node != self._manager.node)
             if node not in placement.holders and not is_on_its_way:
                 self._manager.on_missing(transfer.address, node)
 
@@ -555,7 +563,7 @@ class _Replication:
                 self._start_send(step, batch)
 
     def _position_in_chain(self, node: NodeId) -> tuple[int, bool, bool, bool, float, int]:
-        """Return the sort key that orders the holders of a chain."""
+        """Return the sort key that orders the holders of a chain. False sorts before True."""
         manager = self._manager
         return (
             manager.distance(node),  # nearby holders come first
@@ -582,7 +590,7 @@ class _Replication:
                     transfer.quorum.succeed(node)
                 elif self._manager.lagging.is_behind(node):
                     transfer.replace(node)
-                    transfer.postponed.add(node)
+                    transfer.postponed.add(node)  # `SlowHolders.update` offers it the chunk once it has caught up
                 else:
                     transfer.queued.append(node)
             nodes = transfer.quorum.take()  # the replacements, if there are any
@@ -595,13 +603,14 @@ class _Replication:
         """
         lagging = self._manager.lagging
         now = asyncio.get_running_loop().time()
+        receiving_since = transfer.receiving_since
         due_nodes = []
         for node in list(transfer.queued):
-            future_sources = (other for other in transfer.began if may_copy(other, node))
-            must_wait = any(not lagging.is_late(other, now - transfer.began[other]) for other in future_sources)
+            future_sources = (other for other in receiving_since if may_copy(other, node))
+            must_wait = any(not lagging.is_late(other, now - receiving_since[other]) for other in future_sources)
             if not must_wait:
                 transfer.queued.remove(node)
-                transfer.began[node] = now
+                receiving_since[node] = now
                 transfer.placement.sent_bytes += len(transfer.data)
                 due_nodes.append(node)
         # If the plan has left holders out, the last node that gets the chunk forwards it to them.
@@ -610,7 +619,7 @@ class _Replication:
         steps = []
         for node in due_nodes:
             # The source is the holder that stored the chunk last, so that each holder serves only the next one.
-            source = next((other for other in reversed(transfer.took_s) if may_copy(other, node)), None)
+            source = next((other for other in reversed(transfer.stored_in_s) if may_copy(other, node)), None)
             has_successor = any(may_copy(node, other) for other in transfer.queued)
             steps.append(_ChainStep(node, source, keep=has_successor, pass_on=node == transfer.forwarder))
         return steps
@@ -619,7 +628,7 @@ class _Replication:
         """Start the task for one request, and measure it to find the holders that are slow or behind."""
 
         def urgency() -> Urgency:
-            return Urgency.EXTRA if self._is_aborted else max(transfer.need() for transfer in transfers)
+            return Urgency.EXTRA if self._is_aborted else max(transfer.urgency() for transfer in transfers)
 
         task = asyncio.create_task(self._manager.patience.request(step.node, partial(self._put, step, transfers)))
         self._sends[task] = step.node, transfers
@@ -651,13 +660,13 @@ class _Replication:
             if error is not None and not isinstance(error, DfsError):
                 raise error
             for transfer in transfers:
-                began = transfer.began.pop(node, None)
+                began = transfer.receiving_since.pop(node, None)
                 if isinstance(error, DfsError):
                     transfer.quorum.fail(node, error)
                 else:
                     transfer.quorum.succeed(node)
                     if began is not None:
-                        transfer.took_s[node] = now - began
+                        transfer.stored_in_s[node] = now - began
 
     async def _put(self, step: _ChainStep, transfers: Sequence[ChunkTransfer]) -> None:
         """Store chunks durably on the node of `step`.
@@ -688,8 +697,8 @@ class _Replication:
 
     def _source_of_all(self, node: NodeId, transfers: Sequence[ChunkTransfer]) -> NodeId | None:
         """Return a holder that has stored all these chunks and from which `node` may copy them, or None."""
-        for source in transfers[0].took_s:
-            if self._may_copy(source, node) and all(source in transfer.took_s for transfer in transfers):
+        for source in transfers[0].stored_in_s:
+            if self._may_copy(source, node) and all(source in transfer.stored_in_s for transfer in transfers):
                 return source
         return None
 
@@ -704,7 +713,7 @@ class _Replication:
     async def _copy_from(self, source: NodeId, step: _ChainStep, transfers: Sequence[ChunkTransfer]) -> bool:
         """Request the node of `step` to copy the chunks from `source`. Returns False if it did not get them there."""
         sizes = [len(transfer.data) for transfer in transfers]
-        timeout_s = step_timeout_s(max(transfer.took_s[source] for transfer in transfers))
+        timeout_s = step_timeout_s(max(transfer.stored_in_s[source] for transfer in transfers))
         if all(transfer.has_quorum for transfer in transfers):
             # Wait longer, because falling back to a direct send would take bandwidth from copies that are urgent.
             timeout_s = max(timeout_s, FETCH_TIMEOUT_S)

@@ -41,15 +41,15 @@ class ChunkTransfer:
         self.placement = ChunkPlacement(self.address, len(self.data), as_of=as_of)
         self.forwarder: NodeId | None = None  # the holder that forwards the chunk to the remaining holders
         self.queued: list[NodeId] = []  # holders that wait for their turn in the chain
-        self.began: dict[NodeId, float] = {}  # when each holder that is getting the chunk was requested to store it
-        self.took_s: dict[NodeId, float] = {}  # the response times of the holders that have stored it, in that order
+        self.receiving_since: dict[NodeId, float] = {}  # the holders that are getting the chunk, and since when
+        self.stored_in_s: dict[NodeId, float] = {}  # response times of the holders that have stored it, in that order
         self.postponed: set[NodeId] = set()  # holders that were not sent the chunk because they are behind
 
     @property
     def has_quorum(self) -> bool:
         return self.quorum.is_reached
 
-    def need(self) -> Urgency:
+    def urgency(self) -> Urgency:
         """Return how much the chunk needs one more durable copy."""
         if self.has_quorum:
             return Urgency.EXTRA
@@ -58,7 +58,7 @@ class ChunkTransfer:
     def replace(self, node: NodeId) -> None:
         """Let the next node take the place of a holder that is behind. Its copy counts if it still arrives."""
         self.quorum.fail(node, PeerUnreachable(str(node), "it has not completed its earlier writes"))
-        self.began.pop(node, None)
+        self.receiving_since.pop(node, None)
 
     def count_copies(self) -> None:
         """Update the set of durable holders, and resolve the chunk's future once the write quorum is reached."""

@@ -189,7 +189,7 @@ class _FileBatch:
         else:  # even if cancelled, this waits for the thread, so the buffer is not freed while in use
             sealed = await finish_in_thread(self._seal_all)
         self._batch.send()
-        failed, made = await asyncio.gather(self._batch.wait_settled(), self._make_commits(sealed))
+        failed, made = await asyncio.gather(self._batch.wait_finished(), self._make_commits(sealed))
         errors = [next((failed[address] for address in one.addresses if address in failed), None) for one in sealed]
         if all(errors):
             raise next(error for error in errors if error is not None)

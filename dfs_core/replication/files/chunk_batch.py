@@ -86,9 +86,10 @@ class SendStats:
 class ChunkBatch:
     """A group of chunks that are encrypted into one buffer and sent to their holders together.
 
-    Call `reuse` and `seal` for each chunk, then `send`, and wait with `wait_settled` or `wait_durable`. Call `release`
-    to let the buffer be freed, and `unpin` once the log references the chunks or the upload has failed. Copies beyond
-    the write quorum are completed in the background, even after `release`.
+    For each chunk, call `reuse` with the existing chunks that it depends on, and then `seal`. Then call `send`, and
+    wait with `wait_finished` or `wait_durable`. Call `release` to let the buffer be freed, and `unpin` once the log
+    references the chunks or the upload has failed. Copies beyond the write quorum are completed in the background,
+    even after `release`.
     """
 
     def __init__(
@@ -128,7 +129,10 @@ class ChunkBatch:
         self.own_addresses: list[Address] = []  # the chunks that this batch sends itself; set by `send`
 
     def reuse(self, placements: Sequence[ChunkPlacement]) -> None:
-        """Pin existing chunks whose copies were already counted, and treat them as durable chunks of this batch."""
+        """Pin existing chunks that are known to have their write quorum, and treat them as chunks of this batch.
+
+        Such a chunk is an unchanged chunk of the previous version, or the base of a delta.
+        """
         if placements:
             self._reused.update((placement.address, placement) for placement in placements)
             self._writer.chunks.pins.pin(self, (placement.address for placement in placements))
@@ -163,11 +167,11 @@ class ChunkBatch:
             if address not in self._placements:
                 self._placements[address] = asyncio.get_running_loop().create_future()
                 self._placements[address].set_result(placement)
-        all_settled = asyncio.gather(*self._placements.values(), return_exceptions=True)
-        all_settled.add_done_callback(lambda _: self._report_progress())
+        all_finished = asyncio.gather(*self._placements.values(), return_exceptions=True)
+        all_finished.add_done_callback(lambda _: self._report_progress())
         return self._start_sending(self.own_addresses)
 
-    async def wait_settled(self) -> dict[Address, DfsError]:
+    async def wait_finished(self) -> dict[Address, DfsError]:
         """Wait until every chunk has reached its write quorum or failed, and return the errors by address."""
         if self._placements:
             await asyncio.wait(self._placements.values())
@@ -187,7 +191,7 @@ class ChunkBatch:
 
     async def wait_durable(self) -> None:
         """Wait until every chunk has reached its write quorum. Raises NotEnoughCopies if one cannot."""
-        errors = await self.wait_settled()
+        errors = await self.wait_finished()
         if errors:
             raise next(iter(errors.values()))
 
@@ -202,17 +206,20 @@ class ChunkBatch:
         if reused := [address for address in addresses if address not in self._data]:
             log_indexes.append(await counted.recount(reused))
         # In the order of the buffer, because `_replicate` sends the buffer as it is if these are all its chunks.
-        own = [address for address in self._data if address in addresses]
-        for address in own:
+        in_buffer = [address for address in self._data if address in addresses]
+        for address in in_buffer:
             self._placements[address] = asyncio.get_running_loop().create_future()
-        self._start_sending(own, is_resend=True)
-        placements = [await self._placements[address] for address in own]
+        self._start_sending(in_buffer, is_resend=True)
+        placements = [await self._placements[address] for address in in_buffer]
         counted.add(placements)
         log_indexes += [placement.as_of for placement in placements]
         return min(log_indexes)
 
     def release(self) -> None:
-        """Free the buffer as soon as all sends have ended. `resend` must not be called afterwards."""
+        """Free the buffer as soon as the sends have ended. `resend` must not be called afterwards.
+
+        Sends to lagging holders are not waited for. They have views of the buffer, which keep their data alive.
+        """
         self._is_released = True
         self._free_if_done()
 
@@ -261,12 +268,15 @@ class ChunkBatch:
         addresses = [chunk.address for chunk in outgoing]
         size = sum(len(chunk.data) for chunk in outgoing)
         try:
-            await manager.pins.wait_for_deletion(addresses)  # a deletion that was approved before the pin goes first
-            # Holders carry out the deletions up to the log index `as_of` before they confirm a copy. A resend follows
-            # a commit that was rejected because of a deletion, so it has them carry out all known deletions.
+            # The pins stop new deletions of these chunks. One that was approved before the pins must finish first.
+            await manager.pins.wait_for_deletion(addresses)
+            # Before they confirm a copy, holders carry out the deletions in the log up to the index `as_of`.
+            # `fence.as_of` spares them the deletions that concern none of these chunks. A resend follows a commit that
+            # was rejected because of a deletion, so it has them carry out all known deletions.
             as_of = manager.fence.newest if is_resend else await manager.fence.as_of(addresses)
             existing = await manager.held_by_targets(addresses, self.needed, as_of, size, copies=self._copies)
-            contiguous = self._buffer[:size] if size == self._used_bytes else None
+            sends_whole_buffer = size == self._used_bytes  # no chunk is a duplicate or is left to another batch
+            contiguous = self._buffer[:size] if sends_whole_buffer else None
             await manager.replicate(outgoing, existing, self.needed, as_of, copies=self._copies, contiguous=contiguous)
         except DfsError as error:
             for chunk in outgoing:

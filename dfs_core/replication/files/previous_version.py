@@ -87,7 +87,9 @@ class CopyCounter:
         expected = {address: order[: max(self._needed, target)] for address, order in orders.items()}
         spare = min(map(len, expected.values())) - self._needed
         asked = chain.from_iterable(expected.values())
-        held = await chunks.held_for_upload(addresses, asked, as_of, needed=self._needed, spare=spare, verify=verify)
+        held = await chunks.held_by_prompt_nodes(
+            addresses, asked, as_of, needed=self._needed, spare=spare, verify=verify
+        )
         found = {}
         for address, nodes in expected.items():
             holders = {node for node in nodes if address in held.get(node, ())}

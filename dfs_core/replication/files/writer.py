@@ -13,8 +13,9 @@ Chunks are compressed, or stored as deltas against the previous version, if the 
 A very small file has no chunks: its content is stored inline, in the head of its manifest.
 
 Invariant: the log never references a chunk before the chunk has reached its write quorum, on nodes that stay in the
-cluster (`chunks/counted_copies.py`). An upload that ends early leaves only chunks and `Refer` commands behind, which
-`Leftovers` cleans up later.
+cluster. The copies that make up a quorum are *counted* (`chunks/counted_copies.py`). If one of them may have been lost
+before the commit, the upload *recounts*: it queries the holders again, and replaces the missing copies. An upload that
+ends early leaves only chunks and `Refer` commands behind, which `Leftovers` cleans up later.
 
 The encrypted chunks in flight are limited by a memory budget, the *window*, which all uploads share. A batch takes its
 part of the window only after its content has arrived, so that a stalled client cannot block other uploads.
@@ -131,7 +132,8 @@ class WriteRequest:
     - `lock` is the S3 Object Lock of the new version.
     - `source` is the original version, if the new version is a copy of it with the same attributes.
     - `moved_from` is the old key of a file that is being moved. The same commit removes that key.
-    - `is_from_older_client` says that the client's protocol is older than NODE_LOCKS_PROTOCOL.
+    - `is_from_older_client` marks a client that may set the S3 Object Lock itself, after the commit. Admission then
+      does not apply the bucket's default lock.
     - `committed` is called with the number of the new version, before the client gets the number.
     - `sent` is called for each section, in order, when its batch starts on its way to the holders.
     - `prefetch(size)` buffers the client's next bytes on disk while memory is short. It must be given if the content
@@ -146,7 +148,7 @@ class WriteRequest:
     min_copies: int = 0
     confirm: Confirm | None = None
     expects: int = -1
-    attributes: Callable[[], Attributes] = tuple
+    attributes: Callable[[], Attributes] = lambda: ()
     content_hash: bytes = b""
     lock: VersionLock | None = None
     source: Version | None = None
@@ -219,10 +221,10 @@ class Upload:
         self._write_quorum = writer.write_quorum(request, copies)
         self._file_hash = blake3()
         self._section_hash = blake3()  # only needed for `request.sent`
-        self._window_share = BudgetShare(writer.windows.upload, writer.window)
+        self._window_share = BudgetShare(writer.window_sizes.upload, writer.window)
         self.size = 0  # the bytes of content that were encrypted so far
         self.stats = SendStats()
-        self.counted = CountedCopies(writer, self._write_quorum, copies)  # on which holders the quorums rely
+        self.counted = CountedCopies(writer, self._write_quorum, copies)  # the holders of the durable chunks
 
         self._open_batch: ChunkBatch | None = None  # the batch that is being filled
         self._unreferenced: list[ChunkBatch] = []  # batches whose chunks the log does not reference yet
@@ -249,7 +251,8 @@ class Upload:
         encrypt_task: asyncio.Task[None] | None = None
         previous_section = section
         try:
-            # Every section except the last one has the full size.
+            # Every section except the last one has the full size. `self.size` is the offset at which `section` starts:
+            # `encrypt_task` advances it, but each round ends by waiting for that task.
             while section.length == self._writer.section_bytes(self._chunk_bytes, self.size):
                 next_bytes = self._writer.section_bytes(self._chunk_bytes, self.size + section.length)
                 encrypt_task = asyncio.create_task(self._send_section(await self._next_batch(section.length), section))
@@ -258,14 +261,17 @@ class Upload:
                     source, next_bytes, self._request.prefetch, step=self._chunk_bytes
                 )
                 await encrypt_task
-            # A buffer below the full size has one byte more than was announced (see `FileWriter.first_section`).
-            if section.length == len(section.buffer):
+            # This section is short, so its buffer can be full only if it was made for a small file. Such a buffer has
+            # one spare byte beyond the announced size (`FileWriter.first_section`).
+            is_spare_byte_filled = section.length == len(section.buffer)
+            if is_spare_byte_filled:
                 raise FileChanged(f"{self._request.key!r} grew while it was read; nothing was stored, try again")
             check_size(self._request, self.size + section.length)
             if section.length:
                 await self._send_section(await self._next_batch(section.length), section)
         finally:
-            # Leaving this block frees both sections. Wait for the task first, since its thread may still use one.
+            # This block is entered only because leaving it frees both sections; freeing a section twice is harmless.
+            # Wait for the task first, since its thread may still use one.
             with previous_section, section:
                 if encrypt_task is not None:
                     encrypt_task.cancel()
@@ -496,8 +502,8 @@ class FileWriter:
         self.leftovers = leftovers
         self.compression = compression
         self.members_applied = members_applied
-        self.windows = windows or WindowSizes()  # the size limits: `upload` for one upload, `uploads` for all
-        self.window = Budget(self.windows.uploads)  # memory for the encrypted chunks of all uploads together
+        self.window_sizes = windows or WindowSizes()  # `upload` limits one upload, and `uploads` all together
+        self.window = Budget(self.window_sizes.uploads)  # memory for the encrypted chunks of all uploads together
         self.memory = ClientMemory(UPLOADS_HELD_BYTES, UPLOADS_WORKING_BYTES, spool_directory)  # for their sections
         self.background: set[asyncio.Task[None]] = set()
 
@@ -505,7 +511,7 @@ class FileWriter:
         """Store `source` as a new version of `request.key`, and return once this node has applied the commit.
 
         A version id is committed at most once. If the upload fails or is cancelled before the commit, no version
-        becomes visible, and a retry does not have to resend the chunks that arrived.
+        becomes visible. A retry does not have to resend the chunks that arrived, until `Leftovers` deletes them.
 
         Raises:
 
@@ -544,7 +550,7 @@ class FileWriter:
 
     def section_bytes(self, chunk_bytes: int, offset: int) -> int:
         """Return the full size of the section that starts at `offset`. A section never spans two manifest pages."""
-        chunks_per_batch = min(BATCH_BYTES, self.windows.upload // 3) // sealed_size(chunk_bytes)
+        chunks_per_batch = min(BATCH_BYTES, self.window_sizes.upload // 3) // sealed_size(chunk_bytes)
         chunk_index = offset // chunk_bytes
         chunks_left_in_page = PAGE_CHUNKS_MAX - chunk_index % PAGE_CHUNKS_MAX
         return chunk_bytes * max(1, min(chunks_per_batch, chunks_left_in_page))
@@ -601,10 +607,10 @@ class FileWriter:
         """
         if request.min_copies <= self.log_copies:
             return True
-        if length:
-            return False
-        self.chunks.check_enough_nodes(request.min_copies)
-        return True
+        is_empty = length == 0
+        if is_empty:
+            self.chunks.check_enough_nodes(request.min_copies)
+        return is_empty
 
     async def _commit(
         self,
@@ -698,6 +704,7 @@ class FileWriter:
             except OutcomeUnknown:
                 raise
             except DfsError as error:
+                # A duplicate of the command may still be applied. That of a `Refer` is harmless: it creates no version.
                 if isinstance(command, Commit | KeepSnapshot):
                     outcome = await self._settle(command, error)
                     if outcome is not None:

@@ -142,6 +142,6 @@ def copies_on_vaults(layout: Layout, stored_bytes: int) -> int:
     if replace(layout, vault_copies=VAULT_COPIES).copies_by_kind()[0] < VAULT_COPIES:
         return VAULT_COPIES  # at most one copy goes to vaults anyway, so space does not matter
     vaults_only = replace(layout, members=tuple(vaults), copies=VAULT_COPIES, vault_copies=0)
-    capacity = estimate_capacity(vaults_only, capacities(vaults_only)).stored_bytes
+    capacity = estimate_capacity(vaults_only, capacities(vaults_only)).free_bytes
     share = _TIGHT if layout.vault_copies == VAULT_COPIES else _ROOMY
     return VAULT_COPIES if stored_bytes <= share * capacity else 1

@@ -168,6 +168,8 @@ class RunningTransfer:
         ended = self._state != "active"
         now = self._ended_at if ended else self._now()
         elapsed = now - self._started_at
+        shows_mean = ended and elapsed > 0
+        rate = self._bytes_done / elapsed if shows_mean else self._rate.observe(now, self._bytes_done).per_s
         return Transfer(
             id=self.id,
             direction=self._direction,
@@ -175,9 +177,7 @@ class RunningTransfer:
             state=self._state,
             bytes_done=self._bytes_done,
             bytes_total=self._bytes_done if ended and self._total < 0 else self._total,
-            rate=self._bytes_done / elapsed
-            if ended and elapsed > 0
-            else self._rate.observe(now, self._bytes_done).per_s,
+            rate=rate,
             elapsed_s=elapsed,
             copies=dict(self._copies),
             error=self._error,
@@ -256,12 +256,17 @@ class Transfers:
         transfer.end("done")
 
     def count_traffic(self, link: Link, direction: str, key: str, size: int, *, listed: bool) -> None:
-        """Count `size` bytes of the file `key` that the client on `link` has stored or retrieved."""
-        source = "" if key.endswith(FOLDER_PART) else self.jobs.source_without_jobs(link, only_named=not listed)
-        if is_hidden(key):  # a part of a multipart upload: the node learns the file's name only at the end
+        """Count `size` bytes of the file `key` that the client on `link` has stored or retrieved.
+
+        Bytes without a label count only in the node's total. If the transfer is not `listed`, only a client that has
+        named its program, such as the S3 gateway, has a label.
+        """
+        label = "" if key.endswith(FOLDER_PART) else self.jobs.traffic_label(link, only_named=not listed)
+        if is_hidden(key):
+            # A part of a multipart upload has a key like UPLOADS + "folder~id". The file's name comes only at the end.
             folder, _, _ = key.removeprefix(UPLOADS).rpartition("~")
             key = f"a part of a file in {folder}/"
-        self._meter.count(direction, size, source, key, self.clock.now())
+        self._meter.count(direction, size, label, key, self.clock.now())
 
     def traffic(self, boot: int) -> ClientTraffic:
         """Return the recent traffic of this node's clients. `boot` identifies this run of the node."""
@@ -362,6 +367,9 @@ class PassedFileTarget:
         self._file.close()
 
 
+DownloadTarget = PassedFileTarget | DeltaTarget | Exchange
+
+
 async def receive_target(exchange: Exchange, passed_files: PassedFiles, *, hashes: bool) -> PassedFileTarget | None:
     """Read from the client where a download should go, and return a target for the file descriptor that it passed.
 
@@ -412,30 +420,38 @@ class DownloadApi:
         cancel_text = f"the download of {key!r} was cancelled"
         is_whole_file = request.end < 0 and length == opened.head.size
         listed = is_whole_file or length > UNLISTED_RANGE_BYTES_MAX
-        inline_content = opened.head.inline if request.at_once else None
-        async with (
-            self._transfers.places.place_for(exchange) if inline_content is None else nullcontext(),
-            self._transfers.running("retrieve", key, length, exchange, cancel_text, listed=listed) as transfer,
-        ):
-            if inline_content is not None:  # the response carries the content, so nothing is streamed
-                await exchange.respond(msgspec.structs.replace(follows, content=inline_content[start:end]))
+        tracking = self._transfers.running("retrieve", key, length, exchange, cancel_text, listed=listed)
+        if request.at_once and opened.head.inline is not None:
+            async with tracking as transfer:  # the response carries the content, so the transfer needs no place
+                await exchange.respond(msgspec.structs.replace(follows, content=opened.head.inline[start:end]))
                 await exchange.finish()
                 transfer.advance(length)
                 self._count_bytes(0, length)
-                return
+            return
+        async with self._transfers.places.place_for(exchange), tracking as transfer:
             await exchange.respond(follows)
             passed = None
             if accepts_descriptor:
                 passed = await receive_target(exchange, self._transfers.passed_files, hashes=request.hashes)
-            stream = await DeltaTarget.open(exchange, request.base_size) if request.delta else exchange
-            with closing(passed) if passed is not None else nullcontext(stream) as target:
-                async with aclosing(self._reader.stream(opened, start, end)) as parts:
-                    async for part in parts:
-                        await target.send(part)
-                        transfer.advance(len(part))
-                        del part  # do not keep the chunk in memory while waiting for the next one
-                await target.finish()
+            stream_to = partial(self._stream_range, opened, start, end, transfer)
+            if passed is not None:  # straight into the client's file
+                with closing(passed):
+                    await stream_to(passed)
+            elif request.delta:  # over the connection, without the parts that the client's older file has
+                await stream_to(await DeltaTarget.open(exchange, request.base_size))
+            else:
+                await stream_to(exchange)
         self._count_bytes(0, length)
+
+    async def _stream_range(
+        self, opened: OpenVersion, start: int, end: int, transfer: RunningTransfer, target: DownloadTarget
+    ) -> None:
+        async with aclosing(self._reader.stream(opened, start, end)) as parts:
+            async for part in parts:
+                await target.send(part)
+                transfer.advance(len(part))
+                del part  # do not keep the chunk in memory while waiting for the next one
+        await target.finish()
 
     @answers(FindFiles)
     async def _find_files(self, exchange: Exchange, request: FindFiles) -> None:
@@ -486,7 +502,7 @@ class DownloadApi:
                     file if whole is None else msgspec.structs.replace(file, content=b"".join(whole.content))
                     for file, whole in zip(files, contents, strict=True)
                 ]
-        return files
+        return files  # after the timeout
 
     @answers(RetrieveFiles)
     async def _retrieve_files(self, exchange: Exchange, request: RetrieveFiles) -> None:
@@ -554,7 +570,7 @@ class FilesApi(DownloadApi):
         )
         self._admission = admission
         self._consensus = context.consensus
-        self._token = context.token
+        self._random_bytes = context.token
         self._writer = writer
         self._levels = levels
         self._batcher = UploadBatcher(writer)
@@ -631,7 +647,7 @@ class FilesApi(DownloadApi):
             self._admission.reserve(upload, source) as reserved_source,
             self._receipts.issuing(exchange) if wants_receipts else nullcontext() as issue_receipt,
         ):
-            upload = replace(upload, sent=issue_receipt)
+            upload = replace(upload, sent=issue_receipt)  # None, or a callback for each section that is sent
             progress = reserved_source.track_progress(transfer.advance)
             stored = await self._batcher.store(upload, reserved_source, progress)
         self._count_bytes(stored.size, 0)
@@ -682,6 +698,7 @@ class FilesApi(DownloadApi):
                 await self._rebuilder.rebuild(request, section)
             if section.length != size:
                 raise FileChanged("the client sent fewer bytes than it had announced; nothing was stored")
+            # Each view runs to the end of the buffer, since the writer pads a file in place (see `NewFile`).
             contents = [section.buffer[end - length :] for length, end in zip(sizes, accumulate(sizes), strict=True)]
             return await self._store_batch(exchange, request.files, sizes, contents)
 
@@ -721,13 +738,14 @@ class FilesApi(DownloadApi):
         If there is only one file and it is too large to be stored inline, it shares a batch with the concurrent uploads
         of other clients.
         """
-        # A pooled (writable) buffer must not join a shared batch: it is reused when its client disconnects, while the
-        # batch is still being written.
-        if len(files) != 1 or files[0].request.size <= INLINE_BYTES_MAX or not files[0].memory.readonly:
+        # Only pooled buffers are writable. One must not join a shared batch: it is reused when its client disconnects,
+        # while the batch is still being written.
+        may_share = len(files) == 1 and files[0].request.size > INLINE_BYTES_MAX and files[0].memory.readonly
+        if not may_share:
             return await write_batch(self._writer, files)
         try:
             return [await self._batcher.store_from_memory(files[0])]
-        except (NoMajority, NotEnoughCopies, OutcomeUnknown):
+        except (NoMajority, NotEnoughCopies, OutcomeUnknown):  # as in `write_batch`, these fail the whole request
             raise
         except DfsError as error:
             return [error]
@@ -736,7 +754,7 @@ class FilesApi(DownloadApi):
     async def _settle_store(self, exchange: Exchange, request: SettleStore) -> None:
         """Report whether an upload with an unknown outcome was committed. If it was not, it never will be."""
         target = VersionId(request.id)
-        outcome = await self._consensus.settle(target.digest, self._token(VersionId.size))
+        outcome = await self._consensus.settle(target.digest, command_id=self._random_bytes(VersionId.size))
         await exchange.respond(StoreSettled(stored=not outcome.reason, version=outcome.version))
 
 

@@ -4,6 +4,9 @@ A *job* is a group of transfers that a user has asked for at once, such as one `
 its node (`ReportJobs`). The node publishes each report to its *watchers*, the attached dashboards, and includes a
 shortened copy in its own report to its peers (`to_share`). The peers pass that copy to `publish` in turn.
 
+A job's `node` is "" if its client is attached to this node. A client that reconnects may go on reporting the same job
+to another node; the job's `serial`, which grows with each report, then shows which report is the newest.
+
 Jobs exist only in memory. Their number and the length of their texts are limited, whatever the clients send.
 """
 
@@ -138,25 +141,33 @@ class Jobs:
         """Send a job of this node or of a peer to the watchers, and keep it for watchers that attach later."""
         if self._is_outdated(job):
             return
+        self._keep(job)
+        if self._watchers:
+            self._events.publish(JobReported(job))
+
+    def _keep(self, job: Job) -> None:
+        """Bring the lists of the peers' running jobs and of the ended jobs up to date with `job`."""
         self._running_on_peers.pop(job.id, None)
         if job.node and job.state in RUNNING:
             self._running_on_peers[job.id] = job
         work = _work_of(job)
-        self._ended.pop(work, None)
+        self._ended.pop(work, None)  # an earlier job that `job` repeats
+        # `job` itself may have ended before, and then have been continued through another node.
         self._ended = {other: ended for other, ended in self._ended.items() if ended.job.id != job.id}
-        if job.state not in RUNNING and job.state != REFUSED:
+        is_withdrawn = job.state == REFUSED  # by its own client, which wants the job to be forgotten
+        if job.state not in RUNNING and not is_withdrawn:
             self._ended[work] = _EndedJob(job, self._clock.now())
             if len(self._ended) > ENDED_KEPT:
                 oldest = next(iter(self._ended))
                 del self._ended[oldest]
-        if self._watchers:
-            self._events.publish(JobReported(job))
 
     def forget_purged(self, keys: Collection[str]) -> None:
         """Forget the ended jobs that would show the names of the purged `keys`."""
         purged = PurgedNames(keys)
-        self._ended = {work: ended for work, ended in self._ended.items() if not purged.ends(ended.job)}
-        self._ended_to_share = {id_: ended for id_, ended in self._ended_to_share.items() if not purged.ends(ended.job)}
+        self._ended = {work: ended for work, ended in self._ended.items() if not purged.hides(ended.job)}
+        self._ended_to_share = {
+            id_: ended for id_, ended in self._ended_to_share.items() if not purged.hides(ended.job)
+        }
 
     def to_share(self) -> list[Job]:
         """Return the running and the recently ended jobs of this node's clients, for the node's report to its peers."""
@@ -180,10 +191,11 @@ class Jobs:
         machine = self._events.name_nodes(link.peer.short)
         return f"{name} on {machine}" if name else machine
 
-    def source_without_jobs(self, link: Link, *, only_named: bool) -> str:
-        """Return the name of the client on `link`, or "" if the client reports its transfers as jobs.
+    def traffic_label(self, link: Link, *, only_named: bool) -> str:
+        """Return the name under which dashboards list the traffic of the client on `link`, or "" if they should not.
 
-        With `only_named`, the result is also "" if the client has not sent the name of its program.
+        A client with jobs gets no label, because its jobs show its traffic already. With `only_named`, neither does a
+        client that has not sent the name of its program.
         """
         program = self._programs.get(link, _UNNAMED_PROGRAM)
         if program.has_jobs or (only_named and not program.name):
@@ -191,7 +203,10 @@ class Jobs:
         return self._source_of(link)
 
     def origin(self, link: Link, key: str) -> Origin:
-        """Return the program and the job to which a transfer of `key` on `link` belongs."""
+        """Return the program and the job to which a transfer of `key` on `link` belongs.
+
+        The job is "" if the client has no jobs, and UNLISTED_JOB if it has not reported that job to this node.
+        """
         if not self._programs.get(link, _UNNAMED_PROGRAM).has_jobs:
             return Origin(self._source_of(link))
         jobs = [job for job, job_link in self._running.values() if job_link is link]

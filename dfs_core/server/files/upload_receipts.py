@@ -41,7 +41,7 @@ class Receipts:
             with suppress(DfsError):  # the upload fails with the same error
                 while section := await sections.get():
                     # A failed section is reported too: the client must send more before the upload raises its error.
-                    receipt = b"" if await section.batch.wait_settled() else self._receipt_for(section)
+                    receipt = b"" if await section.batch.wait_finished() else self._receipt_for(section)
                     await exchange.event(SectionStored(section.start, section.length, section.hash, receipt))
 
         task = asyncio.create_task(issue(), name="receipts")

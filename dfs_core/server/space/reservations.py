@@ -11,8 +11,12 @@ Small uploads skip the request while there is plenty of free space. A node that 
 does not support reservations, uploads without one. In the second case, it first has the chunks of failed uploads
 deleted if it needs their space.
 
-Two kinds of used space can be *reclaimed*: the chunks of failed uploads (`left_over` in a node's report), and deleted
-chunks that are still inside packs (`dead`). The leader waits for both before it refuses an upload.
+Two kinds of used space can be *reclaimed*: the chunks of failed uploads, and deleted chunks that are still inside
+packs. The leader waits for both before it refuses an upload. It learns all this from these fields of a `NodeReport`:
+
+- `bytes` is the size of the node's chunks, and `dead` that of the deleted chunks in its packs.
+- `coming` is what the node's uploads still need: its `reserved_bytes()`. The sum over all nodes is *outstanding*.
+- `left_over` is the size of the node's failed uploads, and `left_over_on` lists the nodes that store their chunks.
 
 Throughout, `quorum` is an upload's write quorum, and `target_copies` its target number of copies, or 0 for the
 cluster's setting. The request `PromiseRoom` calls them `copies` and `wanted`.
@@ -70,7 +74,7 @@ CLEANUP_WAIT_S = 8.0  # the same, while the chunks of failed uploads are being d
 WAIT_S_MAX = 40.0  # both waits begin again whenever space becomes free, but end after this time
 START_WAIT_S = 5.0  # how long an upload waits for a leader and the first reports
 START_POLL_S = 0.05
-RECHECKS_MIN = 2  # before a refusal: one check after space was reclaimed, and one after all nodes have reported it
+CHECKS_MIN = 3  # before a refusal: the first, one after space was reclaimed, and one after all nodes have reported it
 REQUEST_TIMEOUT_S = 10.0
 OVERHEAD_DIVISOR = 64  # 1/64 of the free space is left for padding, encryption and the log
 
@@ -80,7 +84,12 @@ class _Grant(NamedTuple):
 
     node: NodeId
     size: int
-    report_time: float  # the timestamp of the node's latest report at the time of the grant
+    uptime_s: float  # of the node, according to its latest report at the time of the grant
+
+    def is_outdated(self, report: NodeReport | None) -> bool:
+        """Return whether the node's newest `report` must include this grant, or shows that the node has restarted."""
+        age_s = _uptime_s(report) - self.uptime_s
+        return not 0 <= age_s < REPORT_LAG_S  # a restart resets the uptime, so that the age is negative
 
 
 class _Write(NamedTuple):
@@ -248,7 +257,7 @@ class SpaceReservations:
     async def room(self, quorum: int, target_copies: int = 0) -> int:
         """Return how many bytes an upload could reserve, according to the reports that this node has."""
         estimate = await self._estimate_capacity(quorum, target_copies)
-        return max(0, estimate.stored_bytes - self._outstanding_bytes())
+        return max(0, estimate.free_bytes - self._outstanding_bytes())
 
     async def _is_too_early(self, request: PromiseRoom) -> bool:
         """Return whether an upload should wait for the first reports or for a leader, as it must just after a start.
@@ -263,8 +272,8 @@ class SpaceReservations:
         if nodes_without_report & self._available_nodes():
             return True
         # Only a leader reclaims space, so an upload that does not fit waits for one.
-        estimate = await self._estimate_capacity(request.copies, request.wanted)
-        return estimate.stored_bytes < request.least
+        estimate = await self._estimate_for(request)
+        return estimate.free_bytes < request.least
 
     async def _reclaim_if_needed(self, request: PromiseRoom) -> None:
         """Make all nodes delete the chunks of failed uploads if the upload in `request` needs their space.
@@ -277,9 +286,9 @@ class SpaceReservations:
             left_over = self._left_over() + sum(report.left_over for report in others)
             if not left_over:
                 return
-            estimate = await self._estimate_capacity(request.copies, request.wanted)
+            estimate = await self._estimate_for(request)
             # The newest reports of the holders may not count those chunks as used space yet.
-            if estimate.stored_bytes - self._outstanding_bytes() - left_over >= request.size:
+            if estimate.free_bytes - self._outstanding_bytes() - left_over >= request.size:
                 return
             await self._reclaim_on_all_nodes()
             await self._clock.sleep(POLL_INTERVAL_S)
@@ -302,9 +311,10 @@ class SpaceReservations:
         now = self._clock.now()
         if now - self._checked_at.get(quorum, -POLL_INTERVAL_S) >= POLL_INTERVAL_S:
             self._checked_at[quorum] = now
-            copies = self._possible_copies() if self._has_left_over() else quorum  # see `_make_room_for_all_copies`
+            # While failed uploads take space, plan for all copies: only a request has their chunks deleted.
+            copies = self._possible_copies() if self._has_left_over() else quorum
             estimate = await self._estimate_capacity(copies)
-            self._small_budgets[quorum] = estimate.stored_bytes // 4 - self._outstanding_bytes()
+            self._small_budgets[quorum] = estimate.free_bytes // 4 - self._outstanding_bytes()
         self._small_budgets[quorum] = self._small_budgets.get(quorum, 0) - size
         return self._small_budgets[quorum] >= 0
 
@@ -327,21 +337,20 @@ class SpaceReservations:
         all_responded = True
         while True:
             checks += 1
-            estimate = await self._estimate_capacity(request.copies, request.wanted)
-            needed = self._outstanding_bytes()
-            granted = min(request.size, estimate.stored_bytes - needed)
+            estimate = await self._estimate_for(request)
+            outstanding = self._outstanding_bytes()
+            granted = min(request.size, estimate.free_bytes - outstanding)
             if granted >= request.least:
-                self._grants.append(_Grant(node, granted, _time_of(self._reports().get(node))))
+                self._grants.append(_Grant(node, granted, _uptime_s(self._reports().get(node))))
                 return granted
             reports = self._reports()
             reclaimable = sum(report.left_over + max(0, report.dead) for report in reports.values())
-            in_flux = needed + reclaimable  # data that is being written or deleted counts as neither free nor stored
             wait_s = CLEANUP_WAIT_S if reclaimable or not all_responded else WAIT_S
-            # The first reports may count bytes twice, so always check again.
-            has_waited_enough = cleanup.has_stalled(reports, wait_s) and checks > RECHECKS_MIN
-            if has_waited_enough or not await self._may_fit_soon(request, in_flux):
-                raise self._does_not_fit(node, request, estimate, needed)
-            if checks >= RECHECKS_MIN:
+            # The first reports may count bytes twice, as written and as outstanding, so always check again.
+            has_waited_enough = cleanup.has_stalled(reports, wait_s) and checks >= CHECKS_MIN
+            if has_waited_enough or not await self._may_fit_soon(request, in_flux=outstanding + reclaimable):
+                raise self._does_not_fit(node, request, estimate, outstanding)
+            if checks > 1:  # the first time, reclaim space at once
                 await self._clock.sleep(POLL_INTERVAL_S)
             all_responded = await self._reclaim_on_all_nodes()  # in every round: another upload may have failed since
 
@@ -389,26 +398,23 @@ class SpaceReservations:
     async def _may_fit_soon(self, request: PromiseRoom, in_flux: int) -> bool:
         """Return whether the upload in `request` might fit once space is freed, so that waiting is worthwhile.
 
-        It might if it is no larger than the capacity of the empty cluster plus `in_flux`, the bytes that are currently
-        being written or deleted.
+        It might if it would fit into the empty cluster. That capacity is computed from the reports, as free space plus
+        stored chunks. Data that is being written or deleted may count as neither, so its size, `in_flux`, is added.
         """
         layout = self._context.members.layout
         reports = self._reports()
         empty_spaces = spaces_if_empty(layout, reports, layout)
         if_empty = await asyncio.to_thread(estimate_capacity, layout, empty_spaces, request.copies, request.wanted)
-        return request.least <= if_empty.stored_bytes + in_flux
+        return request.least <= if_empty.free_bytes + in_flux
 
     def _outstanding_bytes(self) -> int:
-        """Return the bytes that the uploads in progress on all nodes still need, and drop outdated grants.
-
-        A grant is outdated once its node has left or restarted, or has sent a report that must include the grant.
-        """
+        """Return the bytes that the uploads in progress on all nodes still need, and drop the grants that are over."""
         reports = self._reports()
         available = self._available_nodes()
         self._grants = [
             grant
             for grant in self._grants
-            if grant.node in available and 0 <= _time_of(reports.get(grant.node)) - grant.report_time < REPORT_LAG_S
+            if grant.node in available and not grant.is_outdated(reports.get(grant.node))
         ]
         total = 0
         for node in available:
@@ -426,8 +432,11 @@ class SpaceReservations:
         available = self._available_nodes()
         return {node: space for node, space in spaces.items() if node in available}
 
+    async def _estimate_for(self, request: PromiseRoom) -> CapacityEstimate:
+        return await self._estimate_capacity(copies=request.copies, target_copies=request.wanted)
+
     async def _estimate_capacity(self, copies: int, target_copies: int = 0) -> CapacityEstimate:
-        """Estimate how many more bytes (`stored_bytes`) the available nodes can store with at least `copies` copies."""
+        """Estimate how many more bytes the available nodes can store with at least `copies` copies."""
         layout = self._context.members.layout
         available = self._available_nodes()
         storing = layout.without_intermittent.storing()
@@ -436,14 +445,14 @@ class SpaceReservations:
             # Too few nodes are reachable. The upload reports that itself, so no lack of space must refuse it first.
             return CapacityEstimate(FILE_BYTES_MAX, frozenset(), 0)
         estimate = await asyncio.to_thread(estimate_capacity, layout, self._available_spaces(), copies, target_copies)
-        return estimate._replace(stored_bytes=estimate.stored_bytes - estimate.stored_bytes // OVERHEAD_DIVISOR)
+        return estimate._replace(free_bytes=estimate.free_bytes - estimate.free_bytes // OVERHEAD_DIVISOR)
 
     # -- wording a refusal
 
     def _does_not_fit(
-        self, node: NodeId, request: PromiseRoom, estimate: CapacityEstimate, needed: int
+        self, node: NodeId, request: PromiseRoom, estimate: CapacityEstimate, outstanding: int
     ) -> NotEnoughCopies:
-        """Build the error that refuses an upload of `node`. `needed` is the result of `_outstanding_bytes`."""
+        """Build the error that refuses an upload of `node`. Other uploads still need `outstanding` bytes."""
         layout = self._context.members.layout
         nodes_without_room = sorted(estimate.full)
         target_copies = layout.target_copies(request.wanted)
@@ -451,10 +460,10 @@ class SpaceReservations:
         if request.least < request.size:  # a stream of unknown size
             problem = f"the rest of the upload does not fit{even_with}: {_names(nodes_without_room)} would be full"
         else:
-            missing = request.least - max(0, estimate.stored_bytes - needed)
+            missing = request.least - max(0, estimate.free_bytes - outstanding)
             problem = f"{format_size(request.least)} do not fit{even_with}: "
             problem += f"{_names(nodes_without_room)} would be full, {format_size(missing)} more are needed"
-        size_text, keys_text = self._other_uploads_text(node, request, needed)
+        size_text, keys_text = self._other_uploads_text(node, request, outstanding)
         problem += size_text
         reasons = dict.fromkeys(map(str, nodes_without_room), NO_ROOM)
         error = NotEnoughCopies(request.copies, 0, reasons, layout.node_count)
@@ -475,23 +484,24 @@ class SpaceReservations:
         start_step = START(it=_names(to_start)) if to_start else ""
         return [start_step, *(space_steps or [FREE_SPACE()])]
 
-    def _other_uploads_text(self, node: NodeId, request: PromiseRoom, needed: int) -> tuple[str, str]:
+    def _other_uploads_text(self, node: NodeId, request: PromiseRoom, outstanding: int) -> tuple[str, str]:
         """Return two parts of a refusal: the size of the other uploads, and their keys. A part is "" if unknown."""
-        if not needed:
+        if not outstanding:
             return "", ""
         reported = reported_reservations(self._reports(), self._available_nodes())
         others = [each for each in reported if (each.node, each.key) != (str(node), request.key)]
-        if request.key:  # `needed` includes what this upload has reserved and written
-            needed = sum(each.bytes for each in others)
-        if not needed:
+        if request.key:  # `outstanding` includes what this upload has reserved and written
+            outstanding = sum(each.bytes for each in others)
+        if not outstanding:
             return "", ""
         names = (f"{each.key!r} on {NodeId.parse(each.node).short}: {format_size(each.bytes)}" for each in others)
+        # LARGEST_RESERVATIONS opens the parenthesis.
         keys_text = f"{LARGEST_RESERVATIONS}{', '.join(names)})" if others else ""
-        return f", and other uploads need {format_size(needed)}", keys_text
+        return f", and other uploads need {format_size(outstanding)}", keys_text
 
 
-def _time_of(report: NodeReport | None) -> float:
-    """Return the timestamp of a report, which is its node's uptime in seconds, or 0 if there is no report."""
+def _uptime_s(report: NodeReport | None) -> float:
+    """Return how long a node had been running when it sent `report`, or 0 if there is no report."""
     return report.started_s if report is not None else 0.0
 
 

@@ -60,7 +60,7 @@ def test_the_estimated_free_space_can_be_filled(seed):
         disk_free = random.randint(10 * GIB, sum(spaces[node].own_bytes for node in shared))
         spaces |= {node: spaces[node]._replace(disk="shared", disk_bytes=disk_free) for node in shared}
     needed = random.randint(1, min(copies, count))
-    free = estimate_capacity(layout, spaces, needed).stored_bytes
+    free = estimate_capacity(layout, spaces, needed).free_bytes
     size = max(4 * MIB, free // 1_500)
     assert stored(layout, spaces, needed, size, random) == pytest.approx(free, rel=0.05)
 
@@ -69,7 +69,7 @@ def test_the_estimated_free_space_can_be_filled(seed):
 def test_disks_of_1_2_and_4_tb_together(copies, fits, left):
     layout = Layout(7, tuple(member(number, 10**12 << number) for number in range(3)), copies)
     found = estimate_capacity(layout, capacities(layout))
-    assert found.stored_bytes == pytest.approx(fits * 10**12, rel=0.01)
+    assert found.free_bytes == pytest.approx(fits * 10**12, rel=0.01)
     assert found.left_bytes == pytest.approx(left * 10**12, rel=0.01)
     limits = {each.node for each in layout.members if each.capacity < (4 if copies == 2 else 2) * 10**12}
     assert not left or found.full == limits
@@ -80,7 +80,7 @@ def test_nodes_on_one_disk_offer_it_once():
     layout = Layout(7, tuple(member(number, 90 * GIB) for number in range(3)))
     spaces = {each.node: NodeSpace(90 * GIB, "disk", 99 * GIB) for each in layout.members}
     assert offered_bytes(spaces.values()) == 99 * GIB
-    assert estimate_capacity(layout, spaces).stored_bytes == pytest.approx(33 * GIB, rel=0.01)
+    assert estimate_capacity(layout, spaces).free_bytes == pytest.approx(33 * GIB, rel=0.01)
 
 
 @pytest.mark.parametrize(("is_pool", "expected"), [(True, 4 * GIB), (False, 0)])

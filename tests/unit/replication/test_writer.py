@@ -97,7 +97,7 @@ def test_a_stream_is_checked_against_its_announced_length():
 
 
 async def test_bytes_in_flight_are_limited_when_holders_are_slow(files, monkeypatch):
-    files.writer.windows = SMALL
+    files.writer.window_sizes = SMALL
     files.world.slow = OTHERS
     taken = []
     take = Budget.acquire
@@ -160,7 +160,7 @@ async def test_equal_chunks_are_sent_once_and_not_again_with_another_file(files)
 
 
 async def test_a_repeated_upload_sends_only_the_missing_chunks(files):
-    files.writer.windows = SMALL
+    files.writer.window_sizes = SMALL
     data = os.urandom(20 * CHUNK)
     with pytest.raises(FileChanged):
         await files.upload(BytesSource(data[: 12 * CHUNK + 1]), len(data))
@@ -180,7 +180,7 @@ def copies_told(files):
 
 @pytest.mark.parametrize("windows", [WindowSizes(), SMALL])
 async def test_bytes_count_as_fully_copied_after_the_last_copy(files, windows):
-    files.writer.windows = windows
+    files.writer.window_sizes = windows
     data = os.urandom(2 * CHUNK) + b"\0" * (2 * CHUNK)  # two of the chunks are the same
     await files.store("key", data)
     await files.settle()
