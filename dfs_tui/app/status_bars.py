@@ -26,7 +26,7 @@ from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import node_names
 from dfs_tui.keymap import LAST_HINTS
-from dfs_tui.transfers.render import ROWS, dock_lines, summary_line
+from dfs_tui.transfers.render import DOCK_ROWS, dock_lines, summary_line
 from dfs_tui.transfers.state import summarise
 from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.row_marks import marked_line
@@ -140,7 +140,7 @@ class Status(Controller):
         if lines:
             self._last_transfer_at = now
         elif here and now - self._last_transfer_at < STAYS_S:
-            lines = [()] * (1 + ROWS)
+            lines = [()] * (1 + DOCK_ROWS)
         self.docked = bool(lines)
         dock.set_class(self.docked, "-on")
         dock.set_lines(lines)

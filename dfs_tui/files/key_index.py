@@ -5,6 +5,8 @@ takes about 80 bytes: keys are grouped into pages, the names of a page share one
 arrays. A `KeyEntry` is created only on access. Each page caches the extremes and the sum of its columns, so that the
 totals of a million keys take a millisecond.
 
+A key is also called a *name*. A *column* is the array of one numeric *field* of the entries, such as "size".
+
 A key's *position* is its index in the whole table, and its *offset* is its index within its page. The pages are in key
 order, and none is empty. Every range from `start` to `end` excludes `end`.
 """
@@ -19,7 +21,7 @@ from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequen
 from heapq import heappush, heappushpop
 from itertools import accumulate, chain
 from operator import attrgetter
-from typing import overload
+from typing import Any, overload
 
 from dfs_core.client import KeyEntry
 from dfs_tui.widgets.filter import search_form
@@ -45,7 +47,7 @@ def row_in(folder: str, key: str) -> str:
 
 
 class _Aggregates(dict[tuple[Aggregate, str], int]):
-    """The sums, minima and maxima of the columns `numbers`, by function and column name. Each is computed on first use.
+    """The sums, minima and maxima of the columns `numbers`, by function and field. Each is computed on first use.
 
     A lookup costs no call of a Python function, which matters for totals over thousands of pages.
     """
@@ -56,8 +58,8 @@ class _Aggregates(dict[tuple[Aggregate, str], int]):
         self._numbers = numbers
 
     def __missing__(self, key: tuple[Aggregate, str]) -> int:
-        function, name = key
-        return self.setdefault(key, function(self._numbers[name]))
+        function, field = key
+        return self.setdefault(key, function(self._numbers[field]))
 
 
 class _EntryPage:
@@ -67,7 +69,7 @@ class _EntryPage:
 
     def __init__(self, text: str, numbers: dict[str, array[int]], writers: list[str]) -> None:
         self.text = text
-        self.numbers = numbers  # a column for each name in NUMBERS
+        self.numbers = numbers  # a column for each field in NUMBERS
         self.writers = writers  # who has stored each key
         self.aggregates = _Aggregates(numbers)  # a cache, which every change must clear
         self.counts: Counter[tuple[int, bool]] | None = None  # likewise: the result of `count` for all keys
@@ -93,12 +95,12 @@ class _EntryPage:
 
     def part(self, names: Sequence[str], start: int, end: int) -> _EntryPage:
         """Return a new page with the keys from `start` to `end`. `names` is the list of all names in this page."""
-        numbers = {name: column[start:end] for name, column in self.numbers.items()}
+        numbers = {field: column[start:end] for field, column in self.numbers.items()}
         return _EntryPage("\0".join(names[start:end]), numbers, self.writers[start:end])
 
 
 def _page_of(entries: Sequence[KeyEntry]) -> _EntryPage:
-    numbers = {name: _column(list(map(attrgetter(name), entries))) for name in NUMBERS}
+    numbers = {field: _column(list(map(attrgetter(field), entries))) for field in NUMBERS}
     text = "\0".join(map(_KEY_OF_ENTRY, entries))
     writers = list(map(sys.intern, map(_WRITER_OF_ENTRY, entries)))  # interned, because few values repeat very often
     return _EntryPage(text, numbers, writers)
@@ -172,16 +174,16 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         names = self._names(page_number)
         page.clear_caches()
         if offset >= 0:  # the key exists
-            for name, column in page.numbers.items():
-                column[offset] = min(getattr(entry, name), _INT64_MAX)
+            for field, column in page.numbers.items():
+                column[offset] = min(getattr(entry, field), _INT64_MAX)
             page.writers[offset] = sys.intern(entry.stored_by)
             return
         offset = bisect_left(names, key)
         names.insert(offset, key)
-        for name, column in page.numbers.items():
-            column.insert(offset, min(getattr(entry, name), _INT64_MAX))
+        for field, column in page.numbers.items():
+            column.insert(offset, min(getattr(entry, field), _INT64_MAX))
         page.writers.insert(offset, sys.intern(entry.stored_by))
-        self._write_back_names(page_number)
+        self._write_back_names(page_number, names)
         if len(names) > 2 * PAGE_KEYS:
             self._split_page(page_number, PAGE_KEYS)
 
@@ -196,7 +198,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         for column in page.numbers.values():
             del column[offset]
         if names:
-            self._write_back_names(page_number)
+            self._write_back_names(page_number, names)
         else:
             del self._pages[page_number], self._first_names[page_number]
             self._starts = []
@@ -258,7 +260,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
 
     def position_after(self, name: str) -> int:
         """Return the position of the first key that is greater than `name`."""
-        return self.position(f"{name}\0")
+        return self.position(f"{name}\0")  # the smallest string that is greater than `name`
 
     def position(self, name: str) -> int:
         """Return the position of the first key that is greater than or equal to `name`."""
@@ -281,34 +283,32 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
 
         All keys in the range must have at least that many.
         """
-        part_position = positions.start
-        for page, start, end in self._parts(positions):
+        for page, start, end, page_position in self._placed_parts(positions):
             # For a whole page, the total number of slashes shows whether any key has more than the minimum.
             is_whole_page = end - start == len(page)
             if not is_whole_page or page.text.count("/") > slashes * len(page):
-                names = self._names(self._page_at(part_position))
+                names = self._names(self._page_at(page_position))
                 for offset in range(start, end):
                     if names[offset].count("/") > slashes:
-                        return part_position + offset - start
-            part_position += end - start
+                        return page_position + offset
         return positions.stop
 
     def names(self, positions: range) -> list[str]:
         """Return the keys in a range of positions."""
         return [name for page, start, end in self._parts(positions) for name in page.text.split("\0")[start:end]]
 
-    def column(self, name: str, positions: range | None = None) -> Iterator[int]:
-        """Iterate over the numeric field `name` of the keys in a range of positions, or of all keys by default."""
+    def column(self, field: str, positions: range | None = None) -> Iterator[int]:
+        """Iterate over the numeric `field` of the keys in a range of positions, or of all keys by default."""
         if positions is None:
-            return chain.from_iterable(page.numbers[name] for page in self._pages)
-        return chain.from_iterable(page.numbers[name][start:end] for page, start, end in self._parts(positions))
+            return chain.from_iterable(page.numbers[field] for page in self._pages)
+        return chain.from_iterable(page.numbers[field][start:end] for page, start, end in self._parts(positions))
 
-    def aggregate(self, function: Aggregate, name: str, positions: range) -> int:
-        """Return the `sum`, `min` or `max` of the field `name` in a range of positions, which must not be empty."""
+    def aggregate(self, function: Aggregate, field: str, positions: range) -> int:
+        """Return the `sum`, `min` or `max` of `field` in a range of positions, which must not be empty."""
         whole_pages, edges = self._whole_pages_and_edges(positions)
-        cache_key = function, name
+        cache_key = function, field
         values = [page.aggregates[cache_key] for page in whole_pages]
-        values += [function(page.numbers[name][start:end]) for page, start, end in edges]
+        values += [function(page.numbers[field][start:end]) for page, start, end in edges]
         return function(values)
 
     def newest(self, count: int) -> list[tuple[int, int, str]]:
@@ -376,8 +376,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
 
     def with_copies(self, wanted: range, positions: range, *, chunked: bool = False) -> Iterator[int]:
         """Iterate over those `positions` whose number of copies is in `wanted`. `chunked` skips inline files."""
-        part_position = positions.start
-        for page, start, end in self._parts(positions):
+        for page, start, end, page_position in self._placed_parts(positions):
             extremes = page.aggregates  # they rule out most pages without a look at the keys
             has_candidates = not chunked or extremes[max, "chunks"]
             if has_candidates and extremes[min, "copies"] < wanted.stop and extremes[max, "copies"] >= wanted.start:
@@ -385,8 +384,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
                 chunks = page.numbers["chunks"]
                 for offset in range(start, end):
                     if copies[offset] in wanted and (not chunked or chunks[offset]):
-                        yield part_position + offset - start
-            part_position += end - start
+                        yield page_position + offset
 
     # -- searching
 
@@ -426,7 +424,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         return bisect_right(self._page_starts, position) - 1
 
     def _parts(self, positions: range) -> Iterator[tuple[_EntryPage, int, int]]:
-        """Yield each page that overlaps `positions`, with the start and end of the range relative to that page."""
+        """Yield each page that overlaps `positions`, with the offsets at which the range starts and ends in it."""
         if not positions:
             return
         starts = self._page_starts
@@ -437,6 +435,13 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
             end = min(positions.stop, starts[page_number + 1]) - page_start
             yield self._pages[page_number], start, end
             page_number += 1
+
+    def _placed_parts(self, positions: range) -> Iterator[tuple[_EntryPage, int, int, int]]:
+        """Yield the `_parts`, each with the position of its page, which turns an offset into a position if added."""
+        next_position = positions.start
+        for page, start, end in self._parts(positions):
+            yield page, start, end, next_position - start
+            next_position += end - start
 
     def _whole_pages_and_edges(self, positions: range) -> tuple[list[_EntryPage], list[tuple[_EntryPage, int, int]]]:
         """Return the pages that lie wholly within `positions`, and the `_parts` of the pages at the two edges."""
@@ -458,7 +463,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         self._starts = []
 
     def _names(self, page_number: int) -> list[str]:
-        """Return the keys of a page. A caller that changes the list must then call `_write_back_names`."""
+        """Return the keys of a page. The list is the cache itself: after changing it, call `_write_back_names`."""
         page = self._pages[page_number]
         if self._cached_page is not page:
             self._cached_page = page
@@ -479,19 +484,17 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
             return page_number, offset
         return page_number, -1
 
-    def _write_back_names(self, page_number: int) -> None:
-        """Write the cached list of names back to its page after a name was inserted or deleted."""
-        names = self._cached_names
+    def _write_back_names(self, page_number: int, names: list[str]) -> None:
+        """Write the result of `_names` back to its page, after a name was inserted into it or deleted from it."""
         self._pages[page_number].text = "\0".join(names)
         self._first_names[page_number] = names[0]
         self._starts = []
 
     def _entry(self, page_number: int, offset: int) -> KeyEntry:
         page = self._pages[page_number]
-        version, size, stored_ms, copies, mode, chunks = (column[offset] for column in page.numbers.values())
-        name = self._names(page_number)[offset]
-        writer = page.writers[offset]
-        return KeyEntry(name, version, size, 0, mode, stored_ms, chunks, stored_by=writer, copies=copies)
+        numbers: dict[str, Any] = {field: column[offset] for field, column in page.numbers.items()}
+        key = self._names(page_number)[offset]
+        return KeyEntry(key, mtime_ns=0, stored_by=page.writers[offset], **numbers)  # the table does not keep mtimes
 
 
 class KeySequence(Sequence[str]):

@@ -28,7 +28,7 @@ class OwnJob:
     work: Work = None
     advice: str = ""  # how to start it again, if it has no `work`
     is_temporary: bool = False  # its local files are deleted when the dashboard exits
-    earlier: Job | None = None  # its state according to the record of an earlier dashboard
+    recorded_snapshot: Job | None = None  # its state according to the record of an earlier dashboard
     record: JobRecord | None = None
     task: asyncio.Task[object] | None = None
     gate: PauseGate = field(default_factory=PauseGate)
@@ -42,8 +42,8 @@ class OwnJob:
     path: str = ""  # what a download of one file or folder has written
 
     @property
-    def state(self) -> Job:
-        return self.earlier or self.job.snapshot()
+    def snapshot(self) -> Job:
+        return self.recorded_snapshot or self.job.snapshot()
 
     def save(self, **fields: object) -> None:
         if (record := self.record) is not None:
@@ -65,7 +65,7 @@ class OwnJob:
 
     def take_over(self, before: OwnJob) -> None:
         """Take the place of the unfinished attempt `before`, with its totals and what it has done."""
-        job, earlier = self.job, before.state
+        job, earlier = self.job, before.snapshot
         self.row = before.row
         job.id = earlier.id
         self.is_continued, self.undo = True, before.undo
@@ -80,7 +80,7 @@ class OwnJob:
 
     def is_covered_by(self, other: OwnJob) -> bool:
         """Return whether `other` does all of this job's work, because the user has started the same again."""
-        mine, new = self.state, other.state
+        mine, new = self.snapshot, other.snapshot
         is_same = (mine.direction, mine.name, mine.place) == (new.direction, new.name, new.place)
         if isinstance(self.work, UploadRequest) and isinstance(other.work, UploadRequest):
             old_plan = self.work.plan

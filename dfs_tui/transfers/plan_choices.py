@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
 
 class PendingFile(NamedTuple):
-    """A file that may be written. `over` is the version that it replaces, or 0."""
+    """A file that may be written. `replaces_version` is 0 if its key is new."""
 
     size_bytes: int
-    over: int
+    replaces_version: int
 
 
 class PlanChoices:
@@ -91,6 +91,6 @@ class PlanChoices:
     def renews(self, key: str) -> bool:
         return self._plan.conflict is Conflict.VERSION and not self._history.has_stored(key)
 
-    def replaced_by(self, key: str) -> int:
+    def version_to_replace(self, key: str) -> int:
         """Return the version that the pending upload of `key` replaces, or 0."""
-        return self.pending[key].over if key in self.pending else 0
+        return self.pending[key].replaces_version if key in self.pending else 0

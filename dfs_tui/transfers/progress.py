@@ -1,8 +1,15 @@
 """Track the progress of one upload or folder download from the client's callbacks, and add advice to its errors.
 
-A job consists of *attempts*: a pause, a lost connection or an election ends one, and the next walks all files again.
-The trackers count each file once, however many attempts meet it. `tasks.py` calls a tracker's `run` once or more, and
-then its `end`. During `run`, the client calls the tracker as its `StoreWatcher` or `RetrieveWatcher`.
+A job consists of *attempts*: a pause, a lost connection, an election or the end of the dashboard ends one, and the
+next goes through all files again. `tasks.py` calls a tracker's `run` once or more, and then its `end`. During `run`,
+the client calls the tracker as its `StoreWatcher` or `RetrieveWatcher`.
+
+Each file counts once, however many attempts meet it. The files that earlier attempts have finished are *carried*: they
+count as done from the start (`continue_from`). When the new attempt meets such a file, `file_done` replaces the carried
+count with the new one. So an upload that was paused at 2 of 3 files stays at 2 while it compares those two again.
+
+The job's progress in bytes is the size of the files that are done, plus the tracker's `_partial_bytes`. `moved` adds to
+the partial bytes. A finished file takes its size out of them, and a new attempt discards the rest.
 
 A file is *in flight* from when it is sent until its outcome is known. To *settle* it is to ask the cluster for that
 outcome. The job's *record* is the file from which a later dashboard continues the job (`job_records.py`).
@@ -142,7 +149,7 @@ class UploadTracker:
         self._uncount_partial_bytes()
         job = self._job
         plan = self.request.plan
-        if self.choices.is_repeated:  # the walk meets all files again
+        if self.choices.is_repeated:  # an attempt has gone before, so carry the files that it has finished
             job.continue_from(job.done or {}, job.bytes_done)
             job.files_unchanged = 0
         roots, problems = await with_deadline(DISK_TIMEOUT_S, lambda: local_roots(plan.roots))
@@ -187,9 +194,9 @@ class UploadTracker:
             except (NoMajority, OutcomeUnknown):
                 if not retries_left or not (await client.status()).leader:
                     raise
-            else:
-                if not self._outcome_unknown:
-                    break
+                continue  # under the new leader
+            if not self._outcome_unknown:  # otherwise the next attempt settles the file that `failed` has noted
+                return
 
     async def _attempt(self, client: Client) -> None:
         from dfs_core.client.folders.store import store_chosen  # imported here for a faster start
@@ -226,8 +233,8 @@ class UploadTracker:
         self._note_version(key, outcome.version)
         if is_folder_key(key):
             return
-        if pending is None:  # an earlier run has sent the file; its bytes count once the walk has compared it
-            self._job.carry(key)
+        if pending is None:  # the file was sent before this tracker existed, so its size is not known here
+            self._job.carry(key)  # with 0 bytes, until this attempt meets it
             return
         self.failures.pop(key, None)
         self.moved(pending.size_bytes)
@@ -241,8 +248,8 @@ class UploadTracker:
     def _note_version(self, key: str, version: int) -> None:
         """Note that the job has stored `key` as `version`, and which version an undo must bring back."""
         pending = self.choices.pending.pop(key, None)
-        if pending is not None and pending.over and key not in self.new_versions:
-            self.replaced_versions[key] = pending.over
+        if pending is not None and pending.replaces_version and key not in self.new_versions:
+            self.replaced_versions[key] = pending.replaces_version
         self.new_versions[key] = version
         self._history.versions[key] = version
         self._note_outcome(key)
@@ -254,16 +261,17 @@ class UploadTracker:
         """
         all_versions = self._history.versions
         versions = {key: all_versions[key] for key in self._unsaved if key in all_versions}
-        existing = self._history.note_replaced({key: self.choices.replaced_by(key) for key in sent})
-        self._own_job.save(versions=versions, settled=self._unsaved, sent=sent, existing=existing)
+        to_replace = {key: self.choices.version_to_replace(key) for key in sent}
+        to_restore_on_undo = self._history.note_replaced(to_replace)  # without new keys and the job's own versions
+        self._own_job.save(versions=versions, settled=self._unsaved, sent=sent, existing=to_restore_on_undo)
         self._unsaved.clear()
         self._history.in_flight |= sent
 
     def _count_done(self, key: str, size_bytes: int, *, is_unchanged: bool = False) -> None:
         """Count a file as done. Its bytes must have been reported to `moved`."""
         job = self._job
-        # A carried file is one that only an earlier attempt has met.
-        if key in (job.done or ()) and key not in job.carried:  # a second pass over its directory has met it again
+        is_counted_by_this_attempt = key in (job.done or ()) and key not in job.carried
+        if is_counted_by_this_attempt:  # the client goes through a directory twice if a file has vanished from it
             self.moved(-size_bytes)
             return
         self._partial_bytes -= size_bytes
@@ -306,8 +314,8 @@ class UploadTracker:
         key = found.key
         self._vanished.reached(found.path)
         self.choices.pending.pop(key, None)
-        if not self._history.has_existed(key):  # somebody else has stored it since the job began
-            self._history.versions[key] = NOT_OWN
+        if not self._history.has_existed(key):  # neither there at the start nor stored by the job, so somebody else's
+            self._history.versions[key] = NOT_OWN  # in place of a version number
             self._note_outcome(key)
         self._count_done(key, found.facts.st_size, is_unchanged=key not in self.new_versions)
 
@@ -366,10 +374,12 @@ class FolderDownloadTracker:
 
         def protects(facts: os.stat_result) -> bool:
             """Return whether a local file must not be overwritten, because it has changed since the job began."""
-            if not request.has_changed(facts):
-                return False
-            # Replacing a file changes the ctime of its other hard links, which must not fail an undisturbed download.
-            return not is_first_attempt or facts.st_mtime_ns > request.begun_ns
+            has_new_ctime = request.has_changed(facts)
+            if is_first_attempt:
+                # Replacing a file changes the ctime of its other hard links, which must not fail an undisturbed
+                # download. The mtime must therefore be new as well.
+                return has_new_ctime and facts.st_mtime_ns > request.begun_ns
+            return has_new_ctime
 
         await retrieve_folder(
             client,
@@ -379,9 +389,11 @@ class FolderDownloadTracker:
             if_exists=if_exists,
             keep_same=True,
             at=at,
-            leave_base=True,
+            leave_base=True,  # record the state of the files, so that a later sync knows which side has changed
             protects=protects,
         )
+        # A file that an earlier attempt has written may have got a new version in the cluster since. That does not
+        # concern a download of a past state (`at`), nor one that must keep all existing files.
         if at is not None or request.if_exists not in (IfExists.NUMBER, IfExists.REPLACE):
             return
         for key, error in list(self.failures.items()):

@@ -3,6 +3,11 @@
 The functions turn a `Transfer` (`state.py`) into cells, and have no side effects. A cell is a tuple of (text, tone)
 spans, so () is an empty line. A row maps column names to cells (`widgets/cells.py`). A cell under ">name" runs from
 that column to the end of the row, and one under "=name" is not drawn, but used for filtering and sorting.
+
+Most rows stand for a job, and `job.source` then names the program that runs it. A row with `is_source` stands for a
+*source*: a program without jobs, such as the S3 gateway, of which only the rate and the last file are known.
+
+Bars and percentages measure *work*: bytes, plus an allowance for each file (`Transfer.total_work`).
 """
 
 from __future__ import annotations
@@ -108,7 +113,7 @@ def _name_cell(transfer: Transfer, node: str, width: int, glyphs: Glyphs) -> Cel
     if width:
         text_width = width - 2  # after the arrow and its space
         if transfer.is_source and len(name + via) > text_width:
-            name = name.partition(" at ")[0]  # drop the source's address, because a clipped one is useless
+            name = name.partition(" at ")[0]  # "S3 at 192.168.1.10:9000" becomes "S3": a clipped address is useless
             if len(name + via) > text_width:
                 via = ""
         name = fmt.clip_middle(name, max(text_width - len(via), 4), glyphs.ellipsis)
@@ -120,7 +125,7 @@ def with_amount_inline(transfer: Transfer, row: Row) -> Row:
 
     The progress is followed by the rate and the time left if the transfer is active, and otherwise by its size.
     """
-    if "size" not in row:
+    if "size" not in row:  # a cell under ">progress" takes the rest of the row
         return row
     if transfer.state is TransferState.ACTIVE:
         separator = " " * GAP if text_of(row["rate"]) else ""
@@ -176,13 +181,13 @@ def _progress(transfer: Transfer, glyphs: Glyphs) -> Cell:
         return cell(f"{glyphs.stopped} paused {percent_done(transfer)}", "warn")
     if transfer.size_bytes < 0:
         return cell(fmt.size(transfer.done_bytes), "accent")
-    share = transfer.work_done.total / transfer.total_work if transfer.total_work else 0.0
+    share = transfer.work_done / transfer.total_work if transfer.total_work else 0.0
     return (*_bar(transfer, min(share, ALMOST_FULL), glyphs), (f" {percent_done(transfer):>4}", ""))
 
 
 def percent_done(transfer: Transfer) -> str:
     """Return the progress of an unfinished transfer, such as "51%", or "" if its size is unknown."""
-    return fmt.percent(transfer.work_done.total, transfer.total_work)
+    return fmt.percent(transfer.work_done, transfer.total_work)
 
 
 def _bar(transfer: Transfer, share: float, glyphs: Glyphs) -> Cell:
@@ -239,13 +244,13 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
         return ()
     if transfer.job_progress.is_confirming and transfer.size_bytes >= 0:
         return cell("confirming" if transfer.direction is Direction.STORE else "checking", "accent")
-    stalled_s = transfer.work_done.stalled_s(now)
+    stalled_s = transfer.work_rate.stalled_s(now)
     if stalled_s is not None:
         return cell(f"stalled {fmt.age(stalled_s)}", "warn")
     remaining_s = transfer.job_progress.remaining_s(now) if transfer.size_bytes >= 0 else None
     if remaining_s is not None:
         return cell(fmt.duration(remaining_s))
-    has_steady_rate = transfer.work_done.settled(now)  # until then, an estimate may still come
+    has_steady_rate = transfer.work_rate.settled(now)  # until then, an estimate may still come
     return cell(glyphs.dash, "dim") if has_steady_rate else ()
 
 
@@ -316,7 +321,7 @@ def summary_line(summary: Summary, glyphs: Glyphs, width: int) -> Cell:
         bar = charts.bar(min(summary.share, ALMOST_FULL), bar_width, glyphs)
         percent = int(min(summary.share, 0.99) * 100)
         spans = (*bar, (f" {percent:>3}%", "strong"), *spans)
-    view_hint = "   5 Transfers"
+    view_hint = "   5 Transfers"  # the key that opens the view, and its name
     return (*spans, (view_hint, "dim")) if len(text_of(spans)) + len(view_hint) < width else spans
 
 
@@ -349,8 +354,9 @@ def transfer_lines(
     lines.append(_field("state", transfer.state, tone))
     lines += _size_fields(transfer)
     lines += _time_fields(transfer, now, glyphs)
-    if transfer.direction is Direction.STORE and transfer.node_progress.chunks:
-        holders = sorted_naturally(names.get(node, fmt.short_id(node)) for node in transfer.node_progress.chunks)
+    chunks_by_node = transfer.node_progress.chunks_by_node
+    if transfer.direction is Direction.STORE and chunks_by_node:
+        holders = sorted_naturally(names.get(node, fmt.short_id(node)) for node in chunks_by_node)
         remark = " (the last reported file)" if transfer.files > 1 else ""
         lines.append(_field("sent to", fmt.printable(", ".join(holders)) + remark))
     text_width = max(width, 20)
@@ -410,7 +416,7 @@ def _size_fields(transfer: Transfer) -> list[Cell]:
     lines = [_field("done", f"{fmt.size(transfer.done_bytes)} of {size}")]
     is_active_upload = transfer.direction is Direction.STORE and transfer.state is TransferState.ACTIVE
     # Only the node that an upload goes through knows its replication, and the dashboard may be connected to another.
-    is_replication_known = transfer.own or bool(transfer.node_progress.chunks)
+    is_replication_known = transfer.own or bool(transfer.node_progress.chunks_by_node)
     if is_active_upload and is_replication_known:
         lines.append(_field("safe", f"{fmt.size(transfer.durable_bytes)}, on enough nodes"))
         lines.append(_field("complete", f"{fmt.size(transfer.copied_bytes)}, with all copies"))
@@ -436,24 +442,24 @@ def _field(name: str, value: str, tone: Tone = "") -> Cell:
     return ((f"{name:<12}", "dim"), (value, tone))
 
 
-ROWS = 3  # transfers listed in the dock; its height is fixed, so that the view above does not jump
+DOCK_ROWS = 3  # the dock's height is fixed, so that the view above does not jump
 
 
 def dock_lines(
     transfers: Sequence[Transfer], now: float, glyphs: Glyphs, width: int, names: Mapping[str, str] | None = None
 ) -> list[Cell]:
-    """Return the lines of the transfer dock: a summary and ROWS rows, or [] if all transfers have finished.
+    """Return the lines of the transfer dock: a summary and DOCK_ROWS rows, or [] if all transfers have finished.
 
     `names` maps node ids to names.
     """
     summary = summary_line(summarise(transfers, now), glyphs, width)
     if not summary:
         return []
-    shown = [transfer for transfer in in_order(transfers) if not transfer.ended][:ROWS]
+    shown = [transfer for transfer in in_order(transfers) if not transfer.ended][:DOCK_ROWS]
     columns = fit(TRANSFER_COLUMNS, width - 2)
     name_width = next(each.width for each in columns if each.column.name == "name")
     lines: list[Cell] = [((" ", ""), *summary)]
-    spare_lines = ROWS - len(shown)
+    spare_lines = DOCK_ROWS - len(shown)
     for transfer in shown:
         row = transfer_cells(transfer, now, glyphs, name_width=name_width, names=names)
         lines.append(((" ", ""), *_join_cells(row, columns, glyphs.ellipsis)))
@@ -479,7 +485,8 @@ def _join_cells(row: Row, columns: Sequence[SizedColumn], ellipsis: str) -> Cell
 def unseen_note(view_model: ViewModel) -> list[str]:
     """Return a phrase that names the nodes whose transfers are missing from the list, if there are any."""
     unseen = view_model.client_traffic.unseen_nodes(view_model.view)
-    return [f"not shown: transfers via {fmt.printable(job_name(unseen))}"] if unseen else []
+    node_list = job_name(unseen)  # as in "attic, cellar and 3 more"
+    return [f"not shown: transfers via {fmt.printable(node_list)}"] if unseen else []
 
 
 def nothing_running(view_model: ViewModel) -> Cell:

@@ -6,7 +6,7 @@ A row is a `Transfer`, and has one of three origins:
   asked for at once, such as one drop or one command.
 - The job of another program is known from the reports of nodes (`_apply_job`).
 - A *source* is a program that has no jobs, such as the S3 gateway. It has one row for each direction, with only its
-  rate and its last file (`apply_sources`).
+  rate and its last file (`apply_sources`). The field `Job.source` is something else: the name of any job's program.
 
 Nodes also report each single request of a job, which adds the progress of replication to the job's row
 (`apply_report`). Rows never change: each `apply_` function returns a new mapping. The module ends with the requests
@@ -48,7 +48,7 @@ class UploadProgress(msgspec.Struct, frozen=True):
 
     finished: _Replicated = _Replicated()  # the sum over the files that are stored
     in_progress: Mapping[str, _Replicated] = {}  # by key
-    chunks: Mapping[str, int] = {}  # by node: its number of chunks of the most recently reported file
+    chunks_by_node: Mapping[str, int] = {}  # how many chunks of the last reported file each node has stored
 
     def with_report(self, report: NodeTransfer) -> UploadProgress:
         """Return the progress updated with a node's report about one file.
@@ -60,11 +60,11 @@ class UploadProgress(msgspec.Struct, frozen=True):
         if report.state not in ENDED:
             in_progress[report.key] = _Replicated(report.bytes_done, report.bytes_copied)
         elif report.state == TransferState.DONE and report.key in self.in_progress:
-            # Any other final report is of a failure, is a duplicate, or follows reports that were lost.
+            # A file that was not in progress is not added: its report is a duplicate, or follows lost reports.
             finished = _Replicated(
                 finished.durable_bytes + report.bytes_done, finished.copied_bytes + report.bytes_copied
             )
-        return UploadProgress(finished, in_progress, report.copies or self.chunks)
+        return UploadProgress(finished, in_progress, report.copies or self.chunks_by_node)
 
     @property
     def durable_bytes(self) -> int:
@@ -136,18 +136,24 @@ class Transfer(msgspec.Struct, frozen=True):
 
     @property
     def total_work(self) -> int:
-        """The size plus an allowance for each file, so that many small files move the progress bar evenly."""
+        """The size in bytes plus an allowance for each file, so that many small files move the progress bar evenly."""
         return self.job_progress.work
 
     @property
-    def work_done(self) -> Rate:
-        """The part of `total_work` that is done, and its rate."""
+    def work_done(self) -> int:
+        """The part of `total_work` that is done."""
+        return self.work_rate.total
+
+    @property
+    def work_rate(self) -> Rate:
+        """The measurement of how fast `work_done` grows."""
         return self.job_progress.done
 
     @property
     def durable_bytes(self) -> int:
         """The number of bytes of an upload that are known to be durable, that is, on a write quorum of nodes."""
-        return min(max(self.job.bytes_complete, self.node_progress.durable_bytes), self.done_bytes)
+        in_finished_files = self.job.bytes_complete  # the node's reports also cover the files in progress
+        return min(max(in_finished_files, self.node_progress.durable_bytes), self.done_bytes)
 
     @property
     def copied_bytes(self) -> int:
@@ -161,7 +167,7 @@ class Transfer(msgspec.Struct, frozen=True):
         It is measured until the end of the transfer, starting at the first byte or, after a pause, at the last resume.
         """
         elapsed_s = self.ended_at - self.begun_at
-        bytes_at_start = self.rate.first
+        bytes_at_start = self.rate.first  # the first count that the rate has observed
         return (self.done_bytes - bytes_at_start) / elapsed_s if elapsed_s > 0 else None
 
     @property
@@ -175,7 +181,7 @@ class Transfer(msgspec.Struct, frozen=True):
 
     def is_moving(self, now: float) -> bool:
         """Return whether the transfer is active and not stalled."""
-        return self.state is TransferState.ACTIVE and self.work_done.stalled_s(now) is None
+        return self.state is TransferState.ACTIVE and self.work_rate.stalled_s(now) is None
 
 
 Transfers = Mapping[str, Transfer]
@@ -196,7 +202,7 @@ def apply_event(transfers: Transfers, event: events.TransferEvent, now: float) -
             duplicate_id = _job_row_id(event.job.id) if event.job else ""
             return {**_without(transfers, duplicate_id), event.id: _queued(event, now)}
         case events.FinishedCleared():
-            cleared = event.rows or transfers  # an event without rows clears all that have ended
+            cleared = event.rows or transfers.keys()  # an event without rows clears all that have ended
             return {row_id: row for row_id, row in transfers.items() if not (row.ended and row_id in cleared)}
     transfer = transfers.get(event.id)
     if transfer is None or transfer.ended:
@@ -231,7 +237,7 @@ def _advanced(transfer: Transfer, event: events.TransferAdvanced, now: float) ->
         transfer.job,
         bytes_done=event.done_bytes,
         files_done=event.files_done,
-        bytes_complete=event.stored_bytes,
+        bytes_complete=event.stored_bytes,  # both mean the size of the files that are done
         current=event.current,
     )
     return replace(transfer, job_progress=transfer.job_progress.observe(job, now))
@@ -328,6 +334,7 @@ def failure_text(job: Job, *, is_settled: bool = False) -> str:
 
 def may_have_stored_more(job: Job) -> bool:
     """Return whether an upload may have ended without learning the outcome of its files in flight."""
+    # A dashboard still asks the cluster for those outcomes after a cancellation, so only a command is cut off by one.
     is_cut_off = bool(job.error) or (job.state == TransferState.CANCELLED and job.is_command)
     return is_cut_off and job.direction == Direction.STORE and job.files > job.files_done + job.files_failed
 
@@ -458,11 +465,13 @@ def _matches_batch(keys: frozenset[str], folder: str) -> bool:
     """
     if folder != "/":
         return folder.endswith("/") and any(key.startswith(folder) for key in keys)
-    if len(keys) < 2:
-        return False
-    top_folder = next(iter(keys)).partition("/")[0] + "/"
-    have_common_folder = all(key.startswith(top_folder) for key in keys)
-    return not have_common_folder
+    return len(keys) > 1 and not _have_common_folder(keys)
+
+
+def _have_common_folder(keys: frozenset[str]) -> bool:
+    any_key = next(iter(keys))
+    top_folder = any_key.partition("/")[0] + "/"
+    return all(key.startswith(top_folder) for key in keys)
 
 
 def _updated(transfers: Transfers, changed: Transfer) -> Transfers:
@@ -524,7 +533,7 @@ def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
     unfinished = [row for row in rows if row.state not in ENDED]
     of_known_size = [row for row in unfinished if row.size_bytes >= 0]
     total_work = sum(row.total_work for row in of_known_size)
-    work_done = sum(min(row.work_done.total, row.total_work) for row in of_known_size)
+    work_done = sum(min(row.work_done, row.total_work) for row in of_known_size)
     moving = [row for row in unfinished if row.is_moving(now)]
     return Summary(
         active=states[TransferState.ACTIVE],
@@ -541,7 +550,7 @@ def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
 
 def _remaining_s(moving: Collection[Transfer], work_left: int, now: float) -> float | None:
     """Estimate how long the `moving` transfers need for `work_left`. Returns None if there is no estimate yet."""
-    rate = sum(row.work_done.per_s for row in moving if row.size_bytes >= 0)
+    rate = sum(row.work_rate.per_s for row in moving if row.size_bytes >= 0)
     has_steady_rate = any(row.rate.settled(now) for row in moving)
     if has_steady_rate and rate > 0 and work_left > 0:
         # Rates are not shared evenly, so all transfers together take at least as long as the slowest.
@@ -553,7 +562,7 @@ def _remaining_s(moving: Collection[Transfer], work_left: int, now: float) -> fl
 class UploadRequest(msgspec.Struct, frozen=True):
     """An upload that the user has requested.
 
-    The records of unfinished jobs contain requests, so the fields keep their names.
+    It is saved in the records of unfinished jobs, so do not rename the fields.
     """
 
     plan: Plan
@@ -567,13 +576,13 @@ class UploadRequest(msgspec.Struct, frozen=True):
 class PendingUpload(msgspec.Struct, frozen=True):
     """An upload that the user has confirmed while its directories were still being read.
 
-    `request` gives the request once they are read, or the reason why the upload cannot start. `choices` is the
-    request without any count, or None while its files are being generated.
+    `request` gives the request once they are read, or the reason why the upload cannot start. `unscanned` is the
+    request without any count, or None while the practice pictures to upload are still being made.
     """
 
     name: str
     request: Awaitable[UploadRequest | str]
-    choices: UploadRequest | None = None
+    unscanned: UploadRequest | None = None
 
 
 class DownloadRequest(msgspec.Struct, frozen=True):

@@ -7,6 +7,8 @@ A *scan* (`Preview`) counts the files in the background, and is repeated wheneve
 1. It has no paths, and asks for one.
 2. It is scanning. Enter closes it at once with a `PendingUpload`, which starts when the scan ends.
 3. It shows the last complete scan, also during a recount. Enter closes it with an `UploadRequest`.
+
+Enter on an empty path field makes *samples*, which the user sees as "practice pictures". That counts as scanning.
 """
 
 from __future__ import annotations
@@ -74,8 +76,9 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     - `scan` runs a `Preview`, `list_folder` lists a local directory, and `dropped` finds the paths in a pasted text.
     - `existing` has the cluster's keys, and `folder` is the initial destination.
     - `room` returns how many more bytes of files the cluster can take, or -1 if that is unknown.
-    - `practice`, if given, creates a directory of sample files to upload when the user types no path.
-    - A `warning` about the existing file is shown, and makes renaming the default.
+    - `make_samples`, if given, creates a directory of sample files to upload when the user types no path.
+    - `warning` is given if the user has edited a file that has also changed in the cluster. It is shown, and makes
+      renaming the default.
     - `outage` returns why the cluster cannot take files now, or "".
     """
 
@@ -100,12 +103,12 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         glyphs: Glyphs,
         folder: str = "",
         excluded: Excluded = NO_EXCLUDES,
-        practice: Callable[[], Path] | None = None,
+        make_samples: Callable[[], Path] | None = None,
         warning: str = "",
         outage: Callable[[], str] = lambda: "",
     ) -> None:
         super().__init__(glyphs)
-        self._practice = practice
+        self._make_samples = make_samples
         self._labels: dict[str, str] = {}  # labels to show instead of paths that mean nothing to the user
         self._paths = tuple(paths)
         self._excluded = excluded
@@ -119,12 +122,12 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._outage = outage
         self._conflict = Conflict.RENAME if warning else Conflict.SAME
         self._left_out: frozenset[str] = frozenset()  # the files that the user has deselected in the file list
-        self._last_scan: Preview | None = None  # the last complete scan
-        self._scan_task: asyncio.Future[Preview | str] | None = None  # the running scan
-        self._newest_scan = Preview(Plan(()))  # the scan that was started last; its counts grow while it runs
+        self._complete_scan: Preview | None = None  # the last scan that has succeeded
+        self._scan_task: asyncio.Future[Preview | str] | None = None  # runs `_started_scan`; None once it has ended
+        self._started_scan = Preview(Plan(()))  # the scan that was started last; its counts grow while it runs
         self._is_recount = False  # whether that scan is a recount
         self._is_list_requested = False  # ctrl+l was pressed during the scan, so the file list opens when the scan ends
-        self._samples: asyncio.Future[Path] | None = None  # the practice pictures, while they are being made
+        self._samples: asyncio.Future[Path] | None = None  # the directory of samples, while it is being made
         self._error = ""
         self._completions: tuple[str, ...] = ()  # what tab has found for the text in a field
         self._path_field = PathInput(list_folder, id="path")
@@ -177,11 +180,11 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._error = ""
         self._is_recount = is_recount
         preview = self._new_preview()
-        self._newest_scan = preview
-        waits_for_typing = is_recount and self._last_scan is not None and self._last_scan.listed_count > MANY_FILES
+        self._started_scan = preview
+        has_many_files = self._complete_scan is not None and self._complete_scan.listed_count > MANY_FILES
 
         async def scan() -> Preview | str:
-            if waits_for_typing:
+            if is_recount and has_many_files:
                 await asyncio.sleep(DEBOUNCE_S)
             return await self._scan_paths(preview)
 
@@ -196,11 +199,11 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
         The suggested name of a single file counts as "", so that it does not become a folder when more files are added.
         """
-        is_suggested = self._last_scan is not None and self._key_field.value == self._last_scan.suggestion
+        is_suggested = self._complete_scan is not None and self._key_field.value == self._complete_scan.suggestion
         return "" if is_suggested else self._key_field.value
 
     @property
-    def _is_scanning(self) -> bool:
+    def _is_finding_files(self) -> bool:
         """Whether a scan other than a recount is running, so that the files are not known yet."""
         return self._scan_task is not None and not self._is_recount
 
@@ -220,11 +223,14 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
     def action_edit_list(self) -> None:
         """Open the file list, where the user can exclude individual files."""
-        self._is_list_requested = self._is_scanning
-        if self._is_scanning or self._last_scan is None or self._last_scan.listed_count < 2:
+        if self._is_finding_files:
+            self._is_list_requested = True  # `_after_scan` calls this method again
             return
-        base = posixpath.commonpath([posixpath.dirname(root.path) for root in self._last_scan.roots])
-        dialog = FileListDialog(self._last_scan.listed(), base, self._left_out, self.glyphs)
+        self._is_list_requested = False
+        if self._complete_scan is None or self._complete_scan.listed_count < 2:
+            return
+        base = posixpath.commonpath([posixpath.dirname(root.path) for root in self._complete_scan.roots])
+        dialog = FileListDialog(self._complete_scan.listed(), base, self._left_out, self.glyphs)
         self.app.push_screen(dialog, self._after_list)
 
     def _after_list(self, left_out: frozenset[str] | None) -> None:
@@ -235,7 +241,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     def action_conflict(self) -> None:
         """Switch to the next choice for keys that already exist: skip if unchanged, new version, or rename."""
         may_have_conflicts = self._scan_task is not None or (
-            self._last_scan is not None and self._last_scan.existing.files > 0
+            self._complete_scan is not None and self._complete_scan.existing.files > 0
         )
         if may_have_conflicts:
             choices = tuple(Conflict)
@@ -244,7 +250,8 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
     def action_exclude(self) -> None:
         """Move the focus to the field for exclude patterns or, if it has the focus, apply the patterns."""
-        may_have_directories = self._is_scanning or (self._last_scan is not None and not self._last_scan.is_single)
+        shown = self._complete_scan
+        may_have_directories = self._is_finding_files or (shown is not None and not shown.is_single)
         if not may_have_directories:
             return
         self._patterns_row.display = True
@@ -277,13 +284,13 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         preview = scan_task.result()
         if isinstance(preview, str):  # the scan has failed, so go back to the paths of the last complete one
             self._error = preview
-            self._paths = self._last_scan.choices.roots if self._last_scan is not None else ()
-        elif preview.why_nothing and self._last_scan is None:
+            self._paths = self._complete_scan.choices.roots if self._complete_scan is not None else ()
+        elif preview.why_nothing and self._complete_scan is None:
             self._error = preview.why_nothing
             self._paths = ()
         else:
             self._show_scan(preview)
-        if self._last_scan is None:
+        if self._complete_scan is None:
             self._patterns_row.display = False
             self._ask_for(self._path_field)
         self._draw()
@@ -293,7 +300,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     def _show_scan(self, preview: Preview) -> None:
         """Make `preview` the scan that the dialog shows."""
         needs_suggestion = not self._destination() and not self._is_recount
-        self._last_scan = preview
+        self._complete_scan = preview
         self._key_row.query_one(Static).update("as" if preview.is_single else "into")
         if needs_suggestion:
             self._key_field.value = preview.suggestion
@@ -302,9 +309,10 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
     def _recount(self) -> None:
         """Scan again if the destination has changed, because other keys may exist there."""
-        if self._last_scan is None or self._is_scanning or self._destination() == self._newest_scan.choices.typed:
+        if self._complete_scan is None or self._is_finding_files:
             return
-        if not self._last_scan.key_problem(self._destination()):
+        destination = self._destination()
+        if destination != self._started_scan.choices.typed and not self._complete_scan.key_problem(destination):
             self._start_scan(is_recount=True)
 
     def on_path_input_choices_found(self, message: PathInput.ChoicesFound) -> None:
@@ -336,19 +344,20 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         """Handle enter, whose meaning depends on the state of the dialog."""
         event.stop()
         # A recount changes neither the files nor their size, so the upload need not wait for it.
-        can_skip_scan = self._is_recount and self._last_scan is not None and self._last_scan.listed_count > 0
+        can_skip_scan = self._is_recount and self._complete_scan is not None and self._complete_scan.listed_count > 0
         if event.input is self._patterns_field:
-            self.action_exclude()
-        elif self._is_list_requested:  # this enter would close the file list that has not opened yet
+            self.action_exclude()  # applies the patterns
+        elif self._is_list_requested:
+            # The user has typed ctrl+l and enter ahead. This enter was meant to close the list, not to store.
             self._is_list_requested = False
-        elif self._samples is not None:
+        elif self._samples is not None:  # scanning, but the samples are not made yet
             self._confirm_early(asyncio.ensure_future(self._scan_samples(self._samples)))
-        elif self._scan_task is not None and not can_skip_scan:
+        elif self._scan_task is not None and not can_skip_scan:  # scanning
             self._confirm_early(self._scan_task)
-        elif self._last_scan is None:
+        elif self._complete_scan is None:  # asking for a path
             self._take_typed_path()
-        elif not self._problem(self._last_scan):
-            self.dismiss(self._request(self._last_scan, self._destination()))
+        elif not self._problem(self._complete_scan):  # showing a complete scan
+            self.dismiss(self._request(self._complete_scan, self._destination()))
 
     def _problem(self, preview: Preview) -> str:
         """Return the reason why the upload cannot start, or ""."""
@@ -359,15 +368,15 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         return preview.problem()
 
     def _take_typed_path(self) -> None:
-        """Scan the path in the field or, if the field is empty, start to make the practice pictures."""
+        """Scan the path in the field or, if the field is empty, start to make the samples."""
         if typed := self._path_field.value.strip():
             try:
                 self.add_paths((str(expand_home(typed)),))
             except SourceError as error:
                 self._error = str(error)
                 self._draw()
-        elif self._practice is not None:
-            self._samples = asyncio.ensure_future(asyncio.to_thread(self._practice))
+        elif self._make_samples is not None:
+            self._samples = asyncio.ensure_future(asyncio.to_thread(self._make_samples))
             self._draw()
             self.run_worker(self._add_samples(self._samples), group="practice", exit_on_error=False)
 
@@ -384,23 +393,27 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
         async def request() -> UploadRequest | str:
             preview = await scan_task
-            # If the user has changed the destination during the scan, a problem may belong to the previous one.
-            if isinstance(preview, Preview) and preview.choices.typed != typed and preview.problem():
-                preview = await self._scan_paths(Preview(replace(preview.choices, typed=typed), preview.excluded))
-            if isinstance(preview, str):
+            if isinstance(preview, str):  # the scan has failed
                 return preview
-            return preview.key_problem(typed) or preview.problem() or self._request(preview, typed)
+            # If the user has changed the destination during the scan, a problem may belong to the previous one.
+            if preview.choices.typed != typed and preview.problem():
+                preview = await self._scan_paths(Preview(replace(preview.choices, typed=typed), preview.excluded))
+                if isinstance(preview, str):
+                    return preview
+            if problem := preview.key_problem(typed) or preview.problem():
+                return problem
+            return self._request(preview, typed)
 
         # Forget both futures, so that the dialog neither cancels them nor handles their results.
         self._scan_task = None
         self._samples = None
         names = fmt.names_or_count([self._root_name(path) for path in self._paths] or [_SAMPLES], "paths")
         plan = Plan(self._paths, typed, conflict=self._conflict, left_out=self._left_out)
-        choices = self._request_for(plan, typed) if self._paths else None
-        self.dismiss(PendingUpload(names, asyncio.ensure_future(request()), choices))
+        unscanned = self._request_for(plan, typed) if self._paths else None
+        self.dismiss(PendingUpload(names, asyncio.ensure_future(request()), unscanned))
 
     async def _add_samples(self, samples: asyncio.Future[Path]) -> None:
-        """Add the practice pictures to the upload once they are made."""
+        """Add the samples to the upload once they are made."""
         await asyncio.wait([samples])  # unlike `await samples`, this does not cancel them when the dialog closes
         if samples is not self._samples:  # handed over with the dialog's result
             return
@@ -415,7 +428,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self.add_paths((made,))
 
     async def _scan_samples(self, samples: asyncio.Future[Path]) -> Preview | str:
-        """Scan the practice pictures once they are made, for a dialog that has already closed."""
+        """Scan the samples once they are made, for a dialog that has already closed."""
         try:
             self._paths = (str(await samples),)
         except OSError as error:
@@ -431,12 +444,12 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
     def _draw(self) -> None:
         self._room_shown = self._room()
-        if self._is_scanning or self._samples is not None:
+        if self._is_finding_files or self._samples is not None:
             self._draw_running_scan()
-        elif self._last_scan is None:
+        elif self._complete_scan is None:
             self._draw_path_prompt()
         else:
-            self._draw_result(self._last_scan)
+            self._draw_result(self._complete_scan)
 
     def _draw_result(self, preview: Preview) -> None:
         self._upper_lines.set_lines(self._file_lines(preview))
@@ -454,7 +467,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._lower_lines.set_lines([*completions, *self._summary_lines(preview), (), self.buttons(buttons)])
 
     def _draw_running_scan(self) -> None:
-        self._upper_lines.set_lines([*self._root_lines(self._newest_scan), ()])
+        self._upper_lines.set_lines([*self._root_lines(self._started_scan), ()])
         outage = self._outage()  # the scan also lists the cluster, and so waits for it
         lines = self.paragraphs([cell(outage, "warn") if outage else cell("reading ...", "accent")], LINE_WIDTH)
         if self._warning:
@@ -471,7 +484,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         """Return the name to show for a path that the user chose."""
         if path in self._labels:
             return self._labels[path]
-        is_folder = Path(path).absolute() in (Path(root.path) for root in self._newest_scan.roots if root.folder)
+        is_folder = Path(path).absolute() in (Path(root.path) for root in self._started_scan.roots if root.folder)
         return f"{Path(path).name}/" if is_folder else Path(path).name
 
     def _list_height(self, usual_lines: int) -> int:
@@ -501,7 +514,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
             lines += choice_lines(self._completions, self.size.width - MARGIN, self.glyphs)
         else:
             lines.append(cell("Type the path of a file or directory, or drop it on the window.", "dim"))
-            if self._practice is not None:
+            if self._make_samples is not None:
                 lines.append(cell("Or just press enter to use practice pictures.", "accent"))
         self._upper_lines.set_lines(lines)
         self._lower_lines.set_lines(
@@ -605,6 +618,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
 
 
 def _fate(skipped: SkippedPath) -> str:
+    """Return what happens to a path that is not stored. One that should be, but is `unread`, fails the upload."""
     return "will fail" if skipped.unread else "skipped"
 
 

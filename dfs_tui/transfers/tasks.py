@@ -2,6 +2,9 @@
 
 A *job* is all that the user has asked for at once. Its `OwnJob` holds the counters (`job`), the request (`work`), the
 id of its *row* in the list of transfers, and its *record*: a file from which a later dashboard can continue the job.
+Its `snapshot` is a frozen copy of the counters. A job that was adopted from an earlier dashboard, and has not run
+since, has empty counters, so its `recorded_snapshot` stands in for them.
+
 The `bridge` connects this module with the cluster (`source.call`), the screen (`receive`), the log (`note`) and the
 undo stack (`steps`).
 
@@ -214,7 +217,7 @@ class OwnTransfers:
         The block may set the outcome itself with `job.end`. Otherwise an exception fails or cancels the job.
         """
         job = own_job.job
-        job.done = {}  # makes the job remember its finished files, so that it can be continued
+        job.done = {}  # in place of None: the job now remembers its finished files, so that it can be continued
         self._replace_unfinished(own_job)
         own_job.row = own_job.row or self.new_id()
         own_job.task = asyncio.current_task()
@@ -226,7 +229,7 @@ class OwnTransfers:
         try:
             if self.records is not None and not own_job.is_temporary:
                 own_job.record = self.records.create(job.id)
-                own_job.save(job=own_job.state, advice=own_job.advice)
+                own_job.save(job=own_job.snapshot, advice=own_job.advice)
                 await asyncio.to_thread(own_job.save_work)
             yield
         except asyncio.CancelledError as error:
@@ -251,39 +254,37 @@ class OwnTransfers:
         if unfinished is None:
             return
         if unfinished.task is not None:  # the user has pressed R (retry) twice
-            raise asyncio.CancelledError
+            raise asyncio.CancelledError  # ends the second task without a message
         own_job.take_over(unfinished)
         unfinished.delete_record()
 
     def show(self, own_job: OwnJob) -> None:
         """Give a job a row with its present counts."""
-        job = own_job.state
-        direction = Direction(job.direction)
-        self.bridge.receive(
-            events.TransferQueued(own_job.row, direction, job.name, job.size, job.files, own_job.keys, job.place, job)
-        )
+        shown = own_job.snapshot
+        description = Direction(shown.direction), shown.name, shown.size, shown.files, own_job.keys, shown.place
+        self.bridge.receive(events.TransferQueued(own_job.row, *description, job=shown))
 
     def _end(self, own_job: OwnJob) -> None:
         """Show the outcome of a job. A job that is done is forgotten, and any other stays ready to be continued."""
         own_job.task = None
-        job = own_job.earlier or own_job.job.snapshot(problems_max=None)
+        snapshot = own_job.recorded_snapshot or own_job.job.snapshot(problems_max=None)
         self._ended.set()
         own_job.until_end.close()
-        state = TransferState.STOPPED if job.state in RUNNING else TransferState(job.state)
+        state = TransferState.STOPPED if snapshot.state in RUNNING else TransferState(snapshot.state)
         if state is TransferState.DONE:
             self._drop(own_job)
-            is_file_download = job.direction == Direction.RETRIEVE and job.name in own_job.keys
-            has_kept_local_file = is_file_download and job.files == job.files_unchanged == 1
-            has_skipped_all = job.files_skipped > 0 and job.files == 0
+            is_file_download = snapshot.direction == Direction.RETRIEVE and snapshot.name in own_job.keys
+            has_kept_local_file = is_file_download and snapshot.files == snapshot.files_unchanged == 1
+            has_skipped_all = snapshot.files_skipped > 0 and snapshot.files == 0
             if has_kept_local_file or has_skipped_all:
                 state = TransferState.SKIPPED
-        elif own_job.earlier:  # it has not run in this dashboard, so its record already has the finished files
-            own_job.save(job=own_job.state)
+        elif own_job.recorded_snapshot:  # it has not run in this dashboard, so its record has the finished files
+            own_job.save(job=own_job.snapshot)
         else:
-            own_job.save(job=own_job.state, done=own_job.job.done)
+            own_job.save(job=own_job.snapshot, done=own_job.job.done)
         is_settled = not own_job.history.in_flight
-        text = own_job.text or with_hint(failure_text(job, is_settled=is_settled), own_job.hint)
-        self.bridge.receive(events.TransferEnded(own_job.row, state, text, path=own_job.path, job=job))
+        text = own_job.text or with_hint(failure_text(snapshot, is_settled=is_settled), own_job.hint)
+        self.bridge.receive(events.TransferEnded(own_job.row, state, text, path=own_job.path, job=snapshot))
 
     def _drop(self, own_job: OwnJob) -> None:
         del self.jobs[own_job.row]
@@ -292,8 +293,9 @@ class OwnTransfers:
     def adopt(self, found: Iterable[tuple[JobRecord, RecordedJob]]) -> list[OwnJob]:
         """Give each unfinished job of an earlier dashboard a row, in which it has ended, and return these jobs."""
         adopted = []
-        for record, (job, work, advice, done, history) in found:
-            own_job = OwnJob(self.new_id(), RunningJob(), work=work, advice=advice, earlier=job, record=record)
+        for record, (snapshot, work, advice, done, history) in found:
+            own_job = OwnJob(self.new_id(), RunningJob(), work=work, advice=advice, record=record)
+            own_job.recorded_snapshot = snapshot
             own_job.job.done = done
             own_job.history = history
             self.jobs[own_job.row] = own_job
@@ -309,7 +311,7 @@ class OwnTransfers:
             self._drop(own_job)
         if ended:
             self.bridge.receive(events.FinishedCleared(tuple(own_job.row for own_job in ended)))
-            self._withdraw([own_job.state.id for own_job in ended])
+            self._withdraw([own_job.snapshot.id for own_job in ended])
 
     def _withdraw(self, job_ids: Sequence[str]) -> None:
         """Tell the node to forget the jobs too, or it would list them for the next dashboard."""
@@ -335,7 +337,7 @@ class OwnTransfers:
 
     def _keep_undo(self, own_job: OwnJob, step: Step) -> None:
         """Put `step` on the undo stack. Undoing it also removes the job's row."""
-        own_job.undo = step._replace(on_undone=partial(self._forget_undone, own_job.row, own_job.state.id))
+        own_job.undo = step._replace(on_undone=partial(self._forget_undone, own_job.row, own_job.snapshot.id))
         self.bridge.steps.push(own_job.undo)
 
     def new_id(self) -> str:
@@ -360,17 +362,20 @@ class OwnTransfers:
         """
         if isinstance(pending, UploadRequest):
             return amend(pending)
-        choices = None if pending.choices is None else amend(pending.choices)
+        unscanned = None if pending.unscanned is None else amend(pending.unscanned)
         own_job = OwnJob(row, RunningJob("store", pending.name), advice="It had not begun: drop it again, or press s.")
-        own_job.is_temporary = choices is None or choices.is_temporary
+        own_job.is_temporary = unscanned is None or unscanned.is_temporary
         self.bridge.note(Level.INFO, f"{pending.name} will be stored as soon as it has been read")
         scan = asyncio.ensure_future(pending.request)
+
+        async def scan_result() -> UploadRequest | str:
+            return await shield(scan)  # a pause cancels this wait, but the scan goes on
+
         try:
             async with self.track(own_job):
-                if choices is not None:
-                    await self._make_continuable(own_job, choices)
-                # A pause cancels the wait, but the shield lets the scan go on.
-                request = await own_job.gate.run_unpaused(lambda: asyncio.wait_for(shield(scan), timeout=None))
+                if unscanned is not None:
+                    await self._make_continuable(own_job, unscanned)
+                request = await own_job.gate.run_unpaused(scan_result)
                 if isinstance(request, str):  # an error message
                     own_job.hint = "Press R to retry" if own_job.work else ""
                     own_job.job.end(request)
@@ -392,13 +397,13 @@ class OwnTransfers:
             more = f" and {fmt.count(len(others))} more" if others else ""
             self.bridge.note(Level.WARNING, f"Not stored: {fmt.tilde(first.path)} ({first.why}){more}")
 
-    async def _make_continuable(self, own_job: OwnJob, choices: UploadRequest) -> None:
+    async def _make_continuable(self, own_job: OwnJob, unscanned: UploadRequest) -> None:
         """Record the user's choices before the scan ends. They suffice, since a job that continues scans again."""
-        preview = Preview(choices.plan, choices.excluded)
+        preview = Preview(unscanned.plan, unscanned.excluded)
         with suppress(SourceError):  # the scan reports a hanging disk, as it does invalid choices
             if await preview.begin():
                 plan = preview.plan(self.bridge.keys.entries)
-                own_job.work = replace(choices, plan=plan)
+                own_job.work = replace(unscanned, plan=plan)
                 own_job.history = self._new_history(plan.keys)
                 await asyncio.to_thread(own_job.save_work)
 
@@ -411,15 +416,15 @@ class OwnTransfers:
         history.note_listed(chain(keys_in_folders, existing_keys))
         return history
 
-    async def store(self, request: UploadRequest, new_versions: dict[str, int] | None = None, name: str = "") -> bool:
+    async def store(self, request: UploadRequest, new_versions: dict[str, int] | None = None, row: str = "") -> bool:
         """Upload all files of the request's plan, and return whether all of them were stored.
 
         If `new_versions` is given, it is filled with the new version of each key, and the caller makes them undoable.
-        `name` is the row of the job, if it already has one. If that job is unfinished, it continues.
+        `row` is given if the job already has one. If the job in that row is unfinished, it continues.
         """
         plan = request.plan
         job = RunningJob("store", plan.name, fmt.tilde(request.origin))
-        own_job = OwnJob(name, job, plan.keys, request, is_temporary=request.is_temporary)
+        own_job = OwnJob(row, job, plan.keys, request, is_temporary=request.is_temporary)
         tracker = self._upload_tracker(own_job, request)
         if new_versions is not None:
             tracker.new_versions = new_versions
@@ -427,8 +432,8 @@ class OwnTransfers:
             async with self.bridge.noting_paused_links(action), self.track(own_job):
                 try:
                     fatal_error = await self._upload(own_job, tracker)
-                finally:
-                    needs_undo = new_versions is None and tracker.new_versions  # also after a cancellation
+                finally:  # the files of a cancelled upload can be undone too
+                    needs_undo = new_versions is None and bool(tracker.new_versions)
                     undo_hint = self._push_undo(own_job, tracker) if needs_undo else ""
                 own_job.hint = own_job.hint or tracker.hint
                 job.end(fatal_error)
@@ -450,15 +455,16 @@ class OwnTransfers:
         if unfinished is not None:
             self._push_recorded_undo(unfinished)
             tracker.replaced_versions = dict(own_job.history.existing or {})
-            own_job.job.set_total(unfinished.state.size, unfinished.state.files)
+            own_job.job.set_total(unfinished.snapshot.size, unfinished.snapshot.files)
             tracker.recount = partial(self._recount, own_job, tracker)
         return tracker
 
     def _push_recorded_undo(self, own_job: OwnJob) -> None:
         """Make undoable what an earlier dashboard has stored, so that the undo of the continued job covers all."""
         stored = own_job.history.own_versions
-        if own_job.earlier and stored and own_job.history.existing is not None:
-            self._keep_undo(own_job, upload_step(own_job.earlier.name, stored, own_job.history.existing))
+        replaced = own_job.history.existing
+        if own_job.recorded_snapshot and stored and replaced is not None:
+            self._keep_undo(own_job, upload_step(own_job.recorded_snapshot.name, stored, replaced))
 
     async def _upload(self, own_job: OwnJob, tracker: UploadTracker) -> str | None:
         """Run the attempts of an upload, and return the error that has ended it early, if any."""
@@ -579,12 +585,12 @@ class OwnTransfers:
     async def retrieve_all(
         self,
         requests: Sequence[DownloadRequest],
-        name: str = "",
+        row: str = "",
         *,
         is_temporary: bool = False,
         on_written: Callable[[str], Awaitable[None]] | None = None,
     ) -> list[str]:
-        """Download `requests` as one job, and return the local path of each. `name` is its row, if it has one.
+        """Download `requests` as one job, and return the local path of each. `row` is as for `store`.
 
         If a download is skipped because the file exists, its path is that file's. If it fails, the error is reported
         and its path is "".
@@ -601,7 +607,7 @@ class OwnTransfers:
         job.place = self._shown_path(paths[0] if len(downloads) == 1 else posixpath.commonpath(paths))
         file_keys = [key for each in downloads for key in each.keys or (each.key,)]
         job.set_total(sum(each.size_bytes for each in downloads), len(file_keys))
-        own_job = OwnJob(name, job, frozenset(file_keys), downloads, is_temporary=is_temporary)
+        own_job = OwnJob(row, job, frozenset(file_keys), downloads, is_temporary=is_temporary)
         keys_without_path = {problem.name for problem in job.problems}
 
         async def download(index: int, request: DownloadRequest) -> str:
@@ -646,9 +652,10 @@ class OwnTransfers:
         # The path of a new download shows in which directory the user wants the folder, even if a file has its name.
         target, _ = await local_fs.find_target(place, leaf, IfExists.NUMBER, folder=True)
         new_path = Path(target)
+        if not new_path.name.startswith(leaf):  # not "photos" or "photos (2)": the user has typed another name
+            return ""
         for path in earlier_paths:
-            is_same_place = Path(path).parent == new_path.parent and new_path.name.startswith(leaf)
-            if is_same_place and await local_fs.is_directory(path):
+            if Path(path).parent == new_path.parent and await local_fs.is_directory(path):
                 return path
         return ""
 
@@ -670,14 +677,18 @@ class OwnTransfers:
             path = path or await local_fs.prepare_target(place, leaf, request.if_exists, folder=request.is_folder)
         except SourceError as error:
             job.file_failed(request.key, str(error))
-            with self._download_action(request):  # logs the error, and suppresses it
-                raise
+            self._log_failed_download(request, error)
             return request
         if not request.base:
             return replace(request, path=path)
-        # Make `base` absolute too, because the job may continue in another working directory.
+        # Make `base` absolute too, because the job may continue in another working directory. For example, with the
+        # base "out/" and the place "out/a/b/", the path is "/home/me/out/a/b/file", and its `parents[2]` is the base.
         levels_below_base = place[len(request.base) :].count("/")
         return replace(request, path=path, base=f"{Path(path).parents[levels_below_base]}/")
+
+    def _log_failed_download(self, request: DownloadRequest, error: SourceError) -> None:
+        with self._download_action(request):
+            raise error  # the context logs and suppresses it
 
     def _download_action(self, request: DownloadRequest) -> AbstractContextManager[RunningAction]:
         """Return a context that lists a download among the user's actions. It logs and suppresses a SourceError."""
@@ -705,7 +716,7 @@ class OwnTransfers:
             else:
                 action.message = f"Retrieved {request.key} to {shown}"
             return written.path
-        return ""
+        return ""  # the context has logged and suppressed a SourceError
 
     def _shown_path(self, path: str) -> str:
         return "your browser" if self.in_browser else fmt.tilde(path)

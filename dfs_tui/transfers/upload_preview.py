@@ -4,7 +4,11 @@
 grow. Afterwards, `problem` says whether the upload can start, and `plan` returns what to upload. A *root* is a file or
 directory that the user has chosen.
 
-A preview keeps no object for each file, so that it stays small for any number of them.
+A `Plan` is both the input and the result. As the input (`choices`), it needs only what the user has chosen: the paths
+(`roots`), the destination as `typed`, the deselected files (`left_out`), and what to do with existing keys. `plan` adds
+the keys and the totals. `placed` gives the roots their keys at a destination.
+
+A preview keeps only a packed path and a size for each file, so that it stays small for very many files.
 """
 
 from __future__ import annotations
@@ -68,7 +72,7 @@ class Preview:
     def __init__(self, choices: Plan, excluded: Excluded = NO_EXCLUDES, own_keys: Container[str] = ()) -> None:
         self.choices = replace(choices, roots=tuple(str(Path(path).absolute()) for path in choices.roots))
         self.excluded = excluded
-        self.roots: list[Root] = []  # the usable ones; their keys do not include the destination yet
+        self.roots: list[Root] = []  # the usable ones of `choices.roots`; their keys lack the destination
         self._own_keys = own_keys
         self._reset()
 
@@ -158,8 +162,8 @@ class Preview:
         if self._failures:
             self.skipped += await asyncio.to_thread(lambda: [_as_skipped(problem) for problem in self._failures])
         self.skipped += await asyncio.to_thread(self._unreadable_files)
-        # Only the first few are shown, so those that will fail the upload come first.
-        self.skipped.sort(key=lambda one: not one.unread)
+        # Only the first few are shown, so the `unread` ones, which will fail the upload, come first.
+        self.skipped.sort(key=lambda one: one.unread, reverse=True)
         if self.choices.left_out:
             self.choices = replace(self.choices, picked=await asyncio.to_thread(self._picked_names))
         self.is_complete = True
@@ -172,7 +176,8 @@ class Preview:
     def _picked_names(self) -> dict[str, frozenset[str]]:
         """Return the names of the selected files in each directory that also has a deselected file.
 
-        The upload stores only these names there. Otherwise it would store a deselected file that has been renamed.
+        The upload stores only these names there. Otherwise it would store a deselected file that the user renames on
+        the local disk after the scan.
         """
         names: dict[str, list[str]] = {path.rpartition("/")[0]: [] for path in self.choices.left_out}
         for path, _size in self.listed():
@@ -190,15 +195,15 @@ class Preview:
         self._failures.append(problem)
 
     def left_out(self, path: str) -> None:
+        """Note a path that the walk has skipped as dfs's own data. This has nothing to do with `choices.left_out`."""
         self.skipped.append(SkippedPath(path, "belongs to dfs itself"))
 
     def noted(self, path: str, text: str) -> None:
         if isinstance(text, SpecialFileSkipped):
             self.skipped.append(SkippedPath(path, "not a regular file"))
 
-    def stored(self, found: Found, outcome: FileStored) -> None:
-        """Do nothing, as `unchanged` and `moved` do: a dry run makes no such report."""
-
+    # A dry run never calls these three.
+    def stored(self, found: Found, outcome: FileStored) -> None: ...
     def unchanged(self, found: Found, entry: KeyEntry) -> None: ...
     def moved(self, count: int) -> None: ...
 
@@ -236,13 +241,15 @@ class Preview:
         roots = placed(self.roots, choices.typed, is_single=self.is_single)
         keys = [f"{root.key}/" if root.folder else root.key for root in roots]
         destination = keys[0] if self.is_single else f"{choices.typed.strip().rstrip('/')}/"
-        renames = choices.conflict is Conflict.RENAME
-        renamed = choices.renamed
-        if self.is_single and renames and keys[0] in taken_keys:
+        renames_conflicts = choices.conflict is Conflict.RENAME
+        decided_renames = choices.renamed  # the files of a directory get their numbered keys only during the upload
+        if self.is_single and renames_conflicts and keys[0] in taken_keys:
             free_key = next(key for key in numbered(keys[0]) if key not in taken_keys)
             keys = [free_key]
-            renamed = (PlannedFile(roots[0].path, free_key, self.total.size_bytes),)
-        not_stored = self.existing if choices.keeps_existing and not renames else Total()
+            decided_renames = (PlannedFile(roots[0].path, free_key, self.total.size_bytes),)
+        # There are two ways to keep an existing key: store the file under a numbered key, or skip the file.
+        skips_existing = choices.keeps_existing and not renames_conflicts
+        not_stored = self.existing if skips_existing else Total()
         is_same_destination = choices.typed == self.choices.typed  # the existing keys were counted only there
         return replace(
             choices,
@@ -254,9 +261,9 @@ class Preview:
             size_bytes=self.total.size_bytes - not_stored.size_bytes,
             existing=self.existing.files if is_same_destination else 0,
             skipped=tuple(self.skipped),
-            keeps_existing=choices.keeps_existing or renames,
-            renamed=renamed,
-            counted=bytes(self._paths),
+            keeps_existing=skips_existing or renames_conflicts,
+            renamed=decided_renames,
+            counted=bytes(self._paths),  # so that the upload can notice the files that vanish
         )
 
     def fits(self, room_bytes: int) -> bool:

@@ -4,7 +4,7 @@ from dfs_tui.app.cluster_status_text import NOTICE_MAX_S
 from dfs_tui.app.status_bars import STAYS_S
 from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferQueued
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
-from dfs_tui.transfers.render import ROWS
+from dfs_tui.transfers.render import DOCK_ROWS
 from dfs_tui.widgets.text_lines import Lines
 from tests.tui.app_driver import dashboard
 
@@ -20,7 +20,9 @@ async def test_running_transfers_are_shown_below_all_other_views_until_a_moment_
     drive.app.bridge.receive(TransferAdvanced("own/1", 1024, 0))
     await drive.look()
     assert "1 active" not in drive.message, "it is said once"
-    assert len(drive.app.main_widget(Lines, "#dock").shown) == 1 + ROWS, "as high as with more, so that nothing jumps"
+    assert len(drive.app.main_widget(Lines, "#dock").shown) == 1 + DOCK_ROWS, (
+        "as high as with more, so that nothing jumps"
+    )
     for key in ("3", "4", "6", "7"):
         await drive.press(key)
         assert docked(drive)

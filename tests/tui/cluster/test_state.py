@@ -99,4 +99,4 @@ def test_a_file_counts_with_its_last_reported_bytes_unless_it_failed(reports, sa
 
 
 def test_the_holders_of_the_last_file_are_shown():
-    assert UploadProgress().with_report(told("a", 7, 0)).chunks == {"a": 7}
+    assert UploadProgress().with_report(told("a", 7, 0)).chunks_by_node == {"a": 7}

@@ -48,7 +48,7 @@ def test_events_about_ended_or_unknown_transfers_change_nothing():
 
 def test_a_report_about_an_own_transfer_adds_durable_bytes_but_no_row():
     book = state.apply_report(own(), told(key="photos/b"), 1.0)
-    assert one(book).node_progress.chunks == {"a": 1}
+    assert one(book).node_progress.chunks_by_node == {"a": 1}
     assert (one(book).node_progress.durable_bytes, one(book).durable_bytes) == (10, 0), "no more is safe than has left"
     book = state.apply_event(book, TransferAdvanced("own/1", 400, 1, stored_bytes=300), 2.0)
     assert one(book).durable_bytes == 300
@@ -151,11 +151,11 @@ def test_the_mean_rate_of_a_paused_transfer_counts_from_its_continuation():
 def test_an_upload_in_batches_has_a_rate_and_does_not_stall_between_them():
     queued = TransferQueued("own/1", Direction.STORE, "photos/", 10**6, 1000)
     transfers = transfers_of(queued, TransferAdvanced("own/1", 0, 0, 0, ""))
-    assert one(transfers).work_done.stalled_s(5.0) is None
+    assert one(transfers).work_rate.stalled_s(5.0) is None
     batch = [TransferAdvanced("own/1", 1000 * files, files, 1000 * files, "") for files in range(61)]
     transfers = transfers_of(*batch, before=transfers, now=6.0)
     assert summarise(transfers.values(), 11.0).store_rate == pytest.approx(10_000)
-    assert one(transfers).work_done.stalled_s(26.0) == 20.0
+    assert one(transfers).work_rate.stalled_s(26.0) == 20.0
 
 
 def test_a_refused_command_loses_its_row():
