@@ -162,7 +162,7 @@ class TransferActions(Controller):
         if self._private_dir is not None:
             paths = (Path(root) for root in request.plan.roots if root.startswith(f"{self._private_dir.path}/"))
             states = {path: mtime_ns(path) for path in paths if path.exists()}
-        if is_stored := await own.store(request, row=name):
+        if is_stored := await own.store(request, name=name):
             for path, at in states.items():
                 mark_stored(path, at)
         return is_stored
@@ -547,7 +547,7 @@ class TransferActions(Controller):
             if isinstance(job.work, UploadRequest):
                 self.run(self._store_all(job.work, own, job.row), "store", "transfers")
             elif job.work is None:
-                self.show_message(f"{job.snapshot.name}: {job.advice}", Level.WARNING)
+                self.show_message(f"{job.state.name}: {job.advice}", Level.WARNING)
             elif job.is_temporary and self.app.is_web:
                 self.run(self._deliver(job.work, job.row), "retrieve", "transfers")
             else:

@@ -42,7 +42,8 @@ class OwnJob:
     path: str = ""  # what a download of one file or folder has written
 
     @property
-    def snapshot(self) -> Job:
+    def state(self) -> Job:
+        """A snapshot of the job's counts and outcome."""
         return self.recorded_snapshot or self.job.snapshot()
 
     def save(self, **fields: object) -> None:
@@ -65,7 +66,7 @@ class OwnJob:
 
     def take_over(self, before: OwnJob) -> None:
         """Take the place of the unfinished attempt `before`, with its totals and what it has done."""
-        job, earlier = self.job, before.snapshot
+        job, earlier = self.job, before.state
         self.row = before.row
         job.id = earlier.id
         self.is_continued, self.undo = True, before.undo
@@ -80,7 +81,7 @@ class OwnJob:
 
     def is_covered_by(self, other: OwnJob) -> bool:
         """Return whether `other` does all of this job's work, because the user has started the same again."""
-        mine, new = self.snapshot, other.snapshot
+        mine, new = self.state, other.state
         is_same = (mine.direction, mine.name, mine.place) == (new.direction, new.name, new.place)
         if isinstance(self.work, UploadRequest) and isinstance(other.work, UploadRequest):
             old_plan = self.work.plan

@@ -229,7 +229,7 @@ class OwnTransfers:
         try:
             if self.records is not None and not own_job.is_temporary:
                 own_job.record = self.records.create(job.id)
-                own_job.save(job=own_job.snapshot, advice=own_job.advice)
+                own_job.save(job=own_job.state, advice=own_job.advice)
                 await asyncio.to_thread(own_job.save_work)
             yield
         except asyncio.CancelledError as error:
@@ -260,7 +260,7 @@ class OwnTransfers:
 
     def show(self, own_job: OwnJob) -> None:
         """Give a job a row with its present counts."""
-        shown = own_job.snapshot
+        shown = own_job.state
         description = Direction(shown.direction), shown.name, shown.size, shown.files, own_job.keys, shown.place
         self.bridge.receive(events.TransferQueued(own_job.row, *description, job=shown))
 
@@ -279,9 +279,9 @@ class OwnTransfers:
             if has_kept_local_file or has_skipped_all:
                 state = TransferState.SKIPPED
         elif own_job.recorded_snapshot:  # it has not run in this dashboard, so its record has the finished files
-            own_job.save(job=own_job.snapshot)
+            own_job.save(job=own_job.state)
         else:
-            own_job.save(job=own_job.snapshot, done=own_job.job.done)
+            own_job.save(job=own_job.state, done=own_job.job.done)
         is_settled = not own_job.history.in_flight
         text = own_job.text or with_hint(failure_text(snapshot, is_settled=is_settled), own_job.hint)
         self.bridge.receive(events.TransferEnded(own_job.row, state, text, path=own_job.path, job=snapshot))
@@ -311,7 +311,7 @@ class OwnTransfers:
             self._drop(own_job)
         if ended:
             self.bridge.receive(events.FinishedCleared(tuple(own_job.row for own_job in ended)))
-            self._withdraw([own_job.snapshot.id for own_job in ended])
+            self._withdraw([own_job.state.id for own_job in ended])
 
     def _withdraw(self, job_ids: Sequence[str]) -> None:
         """Tell the node to forget the jobs too, or it would list them for the next dashboard."""
@@ -337,7 +337,7 @@ class OwnTransfers:
 
     def _keep_undo(self, own_job: OwnJob, step: Step) -> None:
         """Put `step` on the undo stack. Undoing it also removes the job's row."""
-        own_job.undo = step._replace(on_undone=partial(self._forget_undone, own_job.row, own_job.snapshot.id))
+        own_job.undo = step._replace(on_undone=partial(self._forget_undone, own_job.row, own_job.state.id))
         self.bridge.steps.push(own_job.undo)
 
     def new_id(self) -> str:
@@ -416,15 +416,15 @@ class OwnTransfers:
         history.note_listed(chain(keys_in_folders, existing_keys))
         return history
 
-    async def store(self, request: UploadRequest, new_versions: dict[str, int] | None = None, row: str = "") -> bool:
+    async def store(self, request: UploadRequest, new_versions: dict[str, int] | None = None, name: str = "") -> bool:
         """Upload all files of the request's plan, and return whether all of them were stored.
 
         If `new_versions` is given, it is filled with the new version of each key, and the caller makes them undoable.
-        `row` is given if the job already has one. If the job in that row is unfinished, it continues.
+        `name` names the job's row, if it already has one. If the job in that row is unfinished, it continues.
         """
         plan = request.plan
         job = RunningJob("store", plan.name, fmt.tilde(request.origin))
-        own_job = OwnJob(row, job, plan.keys, request, is_temporary=request.is_temporary)
+        own_job = OwnJob(name, job, plan.keys, request, is_temporary=request.is_temporary)
         tracker = self._upload_tracker(own_job, request)
         if new_versions is not None:
             tracker.new_versions = new_versions
@@ -455,7 +455,7 @@ class OwnTransfers:
         if unfinished is not None:
             self._push_recorded_undo(unfinished)
             tracker.replaced_versions = dict(own_job.history.existing or {})
-            own_job.job.set_total(unfinished.snapshot.size, unfinished.snapshot.files)
+            own_job.job.set_total(unfinished.state.size, unfinished.state.files)
             tracker.recount = partial(self._recount, own_job, tracker)
         return tracker
 

@@ -52,13 +52,13 @@ class UnfinishedJobs(Controller):
             forget = Answer("Forget", lambda: own.forget(rows))
             self.confirm(what, lines, forget, missed=lines[0])
             return
-        may_be_unwanted = any(each.snapshot.state == "cancelled" for each in found)  # see `JobRecord.read`
+        may_be_unwanted = any(each.state.state == "cancelled" for each in found)  # see `JobRecord.read`
         self.confirm(
             f"Continue {what}?",
             [*lines, "", "Only what is missing is transferred. What others have changed since is kept."],
             Answer("Continue", lambda: self.app.transfers.continue_jobs(rows), harmless=not may_be_unwanted),
             Answer("Forget", lambda: own.forget(rows)),
-            missed=f"{what}: {found[0].snapshot.name}. R in Transfers (5) continues.",
+            missed=f"{what}: {found[0].state.name}. R in Transfers (5) continues.",
         )
 
     def last_lines(self) -> list[str]:
@@ -78,7 +78,7 @@ def _with_next_step(own: OwnJob) -> str:
 
 def describe(own: OwnJob) -> str:
     """Return one sentence about an unfinished job."""
-    job = own.snapshot
+    job = own.state
     what = "sync" if job.syncs else "upload" if job.direction == "store" else "download"
     # The record of a dashboard that was killed has only the state at the start.
     amount = f" at {amount_text(job)}" if job.state not in RUNNING and job.size >= 0 else ""

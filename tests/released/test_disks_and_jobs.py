@@ -129,10 +129,10 @@ async def test_the_vault_adds_a_restore_point(old_home, client):
 
 async def test_the_dashboard_continues_an_upload_and_a_download(old_home, client):
     transfers = await dashboard_transfers(client, old_home)
-    download, upload = sorted(transfers.jobs.values(), key=lambda job: job.snapshot.direction)
-    assert (upload.snapshot.files_done, download.snapshot.files_done) == (2, 1)
+    download, upload = sorted(transfers.jobs.values(), key=lambda job: job.state.direction)
+    assert (upload.state.files_done, download.state.files_done) == (2, 1)
 
-    assert await transfers.store(upload.work, row=upload.row)
+    assert await transfers.store(upload.work, name=upload.row)
     for key in CARD:
         assert await client.retrieve(key) == key.encode()
         assert len([entry async for entry in client.history(key)]) == 1
@@ -145,12 +145,12 @@ async def test_the_dashboard_continues_an_upload_and_a_download(old_home, client
 
 async def test_a_continued_upload_keeps_later_changes_and_adds_no_file_that_may_have_been_deselected(old_home, client):
     transfers = await dashboard_transfers(client, old_home)
-    (upload,) = (job for job in transfers.jobs.values() if job.snapshot.direction == "store")
+    (upload,) = (job for job in transfers.jobs.values() if job.state.direction == "store")
     edited, purged = upload.job.done
     await client.store(edited, b"newer")
     await client.remove(purged, purge=True)
     (old_home / "card/private").touch()
-    await transfers.store(upload.work, row=upload.row)
+    await transfers.store(upload.work, name=upload.row)
     await transfers.close()
     stored = {entry.key: await client.retrieve(entry.key) async for entry in client.keys("card/")}
     assert stored == {edited: b"newer", "card/failed/3": b"card/failed/3"}

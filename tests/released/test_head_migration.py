@@ -79,11 +79,11 @@ async def test_the_node_has_all_files_and_the_dashboard_continues_its_jobs(old_h
             assert await stored_hashes(client) == facts_of(old_home)["hashes"]
 
             transfers = await dashboard_transfers(client, old_home)
-            download, upload = sorted(transfers.jobs.values(), key=lambda job: job.snapshot.direction)
+            download, upload = sorted(transfers.jobs.values(), key=lambda job: job.state.direction)
             await transfers.retrieve_all(download.work, download.row)
             for key, name in DOWNLOADS.items():
                 assert (old_home / name).read_bytes() == PACKED[key]
-            assert await transfers.store(upload.work, row=upload.row)
+            assert await transfers.store(upload.work, name=upload.row)
             for key in CARD:
                 assert await client.retrieve(key) == key.encode()
                 assert len([entry async for entry in client.history(key)]) == 1

@@ -73,7 +73,7 @@ async def test_a_failed_upload_accounts_for_every_file_and_continues_in_the_next
     second = started(world, tmp_path)
     ((row, own),) = second.own_transfers.jobs.items()
     assert (row_of(second).state, row_of(second).files_done) == (TransferState.FAILED, 2)
-    assert await second.own_transfers.store(own.work, row=row)
+    assert await second.own_transfers.store(own.work, name=row)
     assert (row_of(second).state, row_of(second).files_done, row_of(second).job.files_unchanged) == ("done", 3, 1)
     assert await world.client.retrieve(world.key("card/a/1")) == b"changed"
     assert not list((tmp_path / "jobs").iterdir())
@@ -190,7 +190,7 @@ async def test_a_cancelled_job_is_not_offered_again(world, tmp_path, monkeypatch
     task = await in_flight(world, bridge, await upload_of(world, tmp_path / "card", "1", "2"), monkeypatch)
     ((row, own),) = bridge.own_transfers.jobs.items()
     if left_by == "release 0.12.0":
-        own.save(job=replace(own.snapshot, state="cancelled"))
+        own.save(job=replace(own.state, state="cancelled"))
     else:
         bridge.own_transfers.cancel(row)
     shutil.copytree(tmp_path / "jobs", tmp_path / "next/jobs")
@@ -406,7 +406,7 @@ async def test_a_continued_download_overwrites_no_file_that_has_changed_since_it
 
 async def continued(bridge):
     ((row, own),) = bridge.own_transfers.jobs.items()
-    return await bridge.own_transfers.store(own.work, row=row)
+    return await bridge.own_transfers.store(own.work, name=row)
 
 
 async def test_an_unreadable_directory_fails_the_job_until_it_is_stored_and_all_is_one_undo_step(world, tmp_path):
