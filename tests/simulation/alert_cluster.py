@@ -95,6 +95,7 @@ class AlertCluster(SimCluster):
         self.with_disks: set[int] = set()
         self.gateways: dict[int, dict[str, GatewayReporter]] = {}  # by node and service
         self.skipped_s = 0.0
+        self._stopping: set[int] = set()  # the others miss such a node from its goodbye on
 
     def wall(self) -> float:
         """Return the true time."""
@@ -115,6 +116,11 @@ class AlertCluster(SimCluster):
         if node.number in self.gateways:
             self._start_gateways(node)
 
+    async def stop(self, node: SimNode) -> None:
+        self._stopping.add(node.number)
+        await super().stop(node)
+        self._stopping.remove(node.number)
+
     def _start_gateways(self, node: SimNode) -> None:
         async def serve() -> None:
             door = self.network.doors[address_of(node.number)]
@@ -126,7 +132,7 @@ class AlertCluster(SimCluster):
         self._spawn(node, serve(), "client request")
 
     def is_awake(self, node: SimNode) -> bool:
-        return node.running and node.number not in self.asleep
+        return node.running and node.number not in self.asleep | self._stopping
 
     def suspend(self, node: SimNode) -> None:
         self.asleep.add(node.number)

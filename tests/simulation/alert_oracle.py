@@ -342,6 +342,8 @@ class Oracle:
         for trouble in sorted(reading.ended & set.intersection(*wrong)):
             yield f"ends {trouble}, which lasts"
         known = set.intersection(*(truth.visible_to(group) | self._remembered(truth, group) for truth, group in views))
+        if "no leader is known" in text:  # the catalog may be stale, so a backup's age is unknown
+            known -= {Trouble(BACKUP)}.difference(*(self._remembered(truth, group) for truth, group in views))
         for trouble in sorted(known - reading.wrong):
             yield f"omits {trouble}"
         if message.is_good and (known or reading.wrong or reading.news):
