@@ -14,6 +14,7 @@ import signal
 import sys
 import threading
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import TextIO
 
 import click
@@ -155,6 +156,14 @@ def read_answer(question: str) -> str:
     sys.stderr.write(question)
     sys.stderr.flush()
     return sys.stdin.readline().strip().lower()
+
+
+def input_lines() -> Iterator[str]:
+    """Yield the lines of a short standard input as they arrive, in any encoding in which people save text."""
+    from dfs_core.util.typed_text import decode_lines
+
+    lines = getattr(sys.stdin, "buffer", None) or map(str.encode, sys.stdin)
+    return decode_lines(islice(lines, 1000))  # endless blank lines must end too
 
 
 def confirm_with_yes(described: Sequence[str], *, yes: bool, otherwise: str = "") -> bool:

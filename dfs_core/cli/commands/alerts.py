@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from itertools import zip_longest
 from typing import TYPE_CHECKING
 
@@ -11,7 +10,7 @@ import click
 from dfs_core.cli.options import DURATION, json_option, local_options, with_local_node, with_node
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
-from dfs_core.cli.terminal import out, printable, say
+from dfs_core.cli.terminal import input_lines, out, printable, say
 from dfs_core.client.texts.mute_text import describe_mute
 from dfs_core.errors import InvalidInput
 from dfs_core.util.format import format_wall
@@ -54,7 +53,7 @@ def add(kind: str, address: str, as_json: bool, where: NodeSelector) -> int:
     mail: it gets the text on standard input and the subject in DFS_ALERT. A mail receiver applies to this machine only,
     so add it on every full node that can send mail. The other kinds apply to all nodes.
     """
-    given = sys.stdin.readline().strip() if address == "-" else address
+    given = next(input_lines(), "").strip() if address == "-" else address
     if not given:
         raise InvalidInput("ADDRESS is '-', but standard input contains no address")
 

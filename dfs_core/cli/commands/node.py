@@ -7,7 +7,6 @@ import json
 import os
 import sys
 from contextlib import closing, suppress
-from itertools import islice
 from pathlib import Path
 
 import click
@@ -15,7 +14,7 @@ import click
 from dfs_core.cli.autolock_input import UnlockOptions, report_new_node, unlock_options
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option, warn_if_empty
-from dfs_core.cli.terminal import confirmed, out, say
+from dfs_core.cli.terminal import confirmed, input_lines, out, say
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, DfsError, Expelled, InvalidInput
 from dfs_core.paths import default_node, operator_dir, service_restart, uses_operator
@@ -371,13 +370,11 @@ def read_invitation() -> str:
     Stops when the invitation is complete, at an empty line after its start, or at the end of the input.
     """
     from dfs_core.crypto.invitation import PREFIX, Invitation
-    from dfs_core.util.typed_text import decode_lines
 
     if sys.stdin.isatty():
         say("paste the invitation, then press Enter")
     text = ""
-    lines = getattr(sys.stdin, "buffer", None) or map(str.encode, sys.stdin)
-    for line in decode_lines(islice(lines, 1000)):  # endless blank lines must end too
+    for line in input_lines():
         text += line.strip()
         if not text:
             continue

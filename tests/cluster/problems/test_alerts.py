@@ -456,6 +456,13 @@ async def test_a_folder_whose_directory_is_missing_says_so_after_a_day(own_world
     assert [each.state for each in await own_world.client.remembered_folders()] == ["waiting"]
 
 
+async def test_an_address_on_standard_input_may_be_saved_as_utf_16(own_world):
+    given = f"{HOOK}\r\n".encode("utf-16-le").decode()
+    code, output = await own_world.run("alerts", "add", "webhook", "-", given=given)
+    assert code == 0, output
+    assert "alerts go to webhook http://127.0.0.1:9" in output
+
+
 async def with_laptop(world, copies, away="3d"):
     """Add nodes until there is one for each copy, and return the last, which is intermittent."""
     for _ in range(copies - 1):
