@@ -2,8 +2,8 @@
 
 A *job* is all that the user has asked for at once. Its `OwnJob` holds the counters (`job`), the request (`work`), the
 id of its *row* in the list of transfers, and its *record*: a file from which a later dashboard can continue the job.
-Its `snapshot` is a frozen copy of the counters. A job that was adopted from an earlier dashboard, and has not run
-since, has empty counters, so its `recorded_snapshot` stands in for them.
+A *snapshot* is a frozen copy of the counters. A job that was adopted from an earlier dashboard, and has not run since,
+has only the `recorded_snapshot` from its record. `OwnJob.state` is the snapshot of either kind of job.
 
 The `bridge` connects this module with the cluster (`source.call`), the screen (`receive`), the log (`note`) and the
 undo stack (`steps`).
@@ -33,7 +33,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import IfExists, NoMajority, OutcomeUnknown, Place
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.progress.job_progress import RUNNING, job_name
+from dfs_core.client.progress.job_progress import RUNNING, Job, job_name
 from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.client.routine_notes import Routine
 from dfs_core.util.format import shell_line, shell_word
@@ -165,8 +165,13 @@ class OwnTransfers:
 
     # -- controlling running transfers
 
-    def _slot(self, size_bytes: int) -> asyncio.Semaphore:
-        return self._small_slots if size_bytes < SMALL_BYTES else self._large_slots
+    @asynccontextmanager
+    async def _hold_slot(self, job: RunningJob, size_bytes: int) -> AsyncIterator[None]:
+        """Wait until another file of this size may be in flight, and keep its place during the block."""
+        slots = self._small_slots if size_bytes < SMALL_BYTES else self._large_slots
+        async with slots:
+            job.moved(0)  # marks the transfer as active instead of queued
+            yield
 
     def _running_in(self, row: str) -> OwnJob | None:
         own_job = self.jobs.get(row)
@@ -215,17 +220,12 @@ class OwnTransfers:
         """Show and record a job while the block runs it, and end the job afterwards.
 
         The block may set the outcome itself with `job.end`. Otherwise an exception fails or cancels the job.
+        Raises CancelledError, without running the block, if a job is running in the same row already.
         """
         job = own_job.job
-        job.done = {}  # in place of None: the job now remembers its finished files, so that it can be continued
-        self._replace_unfinished(own_job)
-        own_job.row = own_job.row or self.new_id()
-        own_job.task = asyncio.current_task()
-        self.jobs[own_job.row] = own_job
-        self.show(own_job)
-        job.on_progress = lambda: self.bridge.receive(
-            events.TransferAdvanced(own_job.row, job.bytes_done, job.files_done, job.bytes_complete, job.current)
-        )
+        if self._running_in(own_job.row) is not None:  # the user has pressed R (retry) twice
+            raise asyncio.CancelledError  # ends the second task without a message
+        self._begin(own_job)
         try:
             if self.records is not None and not own_job.is_temporary:
                 own_job.record = self.records.create(job.id)
@@ -247,41 +247,56 @@ class OwnTransfers:
         finally:
             self._end(own_job)
 
+    def _begin(self, own_job: OwnJob) -> None:
+        """List a job as running in the current task, and let its row follow its progress."""
+        job = own_job.job
+        job.done = {}  # a job lists its finished files only if it has this dictionary; continuing needs them
+        self._replace_unfinished(own_job)
+        own_job.row = own_job.row or self.new_id()
+        own_job.task = asyncio.current_task()
+        self.jobs[own_job.row] = own_job
+        self.show(own_job)
+        job.on_progress = lambda: self.bridge.receive(
+            events.TransferAdvanced(own_job.row, job.bytes_done, job.files_done, job.bytes_complete, job.current)
+        )
+
     def _replace_unfinished(self, own_job: OwnJob) -> None:
         """Let a new job take the place of the unfinished one that has its row, or else of one whose work it does."""
         covered = (each for each in self.jobs.values() if each.task is None and each.is_covered_by(own_job))
         unfinished = self.jobs.get(own_job.row) or next(covered, None)
-        if unfinished is None:
-            return
-        if unfinished.task is not None:  # the user has pressed R (retry) twice
-            raise asyncio.CancelledError  # ends the second task without a message
-        own_job.take_over(unfinished)
-        unfinished.delete_record()
+        if unfinished is not None:
+            own_job.take_over(unfinished)
+            unfinished.delete_record()
 
     def show(self, own_job: OwnJob) -> None:
         """Give a job a row with its present counts."""
-        shown = own_job.state
-        description = Direction(shown.direction), shown.name, shown.size, shown.files, own_job.keys, shown.place
-        self.bridge.receive(events.TransferQueued(own_job.row, *description, job=shown))
+        snapshot = own_job.state
+        queued = events.TransferQueued(
+            id=own_job.row,
+            direction=Direction(snapshot.direction),
+            name=snapshot.name,
+            size_bytes=snapshot.size,
+            files=snapshot.files,
+            keys=own_job.keys,
+            place=snapshot.place,
+            job=snapshot,
+        )
+        self.bridge.receive(queued)
 
     def _end(self, own_job: OwnJob) -> None:
-        """Show the outcome of a job. A job that is done is forgotten, and any other stays ready to be continued."""
+        """Forget a job that is done, or record any other so that it can be continued. Then show its outcome."""
         own_job.task = None
-        snapshot = own_job.recorded_snapshot or own_job.job.snapshot(problems_max=None)
+        snapshot = own_job.job.snapshot(problems_max=None)
         self._ended.set()
         own_job.until_end.close()
-        state = TransferState.STOPPED if snapshot.state in RUNNING else TransferState(snapshot.state)
-        if state is TransferState.DONE:
+        if snapshot.state == TransferState.DONE:
             self._drop(own_job)
-            is_file_download = snapshot.direction == Direction.RETRIEVE and snapshot.name in own_job.keys
-            has_kept_local_file = is_file_download and snapshot.files == snapshot.files_unchanged == 1
-            has_skipped_all = snapshot.files_skipped > 0 and snapshot.files == 0
-            if has_kept_local_file or has_skipped_all:
-                state = TransferState.SKIPPED
-        elif own_job.recorded_snapshot:  # it has not run in this dashboard, so its record has the finished files
-            own_job.save(job=own_job.state)
         else:
             own_job.save(job=own_job.state, done=own_job.job.done)
+        self._show_outcome(own_job, snapshot)
+
+    def _show_outcome(self, own_job: OwnJob, snapshot: Job) -> None:
+        state = _outcome_state(snapshot, own_job.keys)
         is_settled = not own_job.history.in_flight
         text = own_job.text or with_hint(failure_text(snapshot, is_settled=is_settled), own_job.hint)
         self.bridge.receive(events.TransferEnded(own_job.row, state, text, path=own_job.path, job=snapshot))
@@ -293,14 +308,18 @@ class OwnTransfers:
     def adopt(self, found: Iterable[tuple[JobRecord, RecordedJob]]) -> list[OwnJob]:
         """Give each unfinished job of an earlier dashboard a row, in which it has ended, and return these jobs."""
         adopted = []
-        for record, (snapshot, work, advice, done, history) in found:
-            own_job = OwnJob(self.new_id(), RunningJob(), work=work, advice=advice, record=record)
-            own_job.recorded_snapshot = snapshot
-            own_job.job.done = done
-            own_job.history = history
+        for record, recorded in found:
+            own_job = OwnJob(self.new_id(), RunningJob(), work=recorded.work, advice=recorded.advice, record=record)
+            own_job.recorded_snapshot = recorded.job
+            own_job.job.done = recorded.done
+            own_job.history = recorded.history
             self.jobs[own_job.row] = own_job
             self.show(own_job)
-            self._end(own_job)
+            if recorded.job.state == TransferState.DONE:
+                self._drop(own_job)
+            else:
+                own_job.save(job=recorded.job)
+            self._show_outcome(own_job, recorded.job)
             adopted.append(own_job)
         return adopted
 
@@ -318,7 +337,7 @@ class OwnTransfers:
 
         async def report_as_refused(client: Client) -> None:  # a node forgets a job that is reported in this state
             for job_id in job_ids:
-                job = RunningJob()
+                job = RunningJob()  # a stand-in, of which only the id and the state matter
                 job.id = job_id
                 job.refuse()
                 client.jobs.add(job, SOURCE)
@@ -363,29 +382,34 @@ class OwnTransfers:
         if isinstance(pending, UploadRequest):
             return amend(pending)
         unscanned = None if pending.unscanned is None else amend(pending.unscanned)
-        own_job = OwnJob(row, RunningJob("store", pending.name), advice="It had not begun: drop it again, or press s.")
-        own_job.is_temporary = unscanned is None or unscanned.is_temporary
         self.bridge.note(Level.INFO, f"{pending.name} will be stored as soon as it has been read")
-        scan = asyncio.ensure_future(pending.request)
+        request_or_error = await self._track_scan(pending, row, unscanned)
+        if isinstance(request_or_error, str):
+            self.bridge.note(Level.ERROR, f"{pending.name} was not stored: {request_or_error}")
+            return None
+        self._log_plan(request_or_error.plan)
+        return amend(request_or_error)
+
+    async def _track_scan(self, upload: PendingUpload, row: str, choices: UploadRequest | None) -> UploadRequest | str:
+        """Run the scan of `upload` as a job. `choices` is the request so far, or None if the files do not exist yet."""
+        own_job = OwnJob(row, RunningJob("store", upload.name), advice="It had not begun: drop it again, or press s.")
+        own_job.is_temporary = choices is None or choices.is_temporary
+        scan = asyncio.ensure_future(upload.request)
 
         async def scan_result() -> UploadRequest | str:
             return await shield(scan)  # a pause cancels this wait, but the scan goes on
 
         try:
             async with self.track(own_job):
-                if unscanned is not None:
-                    await self._make_continuable(own_job, unscanned)
-                request = await own_job.gate.run_unpaused(scan_result)
-                if isinstance(request, str):  # an error message
+                if choices is not None:
+                    await self._make_continuable(own_job, choices)
+                request_or_error = await own_job.gate.run_unpaused(scan_result)
+                if isinstance(request_or_error, str):
                     own_job.hint = "Press R to retry" if own_job.work else ""
-                    own_job.job.end(request)
+                    own_job.job.end(request_or_error)
         finally:
             scan.cancel()
-        if isinstance(request, str):
-            self.bridge.note(Level.ERROR, f"{pending.name} was not stored: {request}")
-            return None
-        self._log_plan(request.plan)
-        return amend(request)
+        return request_or_error
 
     def _log_plan(self, plan: Plan) -> None:
         """Log the totals and the skipped files, which the dialog was closed too early to show."""
@@ -424,17 +448,20 @@ class OwnTransfers:
         """
         plan = request.plan
         job = RunningJob("store", plan.name, fmt.tilde(request.origin))
-        own_job = OwnJob(name, job, plan.keys, request, is_temporary=request.is_temporary)
+        own_job = OwnJob(row=name, job=job, keys=plan.keys, work=request, is_temporary=request.is_temporary)
         tracker = self._upload_tracker(own_job, request)
         if new_versions is not None:
             tracker.new_versions = new_versions
+        caller_pushes_undo = new_versions is not None
+        undo_hint = ""
         with self.bridge.track_action(store_line(request), plan.name, store_again(request)) as action:
             async with self.bridge.noting_paused_links(action), self.track(own_job):
                 try:
                     fatal_error = await self._upload(own_job, tracker)
                 finally:  # the files of a cancelled upload can be undone too
-                    needs_undo = new_versions is None and bool(tracker.new_versions)
-                    undo_hint = self._push_undo(own_job, tracker) if needs_undo else ""
+                    if tracker.new_versions and not caller_pushes_undo:
+                        what_is_undone = self._push_undo(own_job, tracker)
+                        undo_hint = f"; z undoes {what_is_undone}"
                 own_job.hint = own_job.hint or tracker.hint
                 job.end(fatal_error)
             self._report_upload(own_job, tracker, action, undo_hint)
@@ -442,21 +469,15 @@ class OwnTransfers:
 
     def _upload_tracker(self, own_job: OwnJob, request: UploadRequest) -> UploadTracker:
         """Return the tracker for a new upload, or for the continuation of the unfinished one that has the same row."""
-
-        @asynccontextmanager
-        async def hold_slot(size_bytes: int) -> AsyncIterator[None]:
-            async with self._slot(size_bytes):
-                tracker.moved(0)  # marks the transfer as active instead of queued
-                yield
-
         unfinished = self.jobs.get(own_job.row)
         own_job.history = unfinished.history if unfinished else self._new_history(own_job.keys)
+        hold_slot = partial(self._hold_slot, own_job.job)
         tracker = UploadTracker(request, own_job, hold_slot, node_names(self.bridge.view))
         if unfinished is not None:
             self._push_recorded_undo(unfinished)
             tracker.replaced_versions = dict(own_job.history.existing or {})
             own_job.job.set_total(unfinished.state.size, unfinished.state.files)
-            tracker.recount = partial(self._recount, own_job, tracker)
+            self._schedule_recount(own_job, tracker)
         return tracker
 
     def _push_recorded_undo(self, own_job: OwnJob) -> None:
@@ -468,10 +489,7 @@ class OwnTransfers:
 
     async def _upload(self, own_job: OwnJob, tracker: UploadTracker) -> str | None:
         """Run the attempts of an upload, and return the error that has ended it early, if any."""
-
-        def on_pause() -> None:  # the files may change during the pause
-            tracker.recount = partial(self._recount, own_job, tracker)
-
+        on_pause = partial(self._schedule_recount, own_job, tracker)  # the files may change during the pause
         try:
             await self.run_and_settle(own_job, tracker.run, tracker.settle, on_pause, wait_s=None)
         except SourceError as error:
@@ -523,6 +541,10 @@ class OwnTransfers:
             files = fmt.plural(len(own_job.history.in_flight), "more file")
             self.bridge.note(Level.WARNING, f"Up to {files} of {own_job.job.name} may have been stored: {error}")
 
+    def _schedule_recount(self, own_job: OwnJob, tracker: UploadTracker) -> None:
+        """Make the next attempt of an upload begin with `_recount`."""
+        tracker.recount = partial(self._recount, own_job, tracker)
+
     async def _recount(self, own_job: OwnJob, tracker: UploadTracker) -> None:
         """Count the files of an upload again, and give `tracker` the new plan. Raises SourceError."""
         request = tracker.request
@@ -538,7 +560,7 @@ class OwnTransfers:
         self.show(own_job)
 
     def _push_undo(self, own_job: OwnJob, tracker: UploadTracker) -> str:
-        """Make the versions that an upload has created undoable, and return the end of a message that says so."""
+        """Make the versions that an upload has created undoable, and return words for what an undo takes back."""
         job = own_job.job
         step = upload_step(job.name, tracker.new_versions, tracker.replaced_versions)
         step = self.bridge.steps.joined(own_job.undo, step)  # with the step of an earlier attempt
@@ -549,7 +571,7 @@ class OwnTransfers:
                 step = step._replace(description=f"upload of {fmt.plural(undoable_files, 'file')} of {job.name}")
                 what = f"the {step.description}"
         self._keep_undo(own_job, step)
-        return f"; z undoes {what}"
+        return what
 
     def _report_upload(self, own_job: OwnJob, tracker: UploadTracker, action: RunningAction, undo_hint: str) -> None:
         """Log the notes and failures of an upload, and put its outcome into `action`."""
@@ -597,17 +619,11 @@ class OwnTransfers:
         """
         job = RunningJob("retrieve", job_name([request.key for request in requests]))
         now_ns = time.time_ns()
-        downloads = []
-        for request in requests:
-            begun_request = replace(request, begun_ns=request.begun_ns or now_ns)
-            downloads.append(await self._with_path(begun_request, job))
+        begun_requests = [replace(request, begun_ns=request.begun_ns or now_ns) for request in requests]
+        downloads = [await self._with_path(request, job) for request in begun_requests]
         if job.files_failed == len(downloads):
             return [""] * len(downloads)
-        paths = [each.path for each in downloads if each.path]
-        job.place = self._shown_path(paths[0] if len(downloads) == 1 else posixpath.commonpath(paths))
-        file_keys = [key for each in downloads for key in each.keys or (each.key,)]
-        job.set_total(sum(each.size_bytes for each in downloads), len(file_keys))
-        own_job = OwnJob(row, job, frozenset(file_keys), downloads, is_temporary=is_temporary)
+        own_job = self._download_job(row, job, downloads, is_temporary=is_temporary)
         keys_without_path = {problem.name for problem in job.problems}
 
         async def download(index: int, request: DownloadRequest) -> str:
@@ -619,7 +635,7 @@ class OwnTransfers:
             path = await self._retrieve(own_job, request)
             if not path:
                 return ""
-            downloads[index] = replace(request, is_done=True)
+            downloads[index] = replace(request, is_done=True)  # this list is `own_job.work`, which a retry repeats
             own_job.save(download=downloads[index], index=index)
             if on_written is not None:
                 await on_written(path)
@@ -633,6 +649,14 @@ class OwnTransfers:
                 job.place = self._shown_path(written_path)
             job.end(job.error or None)
         return [task.result() for task in tasks]
+
+    def _download_job(self, row: str, job: RunningJob, work: list[DownloadRequest], *, is_temporary: bool) -> OwnJob:
+        """Give `job` the common local path and the totals of the downloads in `work`, and return its OwnJob."""
+        paths = [request.path for request in work if request.path]
+        job.place = self._shown_path(paths[0] if len(work) == 1 else posixpath.commonpath(paths))
+        file_keys = [key for request in work for key in request.keys or (request.key,)]
+        job.set_total(sum(request.size_bytes for request in work), len(file_keys))
+        return OwnJob(row, job, keys=frozenset(file_keys), work=work, is_temporary=is_temporary)
 
     async def continued_path(self, request: DownloadRequest) -> str:
         """Return the directory of an unfinished download of the same folder to the same place, or "".
@@ -677,7 +701,8 @@ class OwnTransfers:
             path = path or await local_fs.prepare_target(place, leaf, request.if_exists, folder=request.is_folder)
         except SourceError as error:
             job.file_failed(request.key, str(error))
-            self._log_failed_download(request, error)
+            with self._download_action(request):  # logs the error like that of a download that fails later
+                raise
             return request
         if not request.base:
             return replace(request, path=path)
@@ -685,10 +710,6 @@ class OwnTransfers:
         # base "out/" and the place "out/a/b/", the path is "/home/me/out/a/b/file", and its `parents[2]` is the base.
         levels_below_base = place[len(request.base) :].count("/")
         return replace(request, path=path, base=f"{Path(path).parents[levels_below_base]}/")
-
-    def _log_failed_download(self, request: DownloadRequest, error: SourceError) -> None:
-        with self._download_action(request):
-            raise error  # the context logs and suppresses it
 
     def _download_action(self, request: DownloadRequest) -> AbstractContextManager[RunningAction]:
         """Return a context that lists a download among the user's actions. It logs and suppresses a SourceError."""
@@ -725,8 +746,7 @@ class OwnTransfers:
         """Call `download` as soon as a slot is free, and again after each pause."""
 
         async def attempt() -> R:
-            async with self._slot(size_bytes):
-                own_job.job.moved(0)  # marks the transfer as active instead of queued
+            async with self._hold_slot(own_job.job, size_bytes):
                 return await self.bridge.source.call(download, wait_s=None)
 
         async def on_pause() -> None:
@@ -768,7 +788,7 @@ class OwnTransfers:
         job.file_done(key, request.size_bytes, unchanged=done.skipped)
         # `done.path` has its symlinks resolved, so it is shown only if the client may have added a number to the name.
         written_path = str(done.path) if if_exists is IfExists.NUMBER else path
-        return _Written(written_path, done.skipped, replaces)
+        return _Written(written_path, is_skipped=done.skipped, replaces=replaces)
 
     async def _write_folder(self, own_job: OwnJob, request: DownloadRequest) -> _Written:
         tracker = FolderDownloadTracker(
@@ -791,6 +811,18 @@ class OwnTransfers:
             message = f"{len(tracker.written):,} of {all_files} were retrieved. {first_key}: {failed[first_key]}"
             raise SourceError(message) from tracker.failures[first_key]
         return _Written(request.path)
+
+
+def _outcome_state(snapshot: Job, keys: frozenset[str]) -> TransferState:
+    """Return the state that the row of an ended job shows. `keys` are the job's files and folders."""
+    if snapshot.state in RUNNING:  # it was interrupted before it could record an outcome
+        return TransferState.STOPPED
+    is_file_download = snapshot.direction == Direction.RETRIEVE and snapshot.name in keys
+    has_kept_local_file = is_file_download and snapshot.files == snapshot.files_unchanged == 1
+    has_skipped_all = snapshot.files_skipped > 0 and snapshot.files == 0
+    if snapshot.state == TransferState.DONE and (has_kept_local_file or has_skipped_all):
+        return TransferState.SKIPPED
+    return TransferState(snapshot.state)
 
 
 def _count_as_done(job: RunningJob, request: DownloadRequest) -> None:
