@@ -49,6 +49,9 @@ BAR_CELLS = 12
 PROGRESS_CELLS = BAR_CELLS + 5  # the bar, a space and the percentage
 RATE_CELLS = 10
 ALMOST_FULL = 0.999  # the bar of an unfinished transfer stops here, so that it never looks complete
+ALMOST_ALL = 0.99  # likewise for the percentage of the summary
+SQUEEZED_CELLS_MIN = 4  # a name or a bar keeps this width, however little room there is
+MANY_FILES = 100_000  # from this count on, DONE / SIZE has no room for the word "files"
 NODE_CELLS = 12  # a longer name of a node would displace that of the transfer
 DURATION_SHOWN_MIN_S = 1.0  # a transfer that fails sooner than this is shown without a duration
 TRANSFER_COLUMNS = (
@@ -67,12 +70,7 @@ STATE_FILTERS = {"all": "", **{word: f"is:{word}" for word in ("active", "queued
 
 
 def transfer_cells(
-    transfer: Transfer,
-    now: float,
-    glyphs: Glyphs,
-    *,
-    name_width: int = 0,
-    names: Mapping[str, str] | None = None,
+    transfer: Transfer, now: float, glyphs: Glyphs, *, name_width: int = 0, names: Mapping[str, str] | None = None
 ) -> Row:
     """Return the cells of one row of the transfer list.
 
@@ -103,21 +101,23 @@ def transfer_cells(
 
 def _name_cell(transfer: Transfer, node: str, width: int, glyphs: Glyphs) -> Cell:
     """Return an arrow for the direction, the transfer's name, and its node. A `width` of 0 means unlimited."""
-    arrow = {
-        Direction.STORE: glyphs.store,
-        Direction.RETRIEVE: glyphs.retrieve,
-        Direction.REPAIR: glyphs.repair,
-    }[transfer.direction]
+    arrows = {Direction.STORE: glyphs.store, Direction.RETRIEVE: glyphs.retrieve, Direction.REPAIR: glyphs.repair}
+    arrow = f"{arrows[transfer.direction]} "
     name = fmt.printable(transfer.name)
     via = f" via {fmt.clip_middle(node, NODE_CELLS, glyphs.ellipsis)}" if node else ""
     if width:
-        text_width = width - 2  # after the arrow and its space
-        if transfer.is_source and len(name + via) > text_width:
-            name = name.partition(" at ")[0]  # "S3 at 192.168.1.10:9000" becomes "S3": a clipped address is useless
-            if len(name + via) > text_width:
-                via = ""
-        name = fmt.clip_middle(name, max(text_width - len(via), 4), glyphs.ellipsis)
-    return (f"{arrow} ", "dim" if transfer.ended else "accent"), (name, ""), (via, "dim")
+        name, via = _shorten(name, via, width - len(arrow), glyphs, is_source=transfer.is_source)
+    return cell(arrow, "dim" if transfer.ended else "accent") + cell(name) + cell(via, "dim")
+
+
+def _shorten(name: str, via: str, width: int, glyphs: Glyphs, *, is_source: bool) -> tuple[str, str]:
+    """Return `name` and `via`, shortened to share `width`. A source first loses its address, and then its node."""
+    if is_source and len(name + via) > width:
+        name = name.partition(" at ")[0]  # "S3 at 192.168.1.10:9000" becomes "S3": a clipped address is useless
+    if is_source and len(name + via) > width:
+        via = ""
+    name_width = max(width - len(via), SQUEEZED_CELLS_MIN)
+    return fmt.clip_middle(name, name_width, glyphs.ellipsis), via
 
 
 def with_amount_inline(transfer: Transfer, row: Row) -> Row:
@@ -125,7 +125,7 @@ def with_amount_inline(transfer: Transfer, row: Row) -> Row:
 
     The progress is followed by the rate and the time left if the transfer is active, and otherwise by its size.
     """
-    if "size" not in row:  # a cell under ">progress" takes the rest of the row
+    if ">progress" in row:  # that cell takes the rest of the row already
         return row
     if transfer.state is TransferState.ACTIVE:
         separator = " " * GAP if text_of(row["rate"]) else ""
@@ -136,6 +136,10 @@ def with_amount_inline(transfer: Transfer, row: Row) -> Row:
         details = row["size"]
     padding = " " * (PROGRESS_CELLS + GAP - len(text_of(row["progress"])))
     return {**row, ">progress": (*row["progress"], (padding, ""), *details)}
+
+
+def _has_known_size(transfer: Transfer) -> bool:
+    return transfer.size_bytes >= 0
 
 
 def _node_name(transfer: Transfer, names: Mapping[str, str]) -> str:
@@ -175,11 +179,11 @@ def _state_group(transfer: Transfer) -> str:
 
 def _progress(transfer: Transfer, glyphs: Glyphs) -> Cell:
     if transfer.state is TransferState.QUEUED:
-        is_being_scanned = transfer.own and transfer.size_bytes < 0
+        is_being_scanned = transfer.own and not _has_known_size(transfer)
         return cell(f"{glyphs.queued} {'reading' if is_being_scanned else 'queued'}", "dim")
     if transfer.state is TransferState.PAUSED:
         return cell(f"{glyphs.stopped} paused {percent_done(transfer)}", "warn")
-    if transfer.size_bytes < 0:
+    if not _has_known_size(transfer):
         return cell(fmt.size(transfer.done_bytes), "accent")
     share = transfer.work_done / transfer.total_work if transfer.total_work else 0.0
     return (*_bar(transfer, min(share, ALMOST_FULL), glyphs), (f" {percent_done(transfer):>4}", ""))
@@ -204,13 +208,14 @@ def _bar(transfer: Transfer, share: float, glyphs: Glyphs) -> Cell:
 
 
 def _done_of_size(transfer: Transfer) -> str:
-    """Return the text for the column DONE / SIZE."""
+    amount = amount_text(transfer.job)
     if has_many_files(transfer.job):
-        amount = amount_text(transfer.job)
-        return amount if transfer.files < 100_000 else amount.removesuffix(" files")  # it would not fit the column
-    if transfer.size_bytes < 0 and not transfer.ended:
+        return amount if transfer.files < MANY_FILES else amount.removesuffix(" files")
+    if not _has_known_size(transfer) and not transfer.ended:
         return "?"
-    return fmt.size(transfer.size_bytes) if transfer.state is TransferState.QUEUED else amount_text(transfer.job)
+    if transfer.state is TransferState.QUEUED:
+        return fmt.size(transfer.size_bytes)
+    return amount
 
 
 def _rate(transfer: Transfer, now: float) -> str:
@@ -242,12 +247,12 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
         return cell("P resumes" if transfer.own else "", "dim")
     if transfer.state is TransferState.QUEUED:
         return ()
-    if transfer.job_progress.is_confirming and transfer.size_bytes >= 0:
+    if transfer.job_progress.is_confirming and _has_known_size(transfer):
         return cell("confirming" if transfer.direction is Direction.STORE else "checking", "accent")
     stalled_s = transfer.work_rate.stalled_s(now)
     if stalled_s is not None:
         return cell(f"stalled {fmt.age(stalled_s)}", "warn")
-    remaining_s = transfer.job_progress.remaining_s(now) if transfer.size_bytes >= 0 else None
+    remaining_s = transfer.job_progress.remaining_s(now) if _has_known_size(transfer) else None
     if remaining_s is not None:
         return cell(fmt.duration(remaining_s))
     has_steady_rate = transfer.work_rate.settled(now)  # until then, an estimate may still come
@@ -256,36 +261,48 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
 
 def _outcome_cells(transfer: Transfer, glyphs: Glyphs) -> Row:
     """Return the cells of a finished transfer. The reason for a failure or a skip takes the rest of the row."""
-    job = transfer.job
-    place = cell(_place(transfer), "dim")
     if transfer.state is TransferState.FAILED:
-        elapsed_s = transfer.ended_at - transfer.begun_at
-        after = f" after {fmt.duration(elapsed_s)}" if elapsed_s >= DURATION_SHOWN_MIN_S else ""
-        return {">progress": ((f"{glyphs.down} failed{after}: ", "bad"), (fmt.printable(transfer.text), "bad"))}
-    if transfer.state is TransferState.SKIPPED and job.problems:
-        return {">progress": cell(f"{glyphs.attention} skipped: {fmt.printable(job.problems[0].why)}", "warn")}
+        return {">progress": _failure_cell(transfer, glyphs)}
+    if transfer.state is TransferState.SKIPPED and transfer.job.problems:
+        why = fmt.printable(transfer.job.problems[0].why)
+        return {">progress": cell(f"{glyphs.attention} skipped: {why}", "warn")}
     if transfer.state is TransferState.SKIPPED:
-        return {"progress": cell(f"{glyphs.done} skipped", "good"), "size": cell("it exists", "dim"), "place": place}
-    if transfer.state is not TransferState.DONE:  # cancelled or stopped
-        is_progress_known = transfer.done_bytes > 0 or transfer.state is TransferState.CANCELLED
-        percent = percent_done(transfer) if is_progress_known else ""
-        return {
-            "progress": cell(f"{glyphs.stopped} {transfer.state} {percent}", "warn"),
-            "size": cell(_done_of_size(transfer) if is_progress_known else _total_size(transfer), "dim"),
-            "left": cell("R continues" if transfer.own else "", "dim"),
-            "place": place,
-        }
-    skipped = cell(f"{glyphs.attention} {fmt.count(job.files_skipped)} skipped", "warn")
+        cells = {"progress": cell(f"{glyphs.done} skipped", "good"), "size": cell("it exists", "dim")}
+    elif transfer.state is TransferState.DONE:
+        cells = _done_cells(transfer, glyphs)
+    else:
+        cells = _interrupted_cells(transfer, glyphs)
+    return {**cells, "place": cell(_place(transfer), "dim")}
+
+
+def _failure_cell(transfer: Transfer, glyphs: Glyphs) -> Cell:
+    elapsed_s = transfer.ended_at - transfer.begun_at
+    after = f" after {fmt.duration(elapsed_s)}" if elapsed_s >= DURATION_SHOWN_MIN_S else ""
+    return cell(f"{glyphs.down} failed{after}: ", "bad") + cell(fmt.printable(transfer.text), "bad")
+
+
+def _done_cells(transfer: Transfer, glyphs: Glyphs) -> dict[str, Cell]:
+    if transfer.job.files_skipped:
+        outcome = cell(f"{glyphs.attention} {fmt.count(transfer.job.files_skipped)} skipped", "warn")
+    else:
+        outcome = cell(f"{glyphs.done} {done_word(transfer.job)}", "good")
+    mean_rate = fmt.rate(transfer.mean_per_s) if transfer.mean_per_s else ""
+    return {"progress": outcome, "size": cell(_total_size(transfer)), "rate": cell(mean_rate)}
+
+
+def _interrupted_cells(transfer: Transfer, glyphs: Glyphs) -> dict[str, Cell]:
+    """Return the cells of a transfer that was cancelled or has stopped."""
+    is_progress_known = transfer.done_bytes > 0 or transfer.state is TransferState.CANCELLED
+    percent = percent_done(transfer) if is_progress_known else ""
     return {
-        "progress": skipped if job.files_skipped else cell(f"{glyphs.done} {done_word(job)}", "good"),
-        "size": cell(_total_size(transfer)),
-        "rate": cell(fmt.rate(transfer.mean_per_s) if transfer.mean_per_s else ""),
-        "place": place,
+        "progress": cell(f"{glyphs.stopped} {transfer.state} {percent}", "warn"),
+        "size": cell(_done_of_size(transfer) if is_progress_known else _total_size(transfer), "dim"),
+        "left": cell("R continues" if transfer.own else "", "dim"),
     }
 
 
 def _total_size(transfer: Transfer) -> str:
-    size = fmt.size(transfer.size_bytes) if transfer.size_bytes >= 0 else "?"
+    size = fmt.size(transfer.size_bytes) if _has_known_size(transfer) else "?"
     return f"{fmt.plural(transfer.files, 'file')}, {size}" if transfer.files > 1 else size
 
 
@@ -312,17 +329,21 @@ def summary_line(summary: Summary, glyphs: Glyphs, width: int) -> Cell:
     """
     if not summary.under_way:
         return ()
-    rate = [fmt.rate(summary.store_rate + summary.retrieve_rate)] if summary.active else []
-    parts = [*counts(summary), *rate, *remaining_phrases(summary)]
-    text = "  " + f" {glyphs.dot} ".join(parts)
-    spans: Cell = ((text, ""),)
+    phrases = counts(summary)
+    if summary.active:
+        phrases.append(fmt.rate(summary.store_rate + summary.retrieve_rate))
+    phrases += remaining_phrases(summary)
+    text = "  " + f" {glyphs.dot} ".join(phrases)
+    line = cell(text)
     if summary.share is not None:
-        bar_width = min(BAR_CELLS, max(width - len(text), 4))
+        bar_width = min(BAR_CELLS, max(width - len(text), SQUEEZED_CELLS_MIN))
         bar = charts.bar(min(summary.share, ALMOST_FULL), bar_width, glyphs)
-        percent = int(min(summary.share, 0.99) * 100)
-        spans = (*bar, (f" {percent:>3}%", "strong"), *spans)
+        percent = int(min(summary.share, ALMOST_ALL) * 100)
+        line = bar + cell(f" {percent:>3}%", "strong") + line
     view_hint = "   5 Transfers"  # the key that opens the view, and its name
-    return (*spans, (view_hint, "dim")) if len(text_of(spans)) + len(view_hint) < width else spans
+    if len(text_of(line)) + len(view_hint) < width:
+        line += cell(view_hint, "dim")
+    return line
 
 
 def transfer_lines(
@@ -398,19 +419,22 @@ def _file_counts(transfer: Transfer) -> str:
         text += f" of {fmt.count(job.files)}"
     if job.files_unchanged:
         text += f" ({fmt.count(job.files_unchanged)} unchanged)"
-    not_reached = job.files - job.files_done - job.files_failed if transfer.ended else 0
-    if not_reached > 0 and (transfer.state is TransferState.STOPPED or may_have_stored_more(job)):
-        text = f"at least {text}"  # the outcome of the other files is unknown
-        not_reached = 0
-    for count, word in ((job.files_failed, "failed"), (not_reached, "not reached"), (job.files_skipped, "skipped")):
-        if count > 0:
-            text += f", {fmt.count(count)} {word}"
+    if job.files_failed > 0:
+        text += f", {fmt.count(job.files_failed)} failed"
+    files_left = job.files - job.files_done - job.files_failed
+    if transfer.ended and files_left > 0:
+        if transfer.state is TransferState.STOPPED or may_have_stored_more(job):
+            text = f"at least {text}"  # the outcome of the other files is unknown
+        else:
+            text += f", {fmt.count(files_left)} not reached"
+    if job.files_skipped > 0:
+        text += f", {fmt.count(job.files_skipped)} skipped"
     return text
 
 
 def _size_fields(transfer: Transfer) -> list[Cell]:
     """Return the detail lines for the bytes transferred and, for a running upload, the durable and replicated bytes."""
-    size = fmt.size(transfer.size_bytes) if transfer.size_bytes >= 0 else "an unknown length"
+    size = fmt.size(transfer.size_bytes) if _has_known_size(transfer) else "an unknown length"
     if transfer.state is TransferState.DONE or transfer.state is TransferState.QUEUED:
         return [_field("size", size)]
     lines = [_field("done", f"{fmt.size(transfer.done_bytes)} of {size}")]
@@ -443,6 +467,8 @@ def _field(name: str, value: str, tone: Tone = "") -> Cell:
 
 
 DOCK_ROWS = 3  # the dock's height is fixed, so that the view above does not jump
+DOCK_MARGIN = " "  # on either side of a line
+ACTIVITY_INDENT = "   "  # the line below a row starts under the name, after the margin and the arrow
 
 
 def dock_lines(
@@ -456,15 +482,16 @@ def dock_lines(
     if not summary:
         return []
     shown = [transfer for transfer in in_order(transfers) if not transfer.ended][:DOCK_ROWS]
-    columns = fit(TRANSFER_COLUMNS, width - 2)
+    columns = fit(TRANSFER_COLUMNS, width - 2 * len(DOCK_MARGIN))
+    activity_width = width - len(ACTIVITY_INDENT) - len(DOCK_MARGIN)
     name_width = next(each.width for each in columns if each.column.name == "name")
-    lines: list[Cell] = [((" ", ""), *summary)]
+    lines = [cell(DOCK_MARGIN) + summary]
     spare_lines = DOCK_ROWS - len(shown)
     for transfer in shown:
         row = transfer_cells(transfer, now, glyphs, name_width=name_width, names=names)
-        lines.append(((" ", ""), *_join_cells(row, columns, glyphs.ellipsis)))
-        if spare_lines and (activity := activity_line(transfer, now, glyphs, width - 4)):
-            lines.append((("   ", ""), *activity))
+        lines.append(cell(DOCK_MARGIN) + _join_cells(row, columns, glyphs.ellipsis))
+        if spare_lines and (activity := activity_line(transfer, now, glyphs, activity_width)):
+            lines.append(cell(ACTIVITY_INDENT) + activity)
             spare_lines -= 1
     return lines + [EMPTY_CELL] * spare_lines
 
@@ -501,8 +528,5 @@ def transfers_empty(view_model: ViewModel) -> list[Cell]:
     if has_no_files and not unseen_note(view_model):
         return keys_empty(view_model)
     stores: Cell = (("s", "accent"), (" stores, ", "dim")) if view_model.changeable else ()
-    return [
-        nothing_running(view_model),
-        (),
-        (*stores, ("r", "accent"), (" retrieves the selected file", "dim")),
-    ]
+    key_hints = stores + cell("r", "accent") + cell(" retrieves the selected file", "dim")
+    return [nothing_running(view_model), EMPTY_CELL, key_hints]
