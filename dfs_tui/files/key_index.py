@@ -90,8 +90,8 @@ class _EntryPage:
     def clear_copies_caches(self) -> None:
         """Clear the cached values of the column "copies", which changes more often than the others."""
         self.counts = None
-        self.aggregates.pop((min, "copies"), None)
-        self.aggregates.pop((max, "copies"), None)
+        for function in (sum, min, max):
+            self.aggregates.pop((function, "copies"), None)
 
     def part(self, names: Sequence[str], start: int, end: int) -> _EntryPage:
         """Return a new page with the keys from `start` to `end`. `names` is the list of all names in this page."""
