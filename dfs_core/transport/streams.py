@@ -8,7 +8,7 @@ A sender may send only as many bytes as it has *credit* for. The receiver's HELL
 each stream's initial credit, and CREDIT frames grant more as data is read. The credit and the unread data together stay
 within the stream's *window*. Unread data is therefore bounded, and a slow reader slows only its own sender.
 
-    SendStream      OPEN ──finish()──► ENDING ──last frame taken──► ENDED        any state ──drop()──► ENDED
+    SendStream      OPEN ──queue(last=True)──► ENDING ──last frame taken──► ENDED    any state ──drop()──► ENDED
     ReceiveStream   OPEN ──END header──► ENDING ──its payload received──► ENDED
 
 Data is received directly into the buffer that the reader offered. If there is none, it is received into a temporary

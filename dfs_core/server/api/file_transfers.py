@@ -18,7 +18,7 @@ import os
 import secrets
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import aclosing, asynccontextmanager, closing, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, closing, nullcontext
 from dataclasses import replace
 from functools import partial
 from itertools import accumulate
@@ -106,6 +106,7 @@ REPORT_INTERVAL_S = 0.25  # between two progress reports of a transfer
 PROGRESS_INTERVAL_BYTES = 4 * MIB  # between two progress messages to a client that has passed a file descriptor
 ENDED_KEPT = 50  # how many ended transfers stay in the listing
 NO_ORIGIN = Origin()
+UNKNOWN_SIZE = -1
 PREFETCH_TIMEOUT_S = 0.5  # a node that takes longer to deliver a small chunk counts as slow
 UNLISTED_RANGE_BYTES_MAX = MIB  # smaller range reads are not listed as transfers, because programs issue many of them
 
@@ -134,7 +135,7 @@ class RunningTransfer:
         self._error = ""
         self._copies: dict[str, int] = {}  # the number of chunks that each holder has confirmed
         self.task: asyncio.Task[None] | None = None
-        self.count_traffic: Callable[[int], None] = lambda size: None
+        self.add_to_meter: Callable[[int], None] = lambda size: None  # set if the bytes are a client's traffic
 
     def advance(self, count: int, holders: Collection[NodeId] = (), copied: int = 0) -> None:
         """Record that `count` more bytes were transferred, and that each of `holders` has confirmed one more chunk.
@@ -145,7 +146,7 @@ class RunningTransfer:
         self._bytes_done += count
         self._bytes_copied += copied
         if count:
-            self.count_traffic(count)
+            self.add_to_meter(count)
         for holder in holders:
             self._copies[str(holder)] = self._copies.get(str(holder), 0) + 1
         now = self._now()
@@ -155,6 +156,10 @@ class RunningTransfer:
             self._rate = self._rate.observe(now, self._bytes_done)
             self._reported_at = now
             self._transfers.publish(self)
+
+    def keep_recent(self) -> None:
+        """Renew the time of this transfer's last activity in the traffic meter, without adding bytes."""
+        self.add_to_meter(0)
 
     def end(self, state: str, error: str = "") -> None:
         """Mark the transfer as ended. `state` is "done", "failed" or "cancelled"."""
@@ -206,7 +211,7 @@ class Transfers:
     ) -> RunningTransfer:
         """Register a transfer that the current task performs. `Transfers.cancel` cancels that task.
 
-        `direction` is "store", "retrieve" or "repair". `total` is the size in bytes, or -1 if it is unknown. Unless
+        `direction` is "store", "retrieve" or "repair". `total` is the size in bytes, or UNKNOWN_SIZE. Unless
         `listed` is true, the transfer appears in no listing or event.
         """
         transfer = RunningTransfer(self, direction, key, total, listed=listed, origin=origin, files=files)
@@ -226,34 +231,42 @@ class Transfers:
         cancel_text: str,
         *,
         listed: bool = True,
-        batch: Sequence[str] = (),
         is_traffic: bool = True,
     ) -> AsyncIterator[RunningTransfer]:
         """Track a transfer for the duration of the block, and record whether it succeeded, failed or was cancelled.
 
-        `cancel_text` is the error that the client receives if someone else cancels its transfer. `batch` has the
-        keys if there are several. `is_traffic` is false if the bytes do not travel between the client and the node.
+        `cancel_text` is the error that the client receives if someone else cancels its transfer. `is_traffic` is false
+        if the bytes do not travel between the client and the node.
         """
         origin = self.jobs.origin(exchange.link, key) if listed else NO_ORIGIN
-        file_keys = [each for each in batch if not each.endswith(FOLDER_PART)]  # a folder's entry is not a file
-        transfer = self.begin(direction, key, total, listed=listed, origin=origin, files=len(file_keys) or 1)
-        keys = file_keys or batch or [key]
-        count_traffic = partial(self.count_traffic, exchange.link, direction, keys[-1], listed=listed)
+        transfer = self.begin(direction, key, total, listed=listed, origin=origin)
         if is_traffic:
-            transfer.count_traffic = count_traffic
-        try:
+            transfer.add_to_meter = partial(self.count_traffic, exchange.link, direction, key, listed=listed)
+        async with _ending_on_error(transfer, exchange, cancel_text):
             yield transfer
-        except DfsError as error:
-            transfer.end("failed", str(error))
-            raise
-        except asyncio.CancelledError:
-            transfer.end("cancelled")
-            if not exchange.cancelled.is_set():
-                await exchange.reset(Cancelled(cancel_text))
-            raise
         if listed:
-            count_traffic(0)  # the meter must show this file as the latest one, even if no bytes were counted
+            self._show_as_latest(exchange.link, direction, key)
         transfer.end("done")
+
+    @asynccontextmanager
+    async def running_batch(
+        self, direction: str, keys: list[str], total: int, exchange: Exchange, cancel_text: str
+    ) -> AsyncIterator[RunningTransfer]:
+        """Like `running`, for a batch of files. The batch is one transfer, named after the files' common folder."""
+        name = _batch_name(keys)
+        file_keys = [key for key in keys if not key.endswith(FOLDER_PART)]  # a folder's entry is not a file
+        last_key = file_keys[-1] if file_keys else keys[-1]  # stands for the batch in the traffic meter
+        origin = self.jobs.origin(exchange.link, name)
+        transfer = self.begin(direction, name, total, origin=origin, files=max(len(file_keys), 1))
+        transfer.add_to_meter = partial(self.count_traffic, exchange.link, direction, last_key, listed=True)
+        async with _ending_on_error(transfer, exchange, cancel_text):
+            yield transfer
+        self._show_as_latest(exchange.link, direction, last_key)
+        transfer.end("done")
+
+    def _show_as_latest(self, link: Link, direction: str, key: str) -> None:
+        """Make `key` the client's latest file in the traffic meter, even if none of its bytes were counted."""
+        self.count_traffic(link, direction, key, size=0, listed=True)
 
     def count_traffic(self, link: Link, direction: str, key: str, size: int, *, listed: bool) -> None:
         """Count `size` bytes of the file `key` that the client on `link` has stored or retrieved.
@@ -271,7 +284,7 @@ class Transfers:
     def traffic(self, boot: int) -> ClientTraffic:
         """Return the recent traffic of this node's clients. `boot` identifies this run of the node."""
         for transfer in self._active.values():
-            transfer.count_traffic(0)  # a slow transfer must not look idle between two chunks
+            transfer.keep_recent()  # a slow transfer must not look idle between two chunks
         return self._meter.measure(self.clock.now(), boot)
 
     def publish(self, transfer: RunningTransfer) -> None:
@@ -296,6 +309,21 @@ class Transfers:
     def listing(self) -> list[Transfer]:
         """Return the active transfers, oldest first, followed by the ended ones, newest first."""
         return [transfer.describe() for transfer in (*self._active.values(), *reversed(self._ended))]
+
+
+@asynccontextmanager
+async def _ending_on_error(transfer: RunningTransfer, exchange: Exchange, cancel_text: str) -> AsyncIterator[None]:
+    """End `transfer` if the block fails or is cancelled."""
+    try:
+        yield
+    except DfsError as error:
+        transfer.end("failed", str(error))
+        raise
+    except asyncio.CancelledError:
+        transfer.end("cancelled")
+        if not exchange.cancelled.is_set():  # someone else has cancelled, so the client does not know yet
+            await exchange.reset(Cancelled(cancel_text))
+        raise
 
 
 class PassedFileSource:
@@ -404,44 +432,66 @@ class DownloadApi:
         self._transfers = transfers
         self._count_bytes = count_bytes
 
+    def _count_downloaded(self, size: int) -> None:
+        self._count_bytes(0, size)
+
+    # -- one file
+
     @answers(RetrieveFile)
     async def _retrieve_file(self, exchange: Exchange, request: RetrieveFile) -> None:
+        """Look up a version, and send its metadata and the requested range of its content."""
         opened = await self._lookup.find(request.key, request.hash, request.version)
         start, end = check_range(request.start, None if request.end < 0 else request.end, opened.head.size)
         length = end - start
         accepts_descriptor = request.lends and not request.delta and length >= CLIENT_BLOCK_BYTES
         entry = self._describer.entry(opened.version, opened.head)
         follows = FileFollows(entry, start, length, stale=opened.stale, waits=accepts_descriptor)
-        if length == 0 and opened.head.size:  # the client wants only the metadata, so this is not a transfer
+
+        wants_only_metadata = length == 0 and opened.head.size > 0
+        if wants_only_metadata:
             await exchange.respond(follows)
             await exchange.finish()
-            return
+        elif request.at_once and opened.head.inline is not None:
+            # The response itself carries the content, so the transfer needs no place.
+            async with self._track_download(exchange, request, opened, length) as transfer:
+                await exchange.respond(msgspec.structs.replace(follows, content=opened.head.inline[start:end]))
+                await exchange.finish()
+                transfer.advance(length)
+                self._count_downloaded(length)
+        else:
+            async with (
+                self._transfers.places.place_for(exchange),
+                self._track_download(exchange, request, opened, length) as transfer,
+            ):
+                await exchange.respond(follows)
+                async with self._open_target(exchange, request, accepts_descriptor=accepts_descriptor) as target:
+                    await self._stream_range(opened, start, end, transfer, target)
+            self._count_downloaded(length)
+
+    def _track_download(
+        self, exchange: Exchange, request: RetrieveFile, opened: OpenVersion, length: int
+    ) -> AbstractAsyncContextManager[RunningTransfer]:
         key = opened.version.key
         cancel_text = f"the download of {key!r} was cancelled"
         is_whole_file = request.end < 0 and length == opened.head.size
         listed = is_whole_file or length > UNLISTED_RANGE_BYTES_MAX
-        tracking = self._transfers.running("retrieve", key, length, exchange, cancel_text, listed=listed)
-        if request.at_once and opened.head.inline is not None:
-            async with tracking as transfer:  # the response carries the content, so the transfer needs no place
-                await exchange.respond(msgspec.structs.replace(follows, content=opened.head.inline[start:end]))
-                await exchange.finish()
-                transfer.advance(length)
-                self._count_bytes(0, length)
-            return
-        async with self._transfers.places.place_for(exchange), tracking as transfer:
-            await exchange.respond(follows)
-            passed = None
-            if accepts_descriptor:
-                passed = await receive_target(exchange, self._transfers.passed_files, hashes=request.hashes)
-            stream_to = partial(self._stream_range, opened, start, end, transfer)
-            if passed is not None:  # straight into the client's file
-                with closing(passed):
-                    await stream_to(passed)
-            elif request.delta:  # over the connection, without the parts that the client's older file has
-                await stream_to(await DeltaTarget.open(exchange, request.base_size))
-            else:
-                await stream_to(exchange)
-        self._count_bytes(0, length)
+        return self._transfers.running("retrieve", key, length, exchange, cancel_text, listed=listed)
+
+    @asynccontextmanager
+    async def _open_target(
+        self, exchange: Exchange, request: RetrieveFile, *, accepts_descriptor: bool
+    ) -> AsyncIterator[DownloadTarget]:
+        """Choose how the content reaches the client."""
+        passed = None
+        if accepts_descriptor:
+            passed = await receive_target(exchange, self._transfers.passed_files, hashes=request.hashes)
+        if passed is not None:  # straight into the client's file
+            with closing(passed):
+                yield passed
+        elif request.delta:  # over the connection, without the parts that the client's older file has
+            yield await DeltaTarget.open(exchange, request.base_size)
+        else:  # over the connection
+            yield exchange
 
     async def _stream_range(
         self, opened: OpenVersion, start: int, end: int, transfer: RunningTransfer, target: DownloadTarget
@@ -452,6 +502,8 @@ class DownloadApi:
                 transfer.advance(len(part))
                 del part  # do not keep the chunk in memory while waiting for the next one
         await target.finish()
+
+    # -- batches
 
     @answers(FindFiles)
     async def _find_files(self, exchange: Exchange, request: FindFiles) -> None:
@@ -464,7 +516,7 @@ class DownloadApi:
             for key, file in zip(request.keys, files, strict=True):
                 if file.content:
                     self._transfers.count_traffic(exchange.link, "retrieve", key, len(file.content), listed=False)
-        self._count_bytes(0, sum(len(file.content) for file in files))
+        self._count_downloaded(sum(len(file.content) for file in files))
         is_stale = any(isinstance(result, OpenVersion) and result.stale for result in found)
         await exchange.respond(FilesFound(files, is_stale))
 
@@ -478,31 +530,17 @@ class DownloadApi:
     ) -> list[FoundFile]:
         """Add the content of small files to the lookup results `files`, to save the client a second request.
 
-        This applies to files that are stored in chunks and have at most `size_max` bytes. If any content is slow to
-        arrive, none is added, because many callers wait for this one response. The client then downloads the files
-        individually.
+        If any content is slow to arrive, none is added, because many callers wait for this one response. The client
+        then downloads the files individually.
         """
-        wanted: list[OpenVersion | None] = []
-        bytes_left = MESSAGE_BYTES_MAX // 2  # the rest is for the entries
-        for result in found:
-            if (
-                isinstance(result, OpenVersion)
-                and result.version.page_count == 1
-                and result.head.size <= min(size_max, bytes_left)
-            ):
-                wanted.append(result)
-                bytes_left -= result.head.size
-            else:
-                wanted.append(None)
+        wanted = _choose_small_files(found, size_max)
         if not any(wanted):
             return files
-        with suppress(TimeoutError):
+        try:
             async with asyncio.timeout(PREFETCH_TIMEOUT_S), read_opened_batch(self._reader, wanted) as contents:
-                return [
-                    file if whole is None else msgspec.structs.replace(file, content=b"".join(whole.content))
-                    for file, whole in zip(files, contents, strict=True)
-                ]
-        return files  # after the timeout
+                return [_with_content(file, whole) for file, whole in zip(files, contents, strict=True)]
+        except TimeoutError:
+            return files
 
     @answers(RetrieveFiles)
     async def _retrieve_files(self, exchange: Exchange, request: RetrieveFiles) -> None:
@@ -513,32 +551,36 @@ class DownloadApi:
                 f"malformed request: a batch download can have at most {BATCH_BYTES_MAX} bytes, not {request.size_max}"
             )
         keys = [file.key for file in request.files]
-        name = _batch_name(keys)
         cancel_text = "the download was cancelled"
         async with (
             self._transfers.places.place_for(exchange),
-            self._transfers.running("retrieve", name, -1, exchange, cancel_text, batch=keys) as transfer,
+            self._transfers.running_batch("retrieve", keys, UNKNOWN_SIZE, exchange, cancel_text) as transfer,
         ):
             with closing(OutgoingContent(self._reader.memory)) as outgoing:
-                reply, size = await self._read_batch(request, outgoing)
+                wants_only_inline_files = request.size_max == 0
+                if wants_only_inline_files:
+                    reply, size = await self._read_into_reply(request)
+                else:
+                    reply, size = await self._read_into_stream(request, outgoing)
                 await exchange.respond(reply)
                 async for part in outgoing.parts():
                     await exchange.send(part)
             transfer.advance(size)
-        self._count_bytes(0, size)
+        self._count_downloaded(size)
 
-    async def _read_batch(self, request: RetrieveFiles, outgoing: OutgoingContent) -> tuple[FilesRetrieved, int]:
-        """Read the files of a batch, and put the bytes to stream into `outgoing`. Return the reply and the total size.
-
-        If the request has no `size_max`, only inline files are read, and the reply itself contains them.
-        """
+    async def _read_into_reply(self, request: RetrieveFiles) -> tuple[FilesRetrieved, int]:
+        """Read the inline files of a batch. Return a reply that contains them, and their total size."""
         files = [(file.key, file.version) for file in request.files]
-        size_max = request.size_max or len(files) * INLINE_BYTES_MAX
-        async with read_batch(self._reader, files, size_max) as found:
+        async with read_batch(self._reader, files, len(files) * INLINE_BYTES_MAX) as found:
+            total = sum(file.head.size for file in found if file is not None)
+            return FilesRetrieved([_small_content(file, inline=True) for file in found]), total
+
+    async def _read_into_stream(self, request: RetrieveFiles, outgoing: OutgoingContent) -> tuple[FilesRetrieved, int]:
+        """Read the files of a batch into `outgoing`. Return a reply that describes them, and their total size."""
+        files = [(file.key, file.version) for file in request.files]
+        async with read_batch(self._reader, files, request.size_max) as found:
             sizes = [0 if file is None else file.head.size for file in found]
             total = sum(sizes)
-            if not request.size_max:
-                return FilesRetrieved([_small_content(file, inline=True) for file in found]), total
             parts = [part for file in found if file is not None for part in file.content]
             if request.delta:
                 parts = await asyncio.to_thread(encode_batch, parts)
@@ -578,41 +620,38 @@ class FilesApi(DownloadApi):
         self._receipts = Receipts(writer, reader)
         self._attributes: dict[bytes, Attributes] = {}  # the attributes of uploads in progress, by upload id
 
+    def _count_uploaded(self, size: int) -> None:
+        self._count_bytes(size, 0)
+
+    # -- one file
+
     @answers(StoreFile)
     async def _store_file(self, exchange: Exchange, request: StoreFile) -> None:
-        size_min = 0 if request.lent else -1  # only a stream can have an unknown size
-        if not size_min <= request.size <= FILE_BYTES_MAX:
-            raise InvalidInput(
-                f"the size of an upload must be 0 to {FILE_BYTES_MAX} bytes, or -1 for a stream of unknown length"
-            )
-        if not 0 <= request.min_copies <= COPIES_MAX:
-            raise InvalidInput(f"--min-copies must be between 1 and {COPIES_MAX}")
-        if request.lent and not isinstance(request, StoreDelta):
+        """Store a file, which the client either passes as a descriptor or sends over the connection."""
+        _check_upload(request)
+        if request.lent:
             passed = self._transfers.passed_files.take(request.lent)
             with closing(PassedFileSource(passed, request.size, exchange)) as file:
                 # The node reads the file itself, so there is no slow client whose bytes it must prefetch.
-                await self._store(exchange, request, file, file.confirm, prefetch=None)
-            return
-        stream: ByteSource = exchange
-        confirm = None
-        if isinstance(request, StoreDelta):
-            stream = await DeltaSource.open(exchange, request, self._lookup, self._reader, self._receipts)
-            confirm = stream.confirm
-        with closing(SpoolingSource(stream, self._writer.memory, exchange.set_pressure)) as source:
-            await self._store(exchange, request, source, confirm, source.prefetch)
+                await self._store(exchange, request, file, confirm=file.confirm, prefetch=None)
+        else:
+            with closing(SpoolingSource(exchange, self._writer.memory, exchange.set_pressure)) as source:
+                await self._store(exchange, request, source, confirm=None, prefetch=source.prefetch)
 
     @answers(StoreFileWith)
     async def _store_file_with(self, exchange: Exchange, request: StoreFileWith) -> None:
-        """Store a file with attributes, which `DescribeStore` may still replace while the content arrives."""
-        try:
-            await self._set_attributes(request.id, request.attributes)
+        """Store a file with attributes."""
+        async with self._keeping_attributes(request):
             await self._store_file(exchange, request)
-        finally:
-            self._attributes.pop(request.id, None)
 
     @answers(StoreDelta)
     async def _store_delta(self, exchange: Exchange, request: StoreDelta) -> None:
-        await self._store_file_with(exchange, request)
+        """Store a file with attributes, of which the client sends only the parts that the cluster lacks."""
+        async with self._keeping_attributes(request):
+            _check_upload(request)
+            delta = await DeltaSource.open(exchange, request, self._lookup, self._reader, self._receipts)
+            with closing(SpoolingSource(delta, self._writer.memory, exchange.set_pressure)) as source:
+                await self._store(exchange, request, source, delta.confirm, source.prefetch, receipts=request.receipts)
 
     async def _store(
         self,
@@ -621,8 +660,13 @@ class FilesApi(DownloadApi):
         source: ByteSource,
         confirm: Confirm | None,
         prefetch: Prefetch | None,
+        *,
+        receipts: bool = False,
     ) -> None:
-        """Reserve space, store the content of `source` as a new version, and respond with the result."""
+        """Reserve space, store the content of `source` as a new version, and respond with the result.
+
+        With `receipts`, the client is told which chunks are stored already, so that it can resume the upload.
+        """
         upload = WriteRequest(
             key=check_key(request.key),
             version_id=VersionId(request.id),
@@ -634,24 +678,31 @@ class FilesApi(DownloadApi):
             prefetch=prefetch,
             is_from_older_client=is_older_client(exchange),
         )
-        if isinstance(request, StoreFileWith):
+        if isinstance(request, StoreFileWith):  # which includes `StoreDelta`
             upload = replace(
                 upload, expects=request.expects, attributes=lambda: self._attributes[request.id], lock=request.lock
             )
         cancel_text = f"the upload of {upload.key!r} was cancelled; nothing was stored"
-        # Receipts name the chunks that are stored already, so that the client can resume an interrupted upload.
-        wants_receipts = isinstance(request, StoreDelta) and request.receipts
         async with (
             self._transfers.places.place_for(exchange),
             self._transfers.running("store", upload.key, upload.size, exchange, cancel_text) as transfer,
             self._admission.reserve(upload, source) as reserved_source,
-            self._receipts.issuing(exchange) if wants_receipts else nullcontext() as issue_receipt,
+            self._receipts.issuing(exchange) if receipts else nullcontext() as issue_receipt,
         ):
             upload = replace(upload, sent=issue_receipt)  # None, or a callback for each section that is sent
             progress = reserved_source.track_progress(transfer.advance)
             stored = await self._batcher.store(upload, reserved_source, progress)
-        self._count_bytes(stored.size, 0)
+        self._count_uploaded(stored.size)
         await exchange.respond(stored)
+
+    @asynccontextmanager
+    async def _keeping_attributes(self, request: StoreFileWith) -> AsyncIterator[None]:
+        """Keep an upload's attributes during the block, so that `DescribeStore` can replace them meanwhile."""
+        try:
+            await self._set_attributes(request.id, request.attributes)
+            yield
+        finally:
+            self._attributes.pop(request.id, None)
 
     @answers(DescribeStore)
     async def _describe_store(self, exchange: Exchange, request: DescribeStore) -> None:
@@ -665,24 +716,27 @@ class FilesApi(DownloadApi):
         if attributes:
             await self._levels.require(LEVEL_S3)
 
+    @answers(SettleStore)
+    async def _settle_store(self, exchange: Exchange, request: SettleStore) -> None:
+        """Report whether an upload with an unknown outcome was committed. If it was not, it never will be."""
+        target = VersionId(request.id)
+        outcome = await self._consensus.settle(target.digest, command_id=self._random_bytes(VersionId.size))
+        await exchange.respond(StoreSettled(stored=not outcome.reason, version=outcome.version))
+
+    # -- batches
+
     @answers(StoreFiles)
     async def _store_files(self, exchange: Exchange, request: StoreFiles) -> None:
-        contents = [memoryview(file.content) for file in request.files]
-        sizes = request.sizes or [len(content) for content in contents]
-        if not 0 < len(request.files) == len(sizes) <= SMALL_FILES_MAX:
-            raise InvalidInput(
-                f"malformed request: a batch must have 1 to {SMALL_FILES_MAX} files, and one size per file"
-            )
-        size = sum(sizes)
-        if min(sizes) < 0 or size > BATCH_BYTES_MAX:
-            raise InvalidInput(
-                f"malformed request: a batch upload can have at most {BATCH_BYTES_MAX} bytes, not {size}"
-            )
-        if not request.sizes:  # the request itself has the contents, and no stream follows
-            await exchange.respond(await self._store_batch(exchange, request.files, sizes, contents))
-            return
-        async with self._transfers.places.place_for(exchange):
-            stored = await self._receive_and_store(exchange, request)
+        """Store a batch. A request that announces sizes is followed by the contents; any other contains them."""
+        if request.sizes:
+            _check_batch(request.files, request.sizes)
+            async with self._transfers.places.place_for(exchange):
+                stored = await self._receive_and_store(exchange, request)
+        else:
+            contents = [memoryview(file.content) for file in request.files]
+            sizes = [len(content) for content in contents]
+            _check_batch(request.files, sizes)
+            stored = await self._store_batch(exchange, request.files, sizes, contents)
         await exchange.respond(stored)
 
     async def _receive_and_store(self, exchange: Exchange, request: StoreFiles) -> FilesStored:
@@ -699,7 +753,8 @@ class FilesApi(DownloadApi):
             if section.length != size:
                 raise FileChanged("the client sent fewer bytes than it had announced; nothing was stored")
             # Each view runs to the end of the buffer, since the writer pads a file in place (see `NewFile`).
-            contents = [section.buffer[end - length :] for length, end in zip(sizes, accumulate(sizes), strict=True)]
+            starts = accumulate(sizes[:-1], initial=0)
+            contents = [section.buffer[start:] for start in starts]
             return await self._store_batch(exchange, request.files, sizes, contents)
 
     @answers(StoreFilesDelta)
@@ -709,39 +764,40 @@ class FilesApi(DownloadApi):
     async def _store_batch(
         self, exchange: Exchange, files: Sequence[SmallFile], sizes: Sequence[int], contents: Sequence[memoryview]
     ) -> FilesStored:
-        """Store a batch of small files. The batch is listed as one transfer, named after the files' common folder."""
+        """Reserve space for a batch of small files, store them, and return the outcome of each."""
         uploads = [_upload_or_error(file, size, exchange) for file, size in zip(files, sizes, strict=True)]
         if any(file.attributes for file in files):
             await self._levels.require(LEVEL_S3)
         total = sum(sizes)
         keys = [file.key for file in files]
-        name = _batch_name(keys)
         cancel_text = "the upload was cancelled"
-        async with self._transfers.running("store", name, total, exchange, cancel_text, batch=keys) as transfer:
-            valid_files = [
-                NewFile(upload, content, transfer.advance)
-                for upload, content in zip(uploads, contents, strict=True)
-                if isinstance(upload, WriteRequest)
-            ]
+        async with self._transfers.running_batch("store", keys, total, exchange, cancel_text) as transfer:
             # A view in `contents` may extend beyond the end of its file.
             trimmed_contents = [content[:size] for content, size in zip(contents, sizes, strict=True)]
             async with self._admission.reserve_batch(keys, trimmed_contents):
-                results = iter(await self._store_valid(valid_files) if valid_files else ())
-        self._count_bytes(total, 0)
-        # Each valid upload has the next result. An invalid one is its own error.
-        outcomes = [_outcome(next(results) if isinstance(upload, WriteRequest) else upload) for upload in uploads]
-        return FilesStored(outcomes, self._writer.log_copies)
+                results = await self._store_uploads(uploads, contents, transfer)
+        self._count_uploaded(total)
+        return FilesStored([_outcome(result) for result in results], self._writer.log_copies)
+
+    async def _store_uploads(
+        self, uploads: Sequence[WriteRequest | InvalidInput], contents: Sequence[memoryview], transfer: RunningTransfer
+    ) -> list[FileStored | DfsError]:
+        """Store the valid uploads. Return one result for each upload; that of an invalid upload is its error."""
+        valid: dict[int, NewFile] = {}  # both by position in the batch
+        results: dict[int, FileStored | DfsError] = {}
+        for position, upload in enumerate(uploads):
+            if isinstance(upload, WriteRequest):
+                valid[position] = NewFile(upload, contents[position], transfer.advance)
+            else:
+                results[position] = upload
+        if valid:
+            stored = await self._store_valid(list(valid.values()))
+            results.update(zip(valid, stored, strict=True))
+        return [results[position] for position in range(len(uploads))]
 
     async def _store_valid(self, files: Sequence[NewFile]) -> Sequence[FileStored | DfsError]:
-        """Store validated files as one batch, and return the result or the error of each.
-
-        If there is only one file and it is too large to be stored inline, it shares a batch with the concurrent uploads
-        of other clients.
-        """
-        # Only pooled buffers are writable. One must not join a shared batch: it is reused when its client disconnects,
-        # while the batch is still being written.
-        may_share = len(files) == 1 and files[0].request.size > INLINE_BYTES_MAX and files[0].memory.readonly
-        if not may_share:
+        """Store validated files, and return the result or the error of each."""
+        if len(files) > 1 or not _may_join_shared_batch(files[0]):
             return await write_batch(self._writer, files)
         try:
             return [await self._batcher.store_from_memory(files[0])]
@@ -750,12 +806,32 @@ class FilesApi(DownloadApi):
         except DfsError as error:
             return [error]
 
-    @answers(SettleStore)
-    async def _settle_store(self, exchange: Exchange, request: SettleStore) -> None:
-        """Report whether an upload with an unknown outcome was committed. If it was not, it never will be."""
-        target = VersionId(request.id)
-        outcome = await self._consensus.settle(target.digest, command_id=self._random_bytes(VersionId.size))
-        await exchange.respond(StoreSettled(stored=not outcome.reason, version=outcome.version))
+
+def _check_upload(request: StoreFile) -> None:
+    size_min = 0 if request.lent else UNKNOWN_SIZE  # only a stream can have an unknown size
+    if not size_min <= request.size <= FILE_BYTES_MAX:
+        raise InvalidInput(
+            f"the size of an upload must be 0 to {FILE_BYTES_MAX} bytes, or -1 for a stream of unknown length"
+        )
+    if not 0 <= request.min_copies <= COPIES_MAX:
+        raise InvalidInput(f"--min-copies must be between 1 and {COPIES_MAX}")
+
+
+def _check_batch(files: Sequence[SmallFile], sizes: Sequence[int]) -> None:
+    has_valid_count = 0 < len(files) <= SMALL_FILES_MAX
+    if not has_valid_count or len(sizes) != len(files):
+        raise InvalidInput(f"malformed request: a batch must have 1 to {SMALL_FILES_MAX} files, and one size per file")
+    size = sum(sizes)
+    if min(sizes) < 0 or size > BATCH_BYTES_MAX:
+        raise InvalidInput(f"malformed request: a batch upload can have at most {BATCH_BYTES_MAX} bytes, not {size}")
+
+
+def _may_join_shared_batch(file: NewFile) -> bool:
+    """Return whether a file that came alone may be written together with concurrent uploads of other clients."""
+    is_inline = file.request.size <= INLINE_BYTES_MAX
+    # A pooled buffer is reused when its client disconnects, while a shared batch would still be writing from it.
+    is_pooled = not file.memory.readonly  # only pooled buffers are writable
+    return not is_inline and not is_pooled
 
 
 def _upload_or_error(file: SmallFile, size: int, exchange: Exchange) -> WriteRequest | InvalidInput:
@@ -786,6 +862,26 @@ def _outcome(result: FileStored | DfsError) -> SmallFileOutcome:
         sent_bytes=result.sent_bytes,
         copies=result.copies,
     )
+
+
+def _choose_small_files(found: Sequence[OpenVersion | DfsError], size_max: int) -> list[OpenVersion | None]:
+    """Choose the files whose content travels with a lookup's response. Each other result is replaced by None."""
+    chosen: list[OpenVersion | None] = [None] * len(found)
+    bytes_left = MESSAGE_BYTES_MAX // 2  # the rest is for the entries
+    for position, result in enumerate(found):
+        if not isinstance(result, OpenVersion):
+            continue
+        has_few_chunks = result.version.page_count == 1  # one manifest page lists them; an inline file has none
+        if has_few_chunks and result.head.size <= min(size_max, bytes_left):
+            chosen[position] = result
+            bytes_left -= result.head.size
+    return chosen
+
+
+def _with_content(file: FoundFile, whole: WholeFile | None) -> FoundFile:
+    if whole is None:
+        return file
+    return msgspec.structs.replace(file, content=b"".join(whole.content))
 
 
 def _small_content(file: WholeFile | None, *, inline: bool = False) -> SmallContent:

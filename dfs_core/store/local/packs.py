@@ -76,11 +76,12 @@ _SMALL_PACKS_MAX = 16  # if there are more small packs, they are merged
 _CACHED_BYTES_MAX = MIB // 2  # smaller chunks stay in the page cache: reading many of them would cost one seek each
 _NAME = re.compile(rf"[0-9a-f]{{{2 * ID_BYTES}}}")
 _INDEX_SUFFIX = ".index"
+_DO_NOT_CACHE = 0  # as a `pack_count`: `PackIndexCache` copies index files only if there are many packs
 _PARTITIONS_PER_LOCK = 64  # `summarize` then releases the index, for which the event loop may be waiting
 
 
-class _Record(NamedTuple):
-    """A chunk in a pack."""
+class _Entry(NamedTuple):
+    """One index entry, decoded. A plain `entries` in this module is a series of them, encoded with ENTRY."""
 
     digest: bytes
     offset: int
@@ -102,11 +103,14 @@ class _Pack:
     incomplete: bool = False  # it may have chunks that are not known, because of a read error
 
 
-class _Compaction(NamedTuple):
-    """The pack that is being compacted, and its chunks that have yet to be moved, ordered by offset."""
+@dataclass(slots=True)
+class _Compaction:
+    """The progress of compacting one pack."""
 
     pack: _Pack
-    records: list[_Record]
+    remaining: list[_Entry]  # the chunks that have yet to be moved, ordered by offset
+    step_bytes: int  # a step ends once it has moved this much
+    has_reduced_steps: bool = False  # because the disk was full
 
 
 class _Listing(NamedTuple):
@@ -114,7 +118,7 @@ class _Listing(NamedTuple):
 
     pack: _Pack | None
     pack_size: int
-    records: list[_Record]
+    live: list[_Entry]
 
 
 class Packs:
@@ -141,7 +145,6 @@ class Packs:
         self._synced_bytes = 0  # how many bytes of the current pack are fsynced
         self._entries = bytearray()  # the index entries of the current pack
         self._compaction: _Compaction | None = None
-        self._step_bytes = MOVED_BYTES  # smaller while the disk is full
 
         self._index_lock = threading.Lock()  # held only briefly; guards this group of attributes
         self._index = PackIndex()
@@ -183,7 +186,7 @@ class Packs:
             self._next_number += 1
             self._packs[pack.number] = pack
             try:
-                self._open_pack(pack, len(names))
+                self._open_pack(pack, pack_count=len(names))
             except OSError as error:
                 pack.incomplete = True
                 if self._read_only:
@@ -253,21 +256,15 @@ class Packs:
             return
         self._add_entries(pack, self._load_entries(pack, pack_count))
 
-    def _load_entries(self, pack: _Pack, pack_count: int = 0) -> bytes:
+    def _load_entries(self, pack: _Pack, pack_count: int) -> bytes:
         """Return the index entries of a pack's chunks that are not deleted, and set `pack.incomplete`.
 
-        The entries come from the index file. Any part of the pack that this file does not cover is scanned.
+        The entries come from the index file. If that file does not cover the whole pack, the rest is recovered.
         """
         errors: list[OSError] = []
         indexed_bytes, entries = self._read_index(pack, pack_count)
         if indexed_bytes < pack.size:
-            self._correct_size(pack, indexed_bytes)
-        if indexed_bytes < pack.size:  # even after the correction, which may have reduced `pack.size`
-            if not self._read_only:
-                self._fsync(pack)  # the process may have died before its fsync
-            entries += self._scan_pack(pack, indexed_bytes, errors.append)
-            if not self._read_only and not errors:
-                self._write_index(pack, entries)
+            entries = self._recover_unindexed(pack, indexed_bytes, entries, errors)
         pack.incomplete = bool(errors)
         deleted_offsets = self._deletions.deleted_offsets(pack.id)
         was_truncated = indexed_bytes > pack.size  # by compaction
@@ -277,6 +274,21 @@ class Packs:
                 for digest, offset, size in ENTRY.iter_unpack(entries)
                 if offset + size <= pack.size and offset not in deleted_offsets
             )
+        return entries
+
+    def _recover_unindexed(self, pack: _Pack, indexed_bytes: int, entries: bytes, errors: list[OSError]) -> bytes:
+        """Return `entries` plus those of the chunks after `indexed_bytes`, and repair the pack's index file.
+
+        Read errors are appended to `errors`. The index file is then left as it is, since chunks may be missing.
+        """
+        self._correct_size(pack, indexed_bytes)
+        if pack.size <= indexed_bytes:  # the rest was only a hole
+            return entries
+        if not self._read_only:
+            self._fsync(pack)  # the process may have died before its fsync
+        entries += self._scan_pack(pack, indexed_bytes, errors.append)
+        if not self._read_only and not errors:
+            self._write_index(pack, entries)
         return entries
 
     def _add_entries(self, pack: _Pack, entries: bytes) -> None:
@@ -293,19 +305,21 @@ class Packs:
         try:
             size = data_end(file, end)
             with contextlib.suppress(OSError):  # what cannot be read may be a chunk
-                if end and size - end < BLOCK_BYTES and not any(read_range(file, size - end, end)):
-                    size = end  # only the zero padding of the last block follows
+                tail_bytes = size - end
+                may_be_padding = end > 0 and tail_bytes < BLOCK_BYTES  # the last block is filled up with zeros
+                if may_be_padding and not any(read_range(file, tail_bytes, end)):
+                    size = end
         finally:
             os.close(file)
         if size < pack.size and not self._read_only:
             self._disk.truncate(pack.path, size)
         pack.size = size
 
-    def _read_index(self, pack: _Pack, pack_count: int = 0) -> tuple[int, bytes]:
+    def _read_index(self, pack: _Pack, pack_count: int) -> tuple[int, bytes]:
         """Read a pack's index file. Return the pack size that it covers and its entries, or (0, b"") if unusable.
 
         To speed up the next start, the file is copied into `_index_cache` if `pack_count`, the number of all packs, is
-        high. Only `open` passes that number, so that later reads do not copy the file again.
+        high. After `open`, callers pass _DO_NOT_CACHE, so that the file is not copied again.
         """
         cached = decode_index(self._index_cache.take(pack.id, pack_count))
         if cached is not None:
@@ -374,11 +388,30 @@ class Packs:
         # Moved chunks are fsynced even if durability is relaxed, because their old copies are removed next.
         must_sync = self._durable or moved_from is not None
         size = sum(map(len, records))
+        are_large = size > len(chunks) * _CACHED_BYTES_MAX  # on average
+        self._write_records(pack, records, size, must_sync=must_sync, drop_cache=are_large)
+        self._entries += entries
+        with self._index_lock:
+            pack.size += size
+            if moved_from:
+                for address, data in chunks:
+                    self._remove_from_index(moved_from, address.digest, len(data))
+            self._index.add_all(entries, pack.number)
+            self._add_to_count(pack, len(chunks), size - len(chunks) * RECORD_BYTES)
+        if must_sync:
+            self._synced_bytes = pack.size
+        if pack.size >= self.pack_bytes:
+            self._finish_pack()
+
+    def _write_records(
+        self, pack: _Pack, records: Sequence[Buffer], size: int, *, must_sync: bool, drop_cache: bool
+    ) -> None:
+        """Write `records` to the end of `pack`, the current pack. On error, undo the write and close the pack."""
         try:
             self._disk.write(self._file, *records)
             if must_sync:
                 self._disk.fsync(self._file)
-                if size > len(chunks) * _CACHED_BYTES_MAX:  # the average chunk is large
+                if drop_cache:
                     drop_cached(self._file, pack.size, size)  # as `Disk.write_new` does with files
             if must_sync and not self._durable:  # `_begin_pack` has not made the pack's name durable
                 self._disk.fsync_directory(self._directory)
@@ -387,19 +420,6 @@ class Packs:
                 self._disk.truncate(pack.path, pack.size)
             self._finish_pack(failed=True)
             raise
-        self._entries += entries
-        with self._index_lock:
-            pack.size += size
-            if moved_from:
-                for address, data in chunks:
-                    self._index.remove(address.digest)
-                    self._add_to_count(moved_from, -1, -len(data))
-            self._index.add_all(entries, pack.number)
-            self._add_to_count(pack, len(chunks), size - len(chunks) * RECORD_BYTES)
-        if must_sync:
-            self._synced_bytes = pack.size
-        if pack.size >= self.pack_bytes:
-            self._finish_pack()
 
     def _begin_pack(self) -> _Pack:
         # This raises if the disk is unmounted, so that no pack is created in the empty mount point.
@@ -445,6 +465,11 @@ class Packs:
                 self._write_index(pack, self._entries)
         finally:
             os.close(self._file)
+
+    def _remove_from_index(self, pack: _Pack, digest: bytes, size: int) -> None:
+        """Remove a chunk of `pack` from the index and the counts. The caller holds the index lock."""
+        self._index.remove(digest)
+        self._add_to_count(pack, chunks=-1, size_bytes=-size)
 
     def _add_to_count(self, pack: _Pack, chunks: int, size_bytes: int) -> None:
         """Add chunks to the pack's live bytes and to the totals. Negative values subtract."""
@@ -496,6 +521,19 @@ class Packs:
     def read_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
         """Read several chunks without verifying them, up to `size_max` bytes in total. Chunks not read are None."""
         found: list[bytes | None] = [None] * len(addresses)
+        for path, reads in self._plan_reads(addresses, size_max).items():
+            with contextlib.suppress(OSError):
+                file = open_file(path)
+                try:
+                    for offset, size, position in sorted(reads):
+                        data = os.pread(file, size, offset)
+                        found[position] = data if len(data) == size else None
+                finally:
+                    os.close(file)
+        return found
+
+    def _plan_reads(self, addresses: Sequence[Address], size_max: int) -> dict[str, list[tuple[int, int, int]]]:
+        """Return, by the path of their pack, (offset, size, position in `addresses`) of the chunks that fit."""
         reads_by_path: dict[str, list[tuple[int, int, int]]] = {}
         bytes_left = size_max
         for position, address in enumerate(addresses):
@@ -506,16 +544,7 @@ class Packs:
             if size <= bytes_left:
                 bytes_left -= size
                 reads_by_path.setdefault(path, []).append((offset, size, position))
-        for path, reads in reads_by_path.items():
-            with contextlib.suppress(OSError):
-                file = open_file(path)
-                try:
-                    for offset, size, position in sorted(reads):
-                        data = os.pread(file, size, offset)
-                        found[position] = data if len(data) == size else None
-                finally:
-                    os.close(file)
-        return found
+        return reads_by_path
 
     def _read_at(self, location: ChunkLocation) -> bytes:
         return _read(self._packs[location.pack].path, location.size, location.at)
@@ -540,21 +569,29 @@ class Packs:
         """
         lowest_id = after[:ID_BYTES]
         after_offset = int.from_bytes(after[ID_BYTES:], "big")
-        while True:
-            with self._index_lock:
-                packs = [pack for pack in self._packs.values() if pack.id >= lowest_id]
-            if not packs:
-                return []
-            pack = min(packs, key=lambda pack: pack.id)
-            listing = self._listing
-            if listing.pack is not pack or listing.pack_size != pack.size:
-                listing = self._listing = _Listing(pack, pack.size, self._records_of(pack))
+        while pack := self._first_pack_from(lowest_id):
+            live = self._cached_live_entries(pack)
             if pack.id != lowest_id:  # the position is in an earlier pack, which may be gone or on another disk
                 after_offset = 0
-            start = bisect_right(listing.records, after_offset, key=lambda record: record.offset)
-            if page := listing.records[start : start + limit]:
+            start = bisect_right(live, after_offset, key=lambda entry: entry.offset)
+            if page := live[start : start + limit]:
                 return [(pack.id + struct.pack(">I", offset), Address(digest), size) for digest, offset, size in page]
-            lowest_id = pack.id + b"\0"  # continue with the next pack
+            lowest_id = pack.id + b"\0"  # sorts directly after this pack's id
+        return []
+
+    def _first_pack_from(self, lowest_id: bytes) -> _Pack | None:
+        """Return the pack with the smallest id that is at least `lowest_id`, or None if there is none."""
+        with self._index_lock:
+            packs = [pack for pack in self._packs.values() if pack.id >= lowest_id]
+        return min(packs, key=lambda pack: pack.id, default=None)
+
+    def _cached_live_entries(self, pack: _Pack) -> list[_Entry]:
+        """Like `_live_entries`, but reuse the last result while the pack and its size are the same."""
+        listing = self._listing
+        if listing.pack is not pack or listing.pack_size != pack.size:
+            listing = _Listing(pack, pack.size, self._live_entries(pack))
+            self._listing = listing
+        return listing.live
 
     # -- chunks that cannot be read
 
@@ -566,7 +603,7 @@ class Packs:
                 if location is None:
                     return
                 pack = self._packs[location.pack]
-                self._add_to_count(pack, -1, -location.size)
+                self._add_to_count(pack, chunks=-1, size_bytes=-location.size)
                 self._remember_unreadable(address, location)
             self._stop_compacting(pack)
             if pack is self._current:
@@ -622,7 +659,7 @@ class Packs:
             for pack in [pack for pack in self._packs.values() if pack.incomplete]:
                 try:
                     pack.size = size_of_file(pack.path)
-                    entries = self._load_entries(pack)
+                    entries = self._load_entries(pack, _DO_NOT_CACHE)
                 except OSError:
                     continue
                 with self._index_lock:
@@ -664,7 +701,7 @@ class Packs:
                 if location is None:
                     continue
                 pack = self._packs[location.pack]
-                self._add_to_count(pack, -1, -location.size)
+                self._add_to_count(pack, chunks=-1, size_bytes=-location.size)
                 pack.is_stuck = False  # this may have been the damaged chunk
                 pack.has_holes = False
                 locations.append((pack.id, location.at))
@@ -700,8 +737,7 @@ class Packs:
                     address: location for address, location in self.unreadable.items() if location.pack != pack.number
                 }
                 for digest, _, size in self._index.chunks_in(pack.number):
-                    self._index.remove(digest)
-                    self._add_to_count(pack, -1, -size)
+                    self._remove_from_index(pack, digest, size)
 
     def unpack_all(self, write_chunk: Callable[[Address, bytes], None], flush: Callable[[], None]) -> None:
         """Pass every chunk to `write_chunk`, then delete all packs and their directory.
@@ -714,14 +750,13 @@ class Packs:
         with self._write_lock:
             self._finish_pack()
             for pack in list(self._packs.values()):
-                records = self._records_of(pack)
-                for digest, offset, size in records:
-                    write_chunk(Address(digest), _read(pack.path, size, offset))
+                live = self._live_entries(pack)
+                for entry in live:
+                    write_chunk(Address(entry.digest), _read(pack.path, entry.size, entry.offset))
                 flush()
                 with self._index_lock:
-                    for digest, _, size in records:
-                        self._index.remove(digest)
-                        self._add_to_count(pack, -1, -size)
+                    for entry in live:
+                        self._remove_from_index(pack, entry.digest, entry.size)
                 self._remove(pack)
             self._deletions.close()
             shutil.rmtree(os.path.realpath(self._directory))
@@ -749,26 +784,27 @@ class Packs:
                 pack = self._next_to_compact(_GARBAGE_LOW_SPACE if low_space else _GARBAGE)
                 if pack is None:
                     return False
-                if pack is self._current:
-                    self._finish_pack()
-                records = self._records_of(pack)
-                self._compaction = _Compaction(pack, records)
-                self._step_bytes = MOVED_BYTES
-                self._shrink(pack, records)
+                self._begin_compaction(pack)
             else:
-                self._continue_compaction(*self._compaction, long_step=long_step)
+                self._continue_compaction(self._compaction, long_step=long_step)
         return True
 
-    def _continue_compaction(self, pack: _Pack, records: list[_Record], *, long_step: bool) -> None:
-        has_reduced_steps = self._step_bytes != MOVED_BYTES
+    def _begin_compaction(self, pack: _Pack) -> None:
+        if pack is self._current:
+            self._finish_pack()
+        live = self._live_entries(pack)
+        self._compaction = _Compaction(pack, remaining=live, step_bytes=MOVED_BYTES)
+        self._shrink(pack, live)
+
+    def _continue_compaction(self, compaction: _Compaction, *, long_step: bool) -> None:
         try:
-            were_intact = self._move(pack, records, long_step=long_step and not has_reduced_steps)
+            were_intact = self._move(compaction, long_step=long_step and not compaction.has_reduced_steps)
         except OSError as error:
-            if error.errno not in NO_ROOM or not self._adapt_to_full_disk():
-                raise
-            return
+            if error.errno in NO_ROOM and self._adapt_to_full_disk(compaction):
+                return  # the next step tries again
+            raise
         if were_intact:
-            self._shrink(pack, records)
+            self._shrink(compaction.pack, compaction.remaining)
         else:
             self._compaction = None  # the pack is stuck
 
@@ -776,11 +812,11 @@ class Packs:
         if self._compaction is not None and self._compaction.pack is pack:
             self._compaction = None
 
-    def _shrink(self, pack: _Pack, records: Sequence[_Record]) -> None:
-        """Truncate a pack after the last of its remaining `records`, or delete it if there are none."""
+    def _shrink(self, pack: _Pack, live: Sequence[_Entry]) -> None:
+        """Truncate a pack after the last of its `live` chunks, or delete it if there are none."""
         try:
-            if records:
-                self._truncate(pack, records[-1].offset + records[-1].size)
+            if live:
+                self._truncate(pack, live[-1].offset + live[-1].size)
                 return
             self._remove(pack)
         except OSError as error:
@@ -788,17 +824,19 @@ class Packs:
             pack.is_stuck = True  # the other packs can still be compacted
         self._stop_compacting(pack)
 
-    def _adapt_to_full_disk(self) -> bool:
+    def _adapt_to_full_disk(self, compaction: _Compaction) -> bool:
         """Release space without moving a chunk, or else take smaller steps. Return False if neither is possible."""
         wasteful = [pack for pack in self._compactable_packs() if pack.size > pack.live_bytes and not pack.has_holes]
         if wasteful:
             self._release_in_place(max(wasteful, key=lambda pack: pack.size - pack.live_bytes))
             return True
-        self._step_bytes //= 8  # a step moves at least one chunk; 0 means that even this has failed
-        if self._step_bytes:
-            return True
-        self._compaction = None  # by the next attempt, another pack may be easier to compact
-        return False
+        smaller_step_bytes = compaction.step_bytes // 8
+        if smaller_step_bytes == 0:  # a step moves at least one chunk, and even that has failed
+            self._compaction = None  # by the next attempt, another pack may be easier to compact
+            return False
+        compaction.step_bytes = smaller_step_bytes
+        compaction.has_reduced_steps = True
+        return True
 
     def _release_in_place(self, pack: _Pack) -> None:
         """Free the disk blocks of a pack's deleted chunks, as far as the file system can do that."""
@@ -806,13 +844,13 @@ class Packs:
             self._finish_pack()
         pack.has_holes = True
         pack.must_compact = True  # the holes count as wasted space until the pack is compacted
-        records = self._records_of(pack)
-        self._shrink(pack, records)
+        live = self._live_entries(pack)
+        self._shrink(pack, live)
         gaps = []
         previous_end = 0
-        for record in records:
-            gaps.append((previous_end, record.offset - RECORD_BYTES))
-            previous_end = record.offset + record.size
+        for entry in live:
+            gaps.append((previous_end, entry.offset - RECORD_BYTES))
+            previous_end = entry.offset + entry.size
         with contextlib.suppress(OSError):  # not every file system supports holes
             self._save_deletions()  # a chunk whose deletion is not saved would return as zeros after a restart
             self._disk.punch_holes(pack.path, gaps)
@@ -842,40 +880,46 @@ class Packs:
         final_size = self.pack_bytes if pack is self._current and pack.live_bytes else pack.size
         return (pack.size - pack.live_bytes) / final_size
 
-    def _records_of(self, pack: _Pack) -> list[_Record]:
-        """Return the live chunks of a pack, ordered by offset."""
+    def _live_entries(self, pack: _Pack) -> list[_Entry]:
+        """Return the chunks of a pack that are still in the index, ordered by offset."""
         if pack is self._current:
             entries = bytes(self._entries)
         else:
-            _, entries = self._read_index(pack)
+            _, entries = self._read_index(pack, _DO_NOT_CACHE)
         with self._index_lock:
-            records = [
-                _Record(digest, offset, size)
+            live = [
+                _Entry(digest, offset, size)
                 for digest, offset, size in ENTRY.iter_unpack(entries)
-                if self._index.find(digest) == (offset, size, pack.number)
+                if self._is_indexed_at(digest, pack, offset, size)
             ]
-            if sum(record.size + RECORD_BYTES for record in records) != pack.live_bytes:  # the index file is damaged
-                records = [_Record(*entry) for entry in self._index.chunks_in(pack.number)]
-                records.sort(key=lambda record: record.offset)
-        return records
+            is_index_file_damaged = sum(entry.size + RECORD_BYTES for entry in live) != pack.live_bytes
+            if is_index_file_damaged:
+                live = [_Entry(*fields) for fields in self._index.chunks_in(pack.number)]
+                live.sort(key=lambda entry: entry.offset)
+        return live
 
-    def _move(self, pack: _Pack, records: list[_Record], *, long_step: bool) -> bool:
-        """Move the last chunks in `records` to the current pack, and remove them from the list.
+    def _is_indexed_at(self, digest: bytes, pack: _Pack, offset: int, size: int) -> bool:
+        """Return whether the index still points to this copy of a chunk. The caller holds the index lock."""
+        return self._index.find(digest) == (offset, size, pack.number)  # the fields of a `ChunkLocation`
+
+    def _move(self, compaction: _Compaction, *, long_step: bool) -> bool:
+        """Move the last chunks of `compaction.remaining` to the current pack, and remove them from that list.
 
         Returns False if one of them is damaged. In that case, and after an OSError, nothing is moved.
         """
+        pack = compaction.pack
         moved: list[tuple[Address, Buffer]] = []
         moved_bytes = 0
-        remaining = len(records)
-        while remaining:
+        staying_count = len(compaction.remaining)
+        while staying_count:
             # After LONG_STEP_CHUNKS chunks, a long step ends as soon as an ordinary step would.
-            bytes_max = LONG_STEP_BYTES if long_step and len(moved) < LONG_STEP_CHUNKS else self._step_bytes
+            bytes_max = LONG_STEP_BYTES if long_step and len(moved) < LONG_STEP_CHUNKS else compaction.step_bytes
             if moved_bytes >= bytes_max:
                 break
-            remaining -= 1
-            digest, offset, size = records[remaining]
+            staying_count -= 1
+            digest, offset, size = compaction.remaining[staying_count]
             with self._index_lock:
-                if self._index.find(digest) != (offset, size, pack.number):  # deleted in the meantime
+                if not self._is_indexed_at(digest, pack, offset, size):  # deleted in the meantime
                     continue
             data = _read_intact(pack.path, size, offset, digest)
             if data is None:
@@ -887,7 +931,7 @@ class Packs:
             moved_bytes += size
         if moved:
             self._append(moved[::-1], moved_from=pack)  # in their original order
-        del records[remaining:]
+        del compaction.remaining[staying_count:]
         return True
 
     def _truncate(self, pack: _Pack, size: int) -> None:
