@@ -3,7 +3,7 @@
 An upload takes its data from a `Source`: a `StreamSource` for an iterable of blocks, or a `FileSource` for a file. A
 source raises an error at the end of its data if that data is incomplete or has changed, so the upload is not committed.
 
-`open_file` opens a file and reads its first block. The rest is read in one of three ways, and each ends in `_check`:
+`open_file` reads a file's first block. The rest is read in one of three ways, and each ends in `_require_unchanged`:
 
 - `blocks` yields the data, which the client sends to the node.
 - `read_whole` reads a small file into memory, for a batch.
@@ -93,35 +93,37 @@ class FileSource:
 
     A file is uploaded with the length that it had when reading began. If a program writes to it during the upload, the
     uploaded part is read again. The upload succeeds if that part is unchanged, as in a log file that has only grown.
-    A file that has become longer must also still have its former last bytes in their place, since an insertion moves
-    them. Otherwise FileChanged is raised and nothing is stored. If a rename replaces the file, the old file is still
-    read to its end.
-
-    `file_stat` is the file's metadata when reading began, and `began_ns` is that time on this machine's clock. After
-    the last block, `touched` is true if the file was modified during the upload, and `grown` if it is now longer.
+    Otherwise FileChanged is raised. If a rename replaces the file, the old file is still read to its end.
     """
 
     def __init__(
         self, path: Path | str, descriptor: int, file_stat: os.stat_result, first_block: bytes, *, began_ns: int
     ) -> None:
         """Wrap an open file. If `descriptor` is -1, `first_block` is the whole content. Does blocking I/O."""
-        self.size = file_stat.st_size if descriptor >= 0 else len(first_block)
+        self._path = path  # may be a str, since building a `Path` takes as long as reading a small file
+        self.descriptor = descriptor  # callers may read from it instead of through `blocks`; -1 once closed
+        self._lock = threading.Lock()  # guards the descriptor: after a cancellation, a thread may still be reading
+        self.first_block = first_block
+        self._first_block_for_rewind = first_block
+
+        # The file as it was when reading began:
+        self.began_ns = began_ns  # on this machine's clock
+        self.file_stat = file_stat
+        self.size = file_stat.st_size if self._is_open else len(first_block)
         self.mtime_ns = mtime_of(file_stat)
         self.mode = stored_mode(file_stat.st_mode)
-        self.file_stat = file_stat
-        self.began_ns = began_ns
-        self.touched = self.grown = False
-        self._path = path  # may be a str, since building a `Path` takes as long as reading a small file
-        self.similar_key = ""  # a stored file that can be the base of a delta if the upload's own key has none
-        self._descriptor = descriptor
-        self.first_block = first_block
-        self._first_block_for_rewind = first_block  # `blocks` clears `first_block`
         is_large = self._is_open and self.size >= CLIENT_BLOCK_BYTES
         self._end_hash = _hash_end(descriptor, self.size) if is_large else None  # see _END_BYTES
-        self._hash_read_ahead: bytes | None = None  # the result of `hash_ahead`, if that was called
-        self._on_hash: Callable[[str], None] = lambda content_hash: None
+
+        # What reading finds out:
         self._running_hash: blake3 | None = None  # created lazily, since the hash is often not needed
-        self._lock = threading.Lock()  # after a cancellation, a worker thread may still be reading
+        self._hash_read_ahead: bytes | None = None  # the result of `hash_ahead`, if that was called
+        self.touched = False  # the file was modified during the upload, but the uploaded part is the same
+        self.grown = False  # it is `touched`, and longer than before
+
+        # Set by the caller:
+        self._on_hash: Callable[[str], None] = lambda content_hash: None  # see `when_hashed`
+        self.similar_key = ""  # for `delta_upload`: a stored file to use as the base if the upload's own key has none
 
     @property
     def path(self) -> Path:
@@ -131,17 +133,31 @@ class FileSource:
     def path(self, path: Path) -> None:
         self._path = path
 
+    @property
+    def _is_open(self) -> bool:
+        return self.descriptor >= 0
+
+    def release(self) -> None:
+        """Close the file without checking it. Idempotent."""
+        with self._lock:
+            if self._is_open:
+                os.close(self.descriptor)
+                self.descriptor = -1
+
+    async def close(self) -> None:
+        self.release()
+
+    # -- Reading
+
     async def blocks(self) -> AsyncIterator[bytes]:
         if not self._is_open:  # `first_block` is the whole file, and has already been checked
             if self.first_block:
                 yield self.first_block
             return
-        hasher = self._hasher()
-        block = self.first_block
-        self.first_block = b""
+        block, hasher = self._take_first_block()
         sent = len(block)
         while block:
-            next_block = asyncio.ensure_future(asyncio.to_thread(self._read, sent, hasher))  # read ahead
+            next_block = asyncio.ensure_future(asyncio.to_thread(self._read_and_hash, sent, hasher))  # read ahead
             try:
                 yield block
             except BaseException:
@@ -149,28 +165,28 @@ class FileSource:
                 raise
             block = await next_block
             sent += len(block)
-        await asyncio.to_thread(self._finish, sent, hasher.digest)
+        await asyncio.to_thread(self._check_and_report_hash, sent, hasher.digest())
 
-    async def close(self) -> None:
-        self.release()
+    def _take_first_block(self) -> tuple[bytes, blake3]:
+        """Empty `first_block`. Return its data, and the running hash, which includes that data."""
+        hasher = self._hasher()
+        block = self.first_block
+        self.first_block = b""
+        return block, hasher
 
-    def check_and_close(self) -> None:
-        """Finish reading a file that fits in `first_block`: check that it has not changed, and close it."""
-        try:
-            self._check(len(self.first_block), lambda: self._hasher().digest())
-        finally:
-            self.release()
+    def rewind(self) -> None:
+        """Make the next call of `blocks` start at the beginning, with the block that was read on opening."""
+        if self._is_open:
+            self.first_block = self._first_block_for_rewind
+            self._running_hash = None
 
     def read_whole(self) -> None:
-        """Read the whole file into `first_block` and close it. Does blocking I/O.
-
-        Raises FileChanged if the file changed while it was read.
-        """
+        """Read the whole file into `first_block`, check that it has not changed, and close it. Does blocking I/O."""
         if not self._is_open:
             return
         parts = [self.first_block]
         done = len(self.first_block)
-        while done < self.size and (block := self._read(done, self._running_hash)):
+        while done < self.size and (block := self._read_and_hash(done, self._running_hash)):
             parts.append(block)
             done += len(block)
         self.first_block = b"".join(parts)
@@ -181,7 +197,19 @@ class FileSource:
         with self._lock, translate_read_errors(self._path):
             if not self._is_open:
                 return self.first_block[offset : offset + length]
-            return os.pread(self._descriptor, min(length, self.size - offset), offset)
+            return os.pread(self.descriptor, min(length, self.size - offset), offset)
+
+    def _read_and_hash(self, offset: int, hasher: blake3 | None) -> bytes:
+        """Read the block at `offset`, and add it to `hasher`.
+
+        The two are arguments and not attributes, because a cancelled read may still run after `rewind`.
+        """
+        block = self.read_at(offset, CLIENT_BLOCK_BYTES)
+        if hasher is not None:
+            hasher.update(block)
+        return block
+
+    # -- Hashing
 
     async def hash_ahead(self) -> str:
         """Read the file ahead of the upload and return its BLAKE3 hash in hexadecimal, without affecting `blocks`."""
@@ -195,19 +223,6 @@ class FileSource:
             await asyncio.to_thread(hash_section, start)
         self._hash_read_ahead = hasher.digest()
         return hasher.hexdigest()
-
-    def rewind(self) -> None:
-        """Make the next call of `blocks` start at the beginning, with the block that was read on opening."""
-        if self._is_open:
-            self.first_block = self._first_block_for_rewind
-            self._running_hash = None
-
-    def release(self) -> None:
-        """Close the file. Idempotent."""
-        with self._lock:
-            if self._is_open:
-                os.close(self._descriptor)
-                self._descriptor = -1
 
     def content_hash(self) -> str:
         """Return the BLAKE3 hash of the blocks read so far, in hexadecimal."""
@@ -224,67 +239,57 @@ class FileSource:
             on_hash(self.content_hash())
 
     def _hasher(self) -> blake3:
-        """Return the running hash of the data read so far. The first call must come before `first_block` is cleared."""
+        """Return the running hash of the data read so far. It starts with `first_block`."""
         if self._running_hash is None:
             self._running_hash = blake3(self.first_block)
         return self._running_hash
 
-    @property
-    def descriptor(self) -> int:
-        """The file descriptor, for reading the file directly instead of through `blocks`, or -1 once closed.
-
-        If it is -1 right after opening, the whole content is in `first_block`.
-        """
-        return self._descriptor
+    # -- Checking that the file has not changed
 
     async def check_read(self, content_hash: str) -> None:
         """Check that the file did not change while the node read it through a passed descriptor.
 
         `content_hash` is the BLAKE3 hash of the data that the node read. Raises FileChanged if the file now differs.
         """
-        await asyncio.to_thread(self._finish, self.size, lambda: bytes.fromhex(content_hash))
+        await asyncio.to_thread(self._check_and_report_hash, self.size, bytes.fromhex(content_hash))
 
-    @property
-    def _is_open(self) -> bool:
-        return self._descriptor >= 0
+    def check_and_close(self) -> None:
+        """Finish reading a file that fits in `first_block`: check that it has not changed, and close it."""
+        try:
+            self._require_unchanged(bytes_read=len(self.first_block))
+        finally:
+            self.release()
 
-    def _read(self, offset: int, hasher: blake3 | None) -> bytes:
-        """Read the block at `offset`, and add it to `hasher`.
+    def _check_and_report_hash(self, bytes_read: int, digest: bytes) -> None:
+        self._require_unchanged(bytes_read, digest)
+        self._on_hash(digest.hex())
 
-        The two are arguments and not attributes, because a cancelled read may still run after `rewind`.
-        """
-        block = self.read_at(offset, CLIENT_BLOCK_BYTES)
-        if hasher is not None:
-            hasher.update(block)
-        return block
-
-    def _finish(self, bytes_read: int, digest: Callable[[], bytes]) -> None:
-        self._check(bytes_read, digest)
-        self._on_hash(digest().hex())
-
-    def _check(self, bytes_read: int, digest: Callable[[], bytes]) -> None:
+    def _require_unchanged(self, bytes_read: int, digest: bytes | None = None) -> None:
         """Raise FileChanged unless the file still begins with the data that was read. Does blocking I/O.
 
-        `digest` returns the hash of that data. It is a function, because the hash is needed only for a modified file.
+        `digest` is the hash of that data. Without it, `first_block` is hashed, but only if the file was modified.
         """
         with self._lock, translate_read_errors(self._path):
-            current_stat = os.fstat(self._descriptor)
+            current_stat = os.fstat(self.descriptor)
             if bytes_read != self.size or current_stat.st_size < self.size:
                 raise file_changed_error(self.path)
             if _stat_unchanged(self.file_stat, current_stat):
                 return
+            if digest is None:
+                digest = self._hasher().digest()
             has_grown = current_stat.st_size > self.size
-            # A file that was rewritten before the upload read it has not merely grown, and would be stored cut off.
-            if has_grown and self._end_hash is not None and self._end_hash != _hash_end(self._descriptor, self.size):
-                raise file_changed_error(self.path)
-            # Did it change between `hash_ahead` and the upload's own read?
-            if self._hash_read_ahead is not None and self._hash_read_ahead != digest():
-                raise file_changed_error(self.path)
-            # Did it change after the upload's read? Read the uploaded part once more to see.
-            if _hash_beginning(self._descriptor, self.size) != digest():
+            if self._content_has_changed(digest, has_grown=has_grown):
                 raise file_changed_error(self.path)
             self.touched = True
             self.grown = has_grown
+
+    def _content_has_changed(self, digest: bytes, *, has_grown: bool) -> bool:
+        """Return whether a write has changed the part that was uploaded with the hash `digest`. Does blocking I/O."""
+        if has_grown and self._end_hash is not None and self._end_hash != _hash_end(self.descriptor, self.size):
+            return True  # its old end has moved, so it was not merely appended to, and would be stored cut off
+        if self._hash_read_ahead is not None and self._hash_read_ahead != digest:
+            return True  # it changed between `hash_ahead` and the upload's own read
+        return _hash_beginning(self.descriptor, self.size) != digest  # it changed after the upload's read
 
 
 def _stat_unchanged(before: os.stat_result, now: os.stat_result) -> bool:
@@ -308,7 +313,6 @@ def _hash_end(descriptor: int, size: int) -> bytes:
 
 
 def file_changed_error(path: Path) -> FileChanged:
-    """Return the error for a file that changed while it was being read."""
     return FileChanged(f"{path}: changed while it was read; nothing was stored. Try again when it is not in use")
 
 
@@ -339,10 +343,7 @@ async def hash_file(path: Path | str, progress: Callable[[int], None] | None = N
 
 
 async def hash_source(source: FileSource, progress: Callable[[int], None] | None = None) -> str:
-    """Read all of `source` and return its BLAKE3 hash in hexadecimal.
-
-    Raises FileUnusable if the file cannot be read, and FileChanged if it changes while it is read.
-    """
+    """Read all of `source` and return its BLAKE3 hash in hexadecimal. `progress` and errors: see `hash_file`."""
     done = 0
     async for block in source.blocks():
         done += len(block)
@@ -380,34 +381,38 @@ def open_file_blocking(path: Path | str, expected: os.stat_result | None = None)
     with translate_read_errors(path):
         descriptor = open_followed(path, expected=expected)
         try:
-            source = _read_beginning(path, descriptor, began_ns)
+            file_stat = _stat_regular_file(path, descriptor)
+            first_block, has_wrong_size = _read_beginning(path, descriptor, file_stat.st_size)
+            source = FileSource(path, -1 if has_wrong_size else descriptor, file_stat, first_block, began_ns=began_ns)
         except BaseException:
             os.close(descriptor)
             raise
-        if source.descriptor < 0:  # the source has all content in memory, and has not taken over the descriptor
+        if has_wrong_size:  # the file has been read to its end, and the source was not given the descriptor
             os.close(descriptor)
         elif source.size < CLIENT_BLOCK_BYTES:
             source.check_and_close()
         return source
 
 
-def _read_beginning(path: Path | str, descriptor: int, began_ns: int) -> FileSource:
-    """Read the first block of an open file. The result owns `descriptor`, unless it has the whole content."""
+def _stat_regular_file(path: Path | str, descriptor: int) -> os.stat_result:
     file_stat = os.fstat(descriptor)
     if not stat.S_ISREG(file_stat.st_mode):
         is_directory = stat.S_ISDIR(file_stat.st_mode)
         raise FileUnusable(str(path), "is a directory; store it with -r" if is_directory else "not a regular file")
-    expected_length = min(file_stat.st_size, CLIENT_BLOCK_BYTES)
+    return file_stat
+
+
+def _read_beginning(path: Path | str, descriptor: int, reported_size: int) -> tuple[bytes, bool]:
+    """Return the first block and False, or all content and True if `reported_size` is wrong, as in /proc and /sys."""
+    expected_length = min(reported_size, CLIENT_BLOCK_BYTES)
     block = os.read(descriptor, expected_length or CLIENT_BLOCK_BYTES)  # a file of size 0 may have content too
     if block and len(block) != expected_length:
-        # Either st_size is not the file's length, as in /proc and /sys, or the file is changing.
         content = _read_rest(path, descriptor, block)
         current_size = os.fstat(descriptor).st_size
-        reports_wrong_size = current_size == file_stat.st_size and current_size != len(content)
-        if reports_wrong_size:
-            return FileSource(path, descriptor=-1, file_stat=file_stat, first_block=content, began_ns=began_ns)
-        # The file is changing. Go on as usual, and let `_check` decide.
-    return FileSource(path, descriptor, file_stat, block[:expected_length], began_ns=began_ns)
+        if current_size == reported_size and current_size != len(content):
+            return content, True
+        # The size is not wrong, but the file is changing. Go on as usual, and let `_require_unchanged` decide.
+    return block[:expected_length], False
 
 
 def _open_symlink(path: Path) -> FileSource:
