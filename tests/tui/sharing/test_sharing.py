@@ -156,7 +156,7 @@ async def test_to_do_resumes_or_ends_a_link_whose_name_is_taken(own_world, step)
         drive.app.perform("to_do")
         await drive.sees("the link to 'Photos/' is paused")
         table = drive.app.screen.table
-        table.select(next(row for row in table.ids if "the link to" in row))
+        table.select(next(row for row in table.ids if "link_" in row))
         await drive.sees("enter: Resume / End")
         await drive.press("enter", *["down"] * (step == "End"), "enter")
         await drive.sees("Photos/[b]passport.jpg (7 B, stored" if step == "Resume" else "will never work again")
