@@ -31,7 +31,7 @@ _TWO_CLOCKS = re.compile(
 )
 _MUTE_NOTE = re.compile(r"stays muted until \d{4}-.*'dfs-core alerts unmute \w+'")
 _ENDED = re.compile(
-    r"resolved|no longer applies|the cluster is (HEALTHY again|no longer)|.* (again|is back|up to date)$"
+    r"resolved|no longer applies|the cluster is (HEALTHY again|no longer)|.* (again|is back|up to date|have ended)$"
 )
 _SINCE = re.compile(r" \(since [^)]*\)")  # a repetition with another start is still one
 _STILL_WRONG = "still wrong: "
