@@ -3,7 +3,7 @@
 An upload takes its data from a `Source`: a `StreamSource` for an iterable of blocks, or a `FileSource` for a file. A
 source raises an error at the end of its data if that data is incomplete or has changed, so the upload is not committed.
 
-`open_file` reads a file's first block. The rest is read in one of three ways, and each ends in `_require_unchanged`:
+`open_file` reads a file's first block. The rest is read in one of three ways, and each ends in `_check_for_changes`:
 
 - `blocks` yields the data, which the client sends to the node.
 - `read_whole` reads a small file into memory, for a batch.
@@ -31,6 +31,7 @@ from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB
 from dfs_core.model.history.file_version import stored_mode
 
 _UNSIZED_READS_MAX = 10_000  # a file with a wrong `st_size` counts as endless after this many reads
+_NO_DESCRIPTOR = -1
 _HASH_SECTION_BYTES = 16 * CLIENT_BLOCK_BYTES  # hashed in one call of a thread, which cannot be cancelled
 # The last bytes of a file are hashed to tell an append from an insertion. They must be more than the zeros at the end
 # of a tar archive, which look the same after an insertion.
@@ -89,7 +90,7 @@ class FileSource:
 
     - *In memory*: `first_block` is the whole content, and no file is open. This holds for a symlink, for a file smaller
       than CLIENT_BLOCK_BYTES, and after `read_whole`. The file has been checked for changes already.
-    - *Open*: `first_block` is only the beginning. `blocks` takes it, leaves it empty, and reads the rest.
+    - *Open*: `first_block` is only the beginning. `blocks` reads the rest from the descriptor.
 
     A file is uploaded with the length that it had when reading began. If a program writes to it during the upload, the
     uploaded part is read again. The upload succeeds if that part is unchanged, as in a log file that has only grown.
@@ -99,25 +100,25 @@ class FileSource:
     def __init__(
         self, path: Path | str, descriptor: int, file_stat: os.stat_result, first_block: bytes, *, began_ns: int
     ) -> None:
-        """Wrap an open file. If `descriptor` is -1, `first_block` is the whole content. Does blocking I/O."""
+        """Wrap an open file. Without a descriptor (-1), `first_block` is the whole content. Does blocking I/O."""
         self._path = path  # may be a str, since building a `Path` takes as long as reading a small file
         self.descriptor = descriptor  # callers may read from it instead of through `blocks`; -1 once closed
         self._lock = threading.Lock()  # guards the descriptor: after a cancellation, a thread may still be reading
         self.first_block = first_block
-        self._first_block_for_rewind = first_block
+        self._is_in_memory = descriptor == _NO_DESCRIPTOR
 
         # The file as it was when reading began:
         self.began_ns = began_ns  # on this machine's clock
         self.file_stat = file_stat
-        self.size = file_stat.st_size if self._is_open else len(first_block)
+        self.size = len(first_block) if self._is_in_memory else file_stat.st_size
         self.mtime_ns = mtime_of(file_stat)
         self.mode = stored_mode(file_stat.st_mode)
-        is_large = self._is_open and self.size >= CLIENT_BLOCK_BYTES
+        is_large = not self._is_in_memory and self.size >= CLIENT_BLOCK_BYTES
         self._end_hash = _hash_end(descriptor, self.size) if is_large else None  # see _END_BYTES
 
         # What reading finds out:
-        self._running_hash: blake3 | None = None  # created lazily, since the hash is often not needed
-        self._hash_read_ahead: bytes | None = None  # the result of `hash_ahead`, if that was called
+        self._hasher: blake3 | None = None  # of the blocks read so far; small files are hashed only on demand
+        self._digest_before_upload: bytes | None = None  # the result of `hash_ahead`, if that was called
         self.touched = False  # the file was modified during the upload, but the uploaded part is the same
         self.grown = False  # it is `touched`, and longer than before
 
@@ -133,16 +134,12 @@ class FileSource:
     def path(self, path: Path) -> None:
         self._path = path
 
-    @property
-    def _is_open(self) -> bool:
-        return self.descriptor >= 0
-
     def release(self) -> None:
         """Close the file without checking it. Idempotent."""
         with self._lock:
-            if self._is_open:
+            if self.descriptor != _NO_DESCRIPTOR:
                 os.close(self.descriptor)
-                self.descriptor = -1
+                self.descriptor = _NO_DESCRIPTOR
 
     async def close(self) -> None:
         self.release()
@@ -150,11 +147,13 @@ class FileSource:
     # -- Reading
 
     async def blocks(self) -> AsyncIterator[bytes]:
-        if not self._is_open:  # `first_block` is the whole file, and has already been checked
+        if self._is_in_memory:
             if self.first_block:
                 yield self.first_block
             return
-        block, hasher = self._take_first_block()
+        block = self.first_block
+        hasher = blake3(block)
+        self._hasher = hasher
         sent = len(block)
         while block:
             next_block = asyncio.ensure_future(asyncio.to_thread(self._read_and_hash, sent, hasher))  # read ahead
@@ -167,46 +166,37 @@ class FileSource:
             sent += len(block)
         await asyncio.to_thread(self._check_and_report_hash, sent, hasher.digest())
 
-    def _take_first_block(self) -> tuple[bytes, blake3]:
-        """Empty `first_block`. Return its data, and the running hash, which includes that data."""
-        hasher = self._hasher()
-        block = self.first_block
-        self.first_block = b""
-        return block, hasher
-
     def rewind(self) -> None:
-        """Make the next call of `blocks` start at the beginning, with the block that was read on opening."""
-        if self._is_open:
-            self.first_block = self._first_block_for_rewind
-            self._running_hash = None
+        """Forget what `blocks` has read. Its next call starts at the beginning in any case."""
+        self._hasher = None
 
     def read_whole(self) -> None:
         """Read the whole file into `first_block`, check that it has not changed, and close it. Does blocking I/O."""
-        if not self._is_open:
+        if self._is_in_memory:
             return
         parts = [self.first_block]
         done = len(self.first_block)
-        while done < self.size and (block := self._read_and_hash(done, self._running_hash)):
+        while done < self.size and (block := self.read_at(done, CLIENT_BLOCK_BYTES)):
             parts.append(block)
             done += len(block)
         self.first_block = b"".join(parts)
+        self._hasher = None
         self.check_and_close()
 
     def read_at(self, offset: int, length: int) -> bytes:
         """Read a range of the file without affecting `blocks`. Does blocking I/O."""
         with self._lock, translate_read_errors(self._path):
-            if not self._is_open:
+            if self._is_in_memory:
                 return self.first_block[offset : offset + length]
             return os.pread(self.descriptor, min(length, self.size - offset), offset)
 
-    def _read_and_hash(self, offset: int, hasher: blake3 | None) -> bytes:
+    def _read_and_hash(self, offset: int, hasher: blake3) -> bytes:
         """Read the block at `offset`, and add it to `hasher`.
 
         The two are arguments and not attributes, because a cancelled read may still run after `rewind`.
         """
         block = self.read_at(offset, CLIENT_BLOCK_BYTES)
-        if hasher is not None:
-            hasher.update(block)
+        hasher.update(block)
         return block
 
     # -- Hashing
@@ -221,28 +211,24 @@ class FileSource:
 
         for start in range(0, self.size, _HASH_SECTION_BYTES):
             await asyncio.to_thread(hash_section, start)
-        self._hash_read_ahead = hasher.digest()
+        self._digest_before_upload = hasher.digest()
         return hasher.hexdigest()
 
     def content_hash(self) -> str:
         """Return the BLAKE3 hash of the blocks read so far, in hexadecimal."""
-        return self._hasher().hexdigest()
+        if self._hasher is None:
+            self._hasher = blake3(self.first_block)
+        return self._hasher.hexdigest()
 
     def when_hashed(self, on_hash: Callable[[str], None]) -> None:
         """Call `on_hash` with the hash of the whole content, before an upload of it can be committed.
 
         The call is made at once if the file has been read already, and otherwise in a worker thread. It may block.
         """
-        if self._is_open:
-            self._on_hash = on_hash
-        else:
+        if self._is_in_memory:
             on_hash(self.content_hash())
-
-    def _hasher(self) -> blake3:
-        """Return the running hash of the data read so far. It starts with `first_block`."""
-        if self._running_hash is None:
-            self._running_hash = blake3(self.first_block)
-        return self._running_hash
+        else:
+            self._on_hash = on_hash
 
     # -- Checking that the file has not changed
 
@@ -256,18 +242,20 @@ class FileSource:
     def check_and_close(self) -> None:
         """Finish reading a file that fits in `first_block`: check that it has not changed, and close it."""
         try:
-            self._require_unchanged(bytes_read=len(self.first_block))
+            self._check_for_changes(bytes_read=len(self.first_block))
+            self._is_in_memory = True
         finally:
             self.release()
 
     def _check_and_report_hash(self, bytes_read: int, digest: bytes) -> None:
-        self._require_unchanged(bytes_read, digest)
+        self._check_for_changes(bytes_read, digest)
         self._on_hash(digest.hex())
 
-    def _require_unchanged(self, bytes_read: int, digest: bytes | None = None) -> None:
+    def _check_for_changes(self, bytes_read: int, digest: bytes | None = None) -> None:
         """Raise FileChanged unless the file still begins with the data that was read. Does blocking I/O.
 
         `digest` is the hash of that data. Without it, `first_block` is hashed, but only if the file was modified.
+        If the file was modified and that data is intact, this sets `touched` and `grown`.
         """
         with self._lock, translate_read_errors(self._path):
             current_stat = os.fstat(self.descriptor)
@@ -276,7 +264,7 @@ class FileSource:
             if _stat_unchanged(self.file_stat, current_stat):
                 return
             if digest is None:
-                digest = self._hasher().digest()
+                digest = bytes.fromhex(self.content_hash())
             has_grown = current_stat.st_size > self.size
             if self._content_has_changed(digest, has_grown=has_grown):
                 raise file_changed_error(self.path)
@@ -287,7 +275,7 @@ class FileSource:
         """Return whether a write has changed the part that was uploaded with the hash `digest`. Does blocking I/O."""
         if has_grown and self._end_hash is not None and self._end_hash != _hash_end(self.descriptor, self.size):
             return True  # its old end has moved, so it was not merely appended to, and would be stored cut off
-        if self._hash_read_ahead is not None and self._hash_read_ahead != digest:
+        if self._digest_before_upload is not None and self._digest_before_upload != digest:
             return True  # it changed between `hash_ahead` and the upload's own read
         return _hash_beginning(self.descriptor, self.size) != digest  # it changed after the upload's read
 
@@ -382,14 +370,17 @@ def open_file_blocking(path: Path | str, expected: os.stat_result | None = None)
         descriptor = open_followed(path, expected=expected)
         try:
             file_stat = _stat_regular_file(path, descriptor)
-            first_block, has_wrong_size = _read_beginning(path, descriptor, file_stat.st_size)
-            source = FileSource(path, -1 if has_wrong_size else descriptor, file_stat, first_block, began_ns=began_ns)
+            first_block = _read_first_block(descriptor, file_stat.st_size)
+            content = _content_if_size_is_wrong(path, descriptor, file_stat.st_size, first_block)
+            if content is None:
+                source = FileSource(path, descriptor, file_stat, first_block[: file_stat.st_size], began_ns=began_ns)
         except BaseException:
             os.close(descriptor)
             raise
-        if has_wrong_size:  # the file has been read to its end, and the source was not given the descriptor
+        if content is not None:
             os.close(descriptor)
-        elif source.size < CLIENT_BLOCK_BYTES:
+            return FileSource(path, _NO_DESCRIPTOR, file_stat, content, began_ns=began_ns)
+        if source.size < CLIENT_BLOCK_BYTES:
             source.check_and_close()
         return source
 
@@ -402,23 +393,27 @@ def _stat_regular_file(path: Path | str, descriptor: int) -> os.stat_result:
     return file_stat
 
 
-def _read_beginning(path: Path | str, descriptor: int, reported_size: int) -> tuple[bytes, bool]:
-    """Return the first block and False, or all content and True if `reported_size` is wrong, as in /proc and /sys."""
-    expected_length = min(reported_size, CLIENT_BLOCK_BYTES)
-    block = os.read(descriptor, expected_length or CLIENT_BLOCK_BYTES)  # a file of size 0 may have content too
-    if block and len(block) != expected_length:
-        content = _read_rest(path, descriptor, block)
-        current_size = os.fstat(descriptor).st_size
-        if current_size == reported_size and current_size != len(content):
-            return content, True
-        # The size is not wrong, but the file is changing. Go on as usual, and let `_require_unchanged` decide.
-    return block[:expected_length], False
+def _read_first_block(descriptor: int, reported_size: int) -> bytes:
+    length = min(reported_size, CLIENT_BLOCK_BYTES)
+    return os.read(descriptor, length or CLIENT_BLOCK_BYTES)  # a file of size 0 may have content too
+
+
+def _content_if_size_is_wrong(
+    path: Path | str, descriptor: int, reported_size: int, first_block: bytes
+) -> bytes | None:
+    """Return the whole content of a file that is not as long as it reports, as in /proc and /sys. Otherwise None."""
+    if not first_block or len(first_block) == min(reported_size, CLIENT_BLOCK_BYTES):
+        return None
+    content = _read_rest(path, descriptor, first_block)
+    current_size = os.fstat(descriptor).st_size
+    is_changing = current_size != reported_size or current_size == len(content)  # left to `_check_for_changes`
+    return None if is_changing else content
 
 
 def _open_symlink(path: Path) -> FileSource:
     began_ns = time.time_ns()
     with translate_read_errors(path):
-        return FileSource(path, -1, disk.lstat(path), os.fsencode(disk.readlink(path)), began_ns=began_ns)
+        return FileSource(path, _NO_DESCRIPTOR, disk.lstat(path), os.fsencode(disk.readlink(path)), began_ns=began_ns)
 
 
 def _read_rest(path: Path | str, descriptor: int, first: bytes) -> bytes:
