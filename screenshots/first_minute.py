@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
+from dfs_core.local import LocalCluster
 from dfs_tui.app.guide import CLOSING, GUIDE_TEXTS, KILL, START, STORE
+from dfs_tui.cluster import connect
+from dfs_tui.cluster.source import SystemClock
 
 from .camera import Camera, open_dashboard
 from .rendering import Screen, save_gif
 
 SIZE = (120, 32)
+NODES = 3
+BASE_PORT = int(os.environ.get("BASE_PORT", "3000"))
 VIDEO_BYTES = 200_000_000  # enough to see the transfers move
 LAPSE_FRAMES, LAPSE_FRAME_S = 10, 0.35  # a time lapse has at most this many frames, however slow the machine is
 
@@ -39,12 +45,24 @@ class Film:
         self.frames += [(screen, LAPSE_FRAME_S) for screen in screens[:: len(screens) // LAPSE_FRAMES + 1]]
 
 
+@contextlib.asynccontextmanager
+async def _practice_cluster() -> AsyncIterator[Camera]:
+    """Start a cluster in DFS_HOME and a new user's dashboard, and stop both afterwards."""
+    source = connect.local(SystemClock(), nodes=NODES, base_port=BASE_PORT)
+    try:
+        async with open_dashboard(source, SIZE, new_user=True) as camera:
+            await camera.until(lambda: len(camera.app.bridge.view.reports) == NODES and camera.healthy)
+            yield camera
+    finally:
+        await LocalCluster().down()
+
+
 async def record(path: Path) -> None:
     """Drop a file, kill a node, retrieve the file meanwhile, and start the node again."""
     video = Path.home() / "holiday.mp4"
     video.write_bytes(os.urandom(VIDEO_BYTES))
     (Path.home() / "Downloads").mkdir()
-    async with open_dashboard(SIZE, new_user=True) as camera:
+    async with _practice_cluster() as camera:
         preferences = camera.app.preferences
         film = Film(camera)
         await camera.until_shown(GUIDE_TEXTS[STORE])

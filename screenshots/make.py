@@ -1,6 +1,8 @@
 """Take the pictures of the dashboard and the drive on real clusters in a temporary directory: `make screenshots`.
 
-The nodes listen on 127.0.0.1, from port 3000 or from BASE_PORT. Ids, rates and times differ between runs.
+The still pictures of the dashboard come from three machines in a private network (`household`), which needs root,
+iproute2 and keepalived. The animation's nodes listen on 127.0.0.1, from port 3000 or from BASE_PORT. Ids, rates and
+times differ between runs.
 """
 
 from __future__ import annotations
@@ -9,14 +11,18 @@ import argparse
 import asyncio
 import contextlib
 import os
+import shutil
+import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from . import add_machine, drive, first_minute, views
+from . import drive, first_minute, household, views
 from .rendering import load_fonts, save_png
 
 HERE = Path(__file__).parent
+IN_NAMESPACE = "--in-namespace"
 
 
 @contextlib.contextmanager
@@ -43,6 +49,14 @@ def take_views(*, everything: bool) -> None:
                 print(directory / f"{name}.png")
 
 
+def take_views_in_namespace() -> None:
+    if os.geteuid() or not all(map(shutil.which, household.PROGRAMS)):
+        raise SystemExit(f"The still pictures need root, and these programs: {', '.join(household.PROGRAMS)}.")
+    again = (sys.executable, "-m", "screenshots.make", IN_NAMESPACE, *sys.argv[1:])
+    if code := subprocess.run((*household.ISOLATED, *again), check=False).returncode:
+        raise SystemExit(code)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument(
@@ -51,14 +65,15 @@ def main() -> None:
         help="take only the dashboard's still pictures, its animation, or the drive's page",
     )
     parser.add_argument("--all", action="store_true", help="also write the other views to screenshots/all/")
+    parser.add_argument(IN_NAMESPACE, action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     load_fonts()
-    if options.only in (None, "png"):
+    if options.in_namespace:
         with new_home():
             take_views(everything=options.all)
-        with new_home():
-            asyncio.run(add_machine.capture(HERE))
-        print(HERE / "add-machine.png")
+        return
+    if options.only in (None, "png"):
+        take_views_in_namespace()
     if options.only in (None, "gif"):
         with new_home():
             asyncio.run(first_minute.record(HERE / "first-minute.gif"))
