@@ -196,7 +196,7 @@ class CopyCounter:
         folders = {row: table.below(row) for row in self._shown if row.endswith("/")}
         for folder in sorted(folders, key=lambda row: len(folders[row])):
             rest = range(table.position_after(self._folders_counted.get(folder, folder)), folders[folder].stop)
-            span = self._first_batch(table.with_copies(UNKNOWN, rest, chunked=True))
+            span = self._first_batch(table.with_copies(UNKNOWN, rest, skip_inline=True))
             self._folders_counted[folder] = span.last if span else end_of(folder)
             if span is not None:
                 return span
@@ -213,7 +213,7 @@ class CopyCounter:
         rest = range(table.position_after(self._sweep_after), len(table))
         span = self._first_batch(
             chain.from_iterable(
-                table.with_copies(ANY if self._sweep_all else range(-1, target), part, chunked=True)
+                table.with_copies(ANY if self._sweep_all else range(-1, target), part, skip_inline=True)
                 for part, target in targets.parts(table, rest, targets.borders(table))
             )
         )

@@ -6,9 +6,10 @@ arrays. A `KeyEntry` is created only on access. Each page caches the extremes an
 totals of a million keys take a millisecond.
 
 A key is also called a *name*. A *column* is the array of one numeric *field* of the entries, such as "size".
+A file is *chunked* if its field "chunks" is not 0. Any other file is *inline*.
 
 A key's *position* is its index in the whole table, and its *offset* is its index within its page. The pages are in key
-order, and none is empty. Every range from `start` to `end` excludes `end`.
+order, and none is empty. `start` and `end` are always offsets, and exclude `end`.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequen
 from heapq import heappush, heappushpop
 from itertools import accumulate, chain
 from operator import attrgetter
-from typing import Any, overload
+from typing import Any, NamedTuple, overload
 
 from dfs_core.client import KeyEntry
 from dfs_tui.widgets.filter import search_form
@@ -78,7 +79,7 @@ class _EntryPage:
         return len(self.writers)
 
     def count(self, start: int, end: int) -> Counter[tuple[int, bool]]:
-        """Count the keys from `start` to `end` by the pair (number of copies, whether the file has chunks)."""
+        """Count the keys from `start` to `end` by the pair (number of copies, whether the file is chunked)."""
         copies = self.numbers["copies"][start:end]
         chunks = self.numbers["chunks"][start:end]
         return Counter(zip(copies, map(bool, chunks), strict=True))
@@ -93,10 +94,19 @@ class _EntryPage:
         for function in (sum, min, max):
             self.aggregates.pop((function, "copies"), None)
 
-    def part(self, names: Sequence[str], start: int, end: int) -> _EntryPage:
+    def excerpt(self, names: Sequence[str], start: int, end: int) -> _EntryPage:
         """Return a new page with the keys from `start` to `end`. `names` is the list of all names in this page."""
         numbers = {field: column[start:end] for field, column in self.numbers.items()}
         return _EntryPage("\0".join(names[start:end]), numbers, self.writers[start:end])
+
+
+class _PagePart(NamedTuple):
+    """The keys of `page` from the offset `start` to the offset `end`."""
+
+    page: _EntryPage
+    start: int
+    end: int
+    page_position: int  # the position of the page's first key: adding an offset gives the position of that key
 
 
 def _page_of(entries: Sequence[KeyEntry]) -> _EntryPage:
@@ -136,16 +146,12 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         return chain.from_iterable(page.text.split("\0") for page in self._pages)
 
     def __getitem__(self, key: str) -> KeyEntry:
-        page_number, offset = self._find(key)
-        if offset < 0:
+        if (found := self._find(key)) is None:
             raise KeyError(key)
-        return self._entry(page_number, offset)
+        return self._entry(*found)
 
     def __contains__(self, key: object) -> bool:
-        if not isinstance(key, str):
-            return False
-        _, offset = self._find(key)
-        return offset >= 0
+        return isinstance(key, str) and self._find(key) is not None
 
     def sizes(self, keys: Iterable[str]) -> dict[str, int]:
         """Return the size of each of `keys` that exists, in key order. This is much faster than one lookup per key."""
@@ -153,32 +159,32 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         if not self._pages:
             return sizes
         wanted = sorted(keys)
-        start = bisect_left(wanted, self._first_names[0])
-        while start < len(wanted):  # each round looks up `wanted[start:end]`, which belong to one page
-            page_number = bisect_right(self._first_names, wanted[start]) - 1
+        done = bisect_left(wanted, self._first_names[0])  # skips those that sort before every key of the table
+        while done < len(wanted):  # each round looks up `wanted[done:next_done]`, which belong to one page
+            page_number = self._page_for(wanted[done])
             is_last_page = page_number + 1 == len(self._pages)
-            end = len(wanted) if is_last_page else bisect_left(wanted, self._first_names[page_number + 1])
+            next_done = len(wanted) if is_last_page else bisect_left(wanted, self._first_names[page_number + 1])
             sizes_in_page = dict(zip(self._names(page_number), self._pages[page_number].numbers["size"], strict=True))
-            sizes |= {key: sizes_in_page[key] for key in wanted[start:end] if key in sizes_in_page}
-            start = end
+            sizes |= {key: sizes_in_page[key] for key in wanted[done:next_done] if key in sizes_in_page}
+            done = next_done
         return sizes
 
     def __setitem__(self, key: str, entry: KeyEntry) -> None:
         if "\0" in key:
             return  # no file can have this name
-        page_number, offset = self._find(key)
-        if page_number < 0:  # the table is empty
-            self.add([entry])
+        if not self._pages:
+            self.try_add([entry])
             return
+        page_number = self._page_for(key)
         page = self._pages[page_number]
         names = self._names(page_number)
         page.clear_caches()
-        if offset >= 0:  # the key exists
+        offset = bisect_left(names, key)
+        if offset < len(names) and names[offset] == key:  # the key exists
             for field, column in page.numbers.items():
                 column[offset] = min(getattr(entry, field), _INT64_MAX)
             page.writers[offset] = sys.intern(entry.stored_by)
             return
-        offset = bisect_left(names, key)
         names.insert(offset, key)
         for field, column in page.numbers.items():
             column.insert(offset, min(getattr(entry, field), _INT64_MAX))
@@ -188,9 +194,9 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
             self._split_page(page_number, PAGE_KEYS)
 
     def __delitem__(self, key: str) -> None:
-        page_number, offset = self._find(key)
-        if offset < 0:
+        if (found := self._find(key)) is None:
             raise KeyError(key)
+        page_number, offset = found
         page = self._pages[page_number]
         names = self._names(page_number)
         page.clear_caches()
@@ -211,7 +217,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
             for offset in range(len(page))
         )
 
-    def add(self, entries: Sequence[KeyEntry]) -> bool:
+    def try_add(self, entries: Sequence[KeyEntry]) -> bool:
         """Insert a sorted run of new entries in bulk, and return True.
 
         Returns False and changes nothing if the keys are not strictly ascending, if one contains NUL, or if the table
@@ -224,16 +230,14 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
             return True
         last_name = names[-1]
         next_page = bisect_right(self._first_names, names[0])  # the new pages go before this one
-        if next_page < len(self._first_names) and self._first_names[next_page] <= last_name:
+        previous_names = self._names(next_page - 1) if next_page > 0 else []
+        offset = bisect_left(previous_names, names[0])
+        later_names = previous_names[offset:] or self._first_names[next_page:]  # the first would follow the new keys
+        if later_names and later_names[0] <= last_name:
             return False
-        if next_page > 0:
-            previous_names = self._names(next_page - 1)
-            offset = bisect_left(previous_names, names[0])
-            if offset < len(previous_names):  # the new keys fall inside the previous page
-                if previous_names[offset] <= last_name:
-                    return False
-                self._split_page(next_page - 1, offset)
-        pages = [_page_of(entries[start : start + PAGE_KEYS]) for start in range(0, len(entries), PAGE_KEYS)]
+        if offset < len(previous_names):  # the new keys fall inside the previous page
+            self._split_page(next_page - 1, offset)
+        pages = [_page_of(entries[first : first + PAGE_KEYS]) for first in range(0, len(entries), PAGE_KEYS)]
         self._pages[next_page:next_page] = pages
         self._first_names[next_page:next_page] = names[::PAGE_KEYS]
         self._starts = []
@@ -248,11 +252,11 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         first_page = self._page_at(positions.start)
         parts = list(self._parts(positions))
         remainders = []  # the keys before and after the range in its first and last page
-        for page, start, end in parts:
+        for page, start, end, _ in parts:
             if start > 0:
-                remainders.append(page.part(page.text.split("\0"), 0, start))
+                remainders.append(page.excerpt(page.text.split("\0"), 0, start))
             if end < len(page):
-                remainders.append(page.part(page.text.split("\0"), end, len(page)))
+                remainders.append(page.excerpt(page.text.split("\0"), end, len(page)))
         affected = slice(first_page, first_page + len(parts))
         self._pages[affected] = remainders
         self._first_names[affected] = [page.text.partition("\0")[0] for page in remainders]
@@ -266,7 +270,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         """Return the position of the first key that is greater than or equal to `name`."""
         if not self._pages:
             return 0
-        page_number = max(bisect_right(self._first_names, name) - 1, 0)
+        page_number = self._page_for(name)
         return self._page_starts[page_number] + bisect_left(self._names(page_number), name)
 
     def below(self, folder: str) -> range:
@@ -283,7 +287,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
 
         All keys in the range must have at least that many.
         """
-        for page, start, end, page_position in self._placed_parts(positions):
+        for page, start, end, page_position in self._parts(positions):
             # For a whole page, the total number of slashes shows whether any key has more than the minimum.
             is_whole_page = end - start == len(page)
             if not is_whole_page or page.text.count("/") > slashes * len(page):
@@ -295,51 +299,47 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
 
     def names(self, positions: range) -> list[str]:
         """Return the keys in a range of positions."""
-        return [name for page, start, end in self._parts(positions) for name in page.text.split("\0")[start:end]]
+        return [name for part in self._parts(positions) for name in part.page.text.split("\0")[part.start : part.end]]
 
     def column(self, field: str, positions: range | None = None) -> Iterator[int]:
         """Iterate over the numeric `field` of the keys in a range of positions, or of all keys by default."""
         if positions is None:
             return chain.from_iterable(page.numbers[field] for page in self._pages)
-        return chain.from_iterable(page.numbers[field][start:end] for page, start, end in self._parts(positions))
+        return chain.from_iterable(part.page.numbers[field][part.start : part.end] for part in self._parts(positions))
 
     def aggregate(self, function: Aggregate, field: str, positions: range) -> int:
         """Return the `sum`, `min` or `max` of `field` in a range of positions, which must not be empty."""
         whole_pages, edges = self._whole_pages_and_edges(positions)
         cache_key = function, field
         values = [page.aggregates[cache_key] for page in whole_pages]
-        values += [function(page.numbers[field][start:end]) for page, start, end in edges]
+        values += [function(edge.page.numbers[field][edge.start : edge.end]) for edge in edges]
         return function(values)
 
     def newest(self, count: int) -> list[tuple[int, int, str]]:
         """Return the time, the version and the name of the `count` keys that were stored last, newest first."""
         if count <= 0:
             return []
-        page_maxima = [
-            (page.aggregates[max, "stored_ms"], page.aggregates[max, "version"], page_number)
-            for page_number, page in enumerate(self._pages)
-        ]
-        heap: list[tuple[int, int, int]] = []  # (time, version, position) of the newest keys so far, the oldest first
-        for max_stored_ms, max_version, page_number in sorted(page_maxima, reverse=True):
-            if len(heap) == count and (max_stored_ms, max_version) < heap[0][:2]:
+        # For each page, a time and a version that none of its keys exceeds.
+        limits = [(page.aggregates[max, "stored_ms"], page.aggregates[max, "version"]) for page in self._pages]
+        heap: list[tuple[int, int, str]] = []  # the result so far, with its oldest key first
+        for page_number in sorted(range(len(limits)), key=limits.__getitem__, reverse=True):
+            if len(heap) == count and limits[page_number] < heap[0][:2]:
                 break  # neither this page nor a later one has a newer key
             columns = self._pages[page_number].numbers
-            positions = range(self._page_starts[page_number], self._page_starts[page_number + 1])
-            for candidate in zip(columns["stored_ms"], columns["version"], positions, strict=True):
+            for candidate in zip(columns["stored_ms"], columns["version"], self._names(page_number), strict=True):
                 if len(heap) < count:
                     heappush(heap, candidate)
                 else:
                     heappushpop(heap, candidate)
-        heap.sort(reverse=True)
-        return [(stored_ms, version, self.name(position)) for stored_ms, version, position in heap]
+        return sorted(heap, reverse=True)
 
     # -- copies
 
     def set_copies(self, entry: KeyEntry) -> bool:
         """Take over the number of copies of `entry` if the table has that version. Return whether it has changed."""
-        page_number, offset = self._find(entry.key)
-        if offset < 0:
+        if (found := self._find(entry.key)) is None:
             return False
+        page_number, offset = found
         page = self._pages[page_number]
         copies = min(entry.copies, _INT64_MAX)
         if page.numbers["version"][offset] != entry.version or page.numbers["copies"][offset] == copies:
@@ -348,43 +348,49 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         page.clear_copies_caches()
         return True
 
-    def fill_copies(self, positions: range, *, inline: int, chunked: int) -> None:
-        """Set the number of copies of all keys in a range: to `chunked`, or to `inline` for files without chunks."""
-        for page, start, end in self._parts(positions):
-            is_uniform = page.aggregates[min, "chunks"] != 0 or page.aggregates[max, "chunks"] == 0
-            if is_uniform:  # all files of the page have chunks, or none has
-                copies = chunked if page.numbers["chunks"][0] else inline
-                values = array("q", [copies]) * (end - start)
+    def fill_copies(self, positions: range, *, inline_copies: int, chunked_copies: int) -> None:
+        """Set the number of copies of all keys in a range, according to whether each file is inline or chunked."""
+        for page, start, end, _ in self._parts(positions):
+            if page.aggregates[min, "chunks"] != 0:  # a shortcut: all files of the page are chunked
+                values = array("q", [chunked_copies]) * (end - start)
+            elif page.aggregates[max, "chunks"] == 0:  # likewise: all are inline
+                values = array("q", [inline_copies]) * (end - start)
             else:
-                values = array("q", [chunked if chunks else inline for chunks in page.numbers["chunks"][start:end]])
+                chunk_counts = page.numbers["chunks"][start:end]
+                values = array("q", [inline_copies if chunks == 0 else chunked_copies for chunks in chunk_counts])
             page.numbers["copies"][start:end] = values
             page.clear_copies_caches()
 
-    def count_by_copies(self, positions: range, *, chunked: bool = False) -> Counter[int]:
-        """Return how many keys in a range of positions have each number of copies. `chunked` skips inline files."""
+    def count_by_copies(self, positions: range, *, skip_inline: bool = False) -> Counter[int]:
+        """Return how many keys in a range of positions have each number of copies."""
         whole_pages, edges = self._whole_pages_and_edges(positions)
-        page_counts = [page.count(start, end) for page, start, end in edges]
+        page_counts = [edge.page.count(edge.start, edge.end) for edge in edges]
         for page in whole_pages:
             if page.counts is None:
                 page.counts = page.count(0, len(page))
             page_counts.append(page.counts)
         keys_by_copies = Counter[int]()
-        for (copies, has_chunks), key_count in chain.from_iterable(each.items() for each in page_counts):
-            if has_chunks or not chunked:
-                keys_by_copies[copies] += key_count
+        for (copies, is_chunked), key_count in chain.from_iterable(each.items() for each in page_counts):
+            if skip_inline and not is_chunked:
+                continue
+            keys_by_copies[copies] += key_count
         return keys_by_copies
 
-    def with_copies(self, wanted: range, positions: range, *, chunked: bool = False) -> Iterator[int]:
-        """Iterate over those `positions` whose number of copies is in `wanted`. `chunked` skips inline files."""
-        for page, start, end, page_position in self._placed_parts(positions):
+    def with_copies(self, wanted: range, positions: range, *, skip_inline: bool = False) -> Iterator[int]:
+        """Iterate over those `positions` whose number of copies is in `wanted`."""
+        for page, start, end, page_position in self._parts(positions):
             extremes = page.aggregates  # they rule out most pages without a look at the keys
-            has_candidates = not chunked or extremes[max, "chunks"]
-            if has_candidates and extremes[min, "copies"] < wanted.stop and extremes[max, "copies"] >= wanted.start:
-                copies = page.numbers["copies"]
-                chunks = page.numbers["chunks"]
-                for offset in range(start, end):
-                    if copies[offset] in wanted and (not chunked or chunks[offset]):
-                        yield page_position + offset
+            if skip_inline and extremes[max, "chunks"] == 0:
+                continue
+            if extremes[min, "copies"] >= wanted.stop or extremes[max, "copies"] < wanted.start:
+                continue
+            copies = page.numbers["copies"]
+            chunks = page.numbers["chunks"]
+            for offset in range(start, end):
+                if skip_inline and chunks[offset] == 0:
+                    continue
+                if copies[offset] in wanted:
+                    yield page_position + offset
 
     # -- searching
 
@@ -396,18 +402,20 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         if not words and not accepts:
             return among
         found = array("I")
-        for start, page in zip(self._page_starts, self._pages, strict=False):
-            if start >= among.stop:
+        for page_position, page in zip(self._page_starts, self._pages, strict=False):
+            if page_position >= among.stop:
                 break
             text = search_form(page.text)
             if all(word in text for word in words):
                 names = text.split("\0")
-                offsets: Sequence[int] = range(max(among.start - start, 0), min(among.stop - start, len(names)))
+                start = max(among.start - page_position, 0)
+                end = min(among.stop - page_position, len(names))
+                offsets: Sequence[int] = range(start, end)
                 for word in words:
                     offsets = [offset for offset in offsets if word in names[offset]]
                 for test in accepts:
                     offsets = [offset for offset in offsets if test(names[offset])]
-                found.extend([start + offset for offset in offsets])
+                found.extend([page_position + offset for offset in offsets])
         return found
 
     # -- pages
@@ -423,27 +431,25 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         """Return the number of the page that has `position`."""
         return bisect_right(self._page_starts, position) - 1
 
-    def _parts(self, positions: range) -> Iterator[tuple[_EntryPage, int, int]]:
-        """Yield each page that overlaps `positions`, with the offsets at which the range starts and ends in it."""
+    def _page_for(self, name: str) -> int:
+        """Return the number of the page where `name` is or belongs. The table must not be empty."""
+        page_number = bisect_right(self._first_names, name) - 1
+        return page_number if page_number >= 0 else 0
+
+    def _parts(self, positions: range) -> Iterator[_PagePart]:
+        """Yield the part of each page that lies within `positions`."""
         if not positions:
             return
         starts = self._page_starts
-        page_number = self._page_at(positions.start)
-        while page_number < len(self._pages) and starts[page_number] < positions.stop:
-            page_start = starts[page_number]
-            start = max(positions.start - page_start, 0)
-            end = min(positions.stop, starts[page_number + 1]) - page_start
-            yield self._pages[page_number], start, end
-            page_number += 1
+        end_page = min(bisect_left(starts, positions.stop), len(self._pages))
+        for page_number in range(self._page_at(positions.start), end_page):
+            page_position, next_page_position = starts[page_number], starts[page_number + 1]
+            # Calls of `max` and `min` would be slower, which counts with thousands of pages.
+            start = positions.start - page_position if positions.start > page_position else 0
+            end = (positions.stop if positions.stop < next_page_position else next_page_position) - page_position
+            yield _PagePart(self._pages[page_number], start, end, page_position)
 
-    def _placed_parts(self, positions: range) -> Iterator[tuple[_EntryPage, int, int, int]]:
-        """Yield the `_parts`, each with the position of its page, which turns an offset into a position if added."""
-        next_position = positions.start
-        for page, start, end in self._parts(positions):
-            yield page, start, end, next_position - start
-            next_position += end - start
-
-    def _whole_pages_and_edges(self, positions: range) -> tuple[list[_EntryPage], list[tuple[_EntryPage, int, int]]]:
+    def _whole_pages_and_edges(self, positions: range) -> tuple[list[_EntryPage], list[_PagePart]]:
         """Return the pages that lie wholly within `positions`, and the `_parts` of the pages at the two edges."""
         starts = self._page_starts
         first_page = bisect_left(starts, positions.start)
@@ -458,7 +464,10 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         """Replace a page with two, the second of which begins with the key at `offset`."""
         page = self._pages[page_number]
         names = self._names(page_number)
-        self._pages[page_number : page_number + 1] = [page.part(names, 0, offset), page.part(names, offset, len(names))]
+        self._pages[page_number : page_number + 1] = [
+            page.excerpt(names, 0, offset),
+            page.excerpt(names, offset, len(names)),
+        ]
         self._first_names.insert(page_number + 1, names[offset])
         self._starts = []
 
@@ -470,19 +479,16 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
             self._cached_names = page.text.split("\0")
         return self._cached_names
 
-    def _find(self, key: str) -> tuple[int, int]:
-        """Return the number of the page where `key` is or belongs, and the key's offset in that page.
-
-        The offset is -1 if the key is absent. Both are -1 if the table is empty.
-        """
+    def _find(self, key: str) -> tuple[int, int] | None:
+        """Return the number of the page that has `key` and the key's offset in it, or None if the key is absent."""
         if not self._pages:
-            return -1, -1
-        page_number = max(bisect_right(self._first_names, key) - 1, 0)
+            return None
+        page_number = self._page_for(key)
         names = self._names(page_number)
         offset = bisect_left(names, key)
         if offset < len(names) and names[offset] == key:
             return page_number, offset
-        return page_number, -1
+        return None
 
     def _write_back_names(self, page_number: int, names: list[str]) -> None:
         """Write the result of `_names` back to its page, after a name was inserted into it or deleted from it."""
@@ -526,7 +532,7 @@ class KeySequence(Sequence[str]):
     def __contains__(self, name: object) -> bool:
         return isinstance(name, str) and name in self._table and self._table.position(name) in self._positions
 
-    def index(self, name: str, start: int = 0, stop: int = sys.maxsize) -> int:
+    def index(self, name: str) -> int:  # type: ignore[override] # no caller limits the range
         """Return the index of the key `name`. Raises ValueError if it is not in this sequence."""
         if name not in self._table:
             raise ValueError(name)

@@ -233,13 +233,13 @@ class KeyIndex:
             if len(known) == len(names) and self._is_unchanged(known, names, entries):
                 return
             self._drop_unlisted(known, {entry.key: entry.version for entry in entries})
-        if not self._tombstones.keys().isdisjoint(names) or not table.add(entries):
+        if not self._tombstones.keys().isdisjoint(names) or not table.try_add(entries):
             for entry in entries:
                 self._put(entry)
             return
         if self._inline_copies >= 0 and all(entry.copies < 0 for entry in entries):
             begin = table.position(names[0])
-            table.fill_copies(range(begin, begin + len(names)), inline=self._inline_copies, chunked=-1)
+            table.fill_copies(range(begin, begin + len(names)), inline_copies=self._inline_copies, chunked_copies=-1)
         self._note_keys_changed()
 
     def _is_unchanged(self, known: range, names: list[str], entries: Sequence[KeyEntry]) -> bool:
@@ -297,7 +297,7 @@ class KeyIndex:
         table, targets = self.entries, TargetCopiesLookup(event.usual, event.chosen)
         self._inline_copies = event.inline
         for part, target in targets.parts(table, range(len(table)), targets.borders(table)):
-            table.fill_copies(part, inline=event.inline, chunked=target if event.usual else -1)
+            table.fill_copies(part, inline_copies=event.inline, chunked_copies=target if event.usual else -1)
         self.locations = KeyLocations()
         self._note_copies_changed()
 

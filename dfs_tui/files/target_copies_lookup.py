@@ -44,14 +44,14 @@ class TargetCopiesLookup(msgspec.Struct, frozen=True):
         copies = entries.aggregate(min, "copies", part)
         if not self.inline_max <= copies < target:
             return copies, target
-        chunked = entries.count_by_copies(part, chunked=True)
+        chunked = entries.count_by_copies(part, skip_inline=True)
         return (min(chunked), target) if chunked else (copies, self.inline_max)
 
     def lacking(self, entries: KeyEntryTable, part: range, target: int) -> dict[int, int]:
         """Count the keys in one of the `parts` that have too few copies, or uncounted ones, by their copies."""
         enough = min(target, self.inline_max)
         found = {copies: keys for copies, keys in entries.count_by_copies(part).items() if copies < enough}
-        chunked = entries.count_by_copies(part, chunked=True) if enough < target else {}
+        chunked = entries.count_by_copies(part, skip_inline=True) if enough < target else {}
         return found | {copies: keys for copies, keys in chunked.items() if enough <= copies < target}
 
     def reason(self, path: str) -> str:

@@ -244,7 +244,7 @@ class UnderReplicatedKeys:
             self.unreadable = sum(keys for copies, *_, keys in found if copies == 0)
             self.count = sum(keys for *_, keys in found) - self.uncounted
             weak = (
-                table.with_copies(range(n, n + 1), part, chunked=n >= wanted.inline_max)
+                table.with_copies(range(n, n + 1), part, skip_inline=n >= wanted.inline_max)
                 for n, _, part, _ in sorted(found)
                 if n >= 0
             )

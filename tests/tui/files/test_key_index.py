@@ -31,7 +31,7 @@ def test_the_table_behaves_like_a_dictionary(steps):
         if isinstance(step, list):
             page = [entry(key) for key in step]
             between = [key for key in wanted if step and step[0] <= key <= step[-1]]
-            assert table.add(page) == (len(step) == len(set(step)) and not between)
+            assert table.try_add(page) == (len(step) == len(set(step)) and not between)
             wanted |= {} if between or len(step) > len(set(step)) else {each.key: each for each in page}
         elif step[1] < 0:
             assert (table.pop(step[0], None) is None) == (wanted.pop(step[0], None) is None)
@@ -68,7 +68,7 @@ def test_impossible_names_and_numbers_do_no_harm():
     table = KeyEntryTable()
     table["a"] = entry("a", 1 << 70)
     table["a\0b"] = entry("a\0b")
-    assert not table.add([entry("b\0c")])
+    assert not table.try_add([entry("b\0c")])
     assert list(table) == ["a"]
     assert table["a"].size > 1 << 60
     index = index_of(entry("a"), entry("b\0c"))
