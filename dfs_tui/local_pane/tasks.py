@@ -366,7 +366,7 @@ async def synchronise(
         async with bridge.noting_paused_links(action), transfers.track(own):
             job.moved(0)
             try:
-                await transfers.run_and_settle(
+                await transfers.run_attempts(
                     own, run, watcher.settle, lambda: transfers.show(own), wait_s=SYNC_TIMEOUT_S
                 )
             except SourceError as error:

@@ -13,6 +13,7 @@ import shutil
 import tempfile
 from collections import ChainMap
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -30,6 +31,8 @@ from dfs_tui.cluster.state import ConnectionState, node_names
 from dfs_tui.files.file_types import is_binary
 from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.transfers import open_with
+from dfs_tui.transfers.download import Download, continued_path
+from dfs_tui.transfers.drop_parser import paths_in
 from dfs_tui.transfers.opened_file import OpenedFile
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.render import STATE_FILTERS, transfer_lines
@@ -38,6 +41,7 @@ from dfs_tui.transfers.state import DownloadRequest, PendingUpload, Transfer, Up
 from dfs_tui.transfers.sync_problems import folders_with_problems, problem_lines
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.transfers.temp_dirs import PrivateTempDir, mark_opened, mark_stored, mtime_ns
+from dfs_tui.transfers.upload import wait_for_scan
 from dfs_tui.transfers.upload_plan import NO_EXCLUDES
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -45,6 +49,7 @@ from dfs_tui.widgets.path_completion import expand, user_home
 from dfs_tui.widgets.text_dialog import TextDialog
 
 if TYPE_CHECKING:
+    from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.transfers.store_dialog import StoreDialog
 
 MODIFIED_POLL_S = 2.0  # interval between checks whether an opened file has been modified
@@ -100,7 +105,7 @@ class TransferActions(Controller):
             paths,
             scan=lambda preview: self.bridge.result_or_error(self.bridge.own_transfers.preview(preview)),
             list_folder=local_fs.list_directory,
-            dropped=self.bridge.own_transfers.dropped_paths,
+            dropped=partial(dropped_paths, self.bridge),
             existing=existing,
             room=self.room_for_files,
             glyphs=self.glyphs,
@@ -149,7 +154,7 @@ class TransferActions(Controller):
             return replace(request, is_temporary=is_temporary)
 
         name = own.new_id()
-        if (request := await own.wait_for_scan(confirmed, name, mark_temporary)) is not None:
+        if (request := await wait_for_scan(own, confirmed, name, mark_temporary)) is not None:
             await self._store_all(request, own, name)
 
     async def _store_all(self, request: UploadRequest, own: OwnTransfers, name: str = "") -> bool:
@@ -235,7 +240,7 @@ class TransferActions(Controller):
             self.glyphs,
             name=name,
             if_exists=if_exists,
-            continued=self.bridge.own_transfers.continued_path,
+            continued=partial(continued_path, self.bridge.own_transfers),
         )
         self.ask(dialog, self.retrieve)
 
@@ -291,7 +296,7 @@ class TransferActions(Controller):
                 replace(request, place=f"{directory}/", base="", path="")
                 for request, directory in zip(requests, directories, strict=True)
             ]
-            await own.retrieve_all(placed, row, is_temporary=True, on_written=send)
+            await Download(own, placed, row, is_temporary=True).run(on_written=send)
         finally:
             for directory in unsent:
                 await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
@@ -408,7 +413,7 @@ class TransferActions(Controller):
         own = self.bridge.own_transfers
         name = own.new_id()
         expected = {opened.key: current.version if current else 0}
-        request = await own.wait_for_scan(confirmed, name, lambda chosen: replace(chosen, expected=expected))
+        request = await wait_for_scan(own, confirmed, name, lambda chosen: replace(chosen, expected=expected))
         if request is None:
             return
         opened.key = request.plan.single_key or opened.key
@@ -431,11 +436,11 @@ class TransferActions(Controller):
         A downloaded file cannot be trusted, because anyone with access to the cluster could have stored it.
         """
         if not await open_with.may_run(path):
-            await self.bridge.own_transfers.open_file(path)
+            await _open_and_report(self.bridge, path)
             return
         shown = fmt.clip_middle(fmt.printable(fmt.tilde(path)), 66, self.glyphs.ellipsis)
         text = [shown, "", "Its name or permissions suggest that this is a program: opening it may run it."]
-        opens = Answer("Open it", lambda: self.run(self.bridge.own_transfers.open_file(path), "open"))
+        opens = Answer("Open it", lambda: self.run(_open_and_report(self.bridge, path), "open"))
         missed = f"{Path(path).name} was downloaded but may be a program: type ':open' to confirm opening it."
         self.confirm("Open this program?", text, opens, danger=True, missed=missed)
 
@@ -484,7 +489,7 @@ class TransferActions(Controller):
     def _selected_own(self, *, running: bool) -> list[OwnJob]:
         jobs = self.bridge.own_transfers.jobs
         selected = (jobs[transfer.id] for transfer in self._selected() if transfer.id in jobs)
-        return [own for own in selected if (own.task is not None) == running]
+        return [own for own in selected if own.is_running == running]
 
     def can_cancel(self) -> bool:
         return bool(self._selected_own(running=True))
@@ -534,7 +539,7 @@ class TransferActions(Controller):
     def continue_jobs(self, rows: Sequence[str]) -> None:
         """Continue this dashboard's unfinished jobs in `rows`."""
         own = self.bridge.own_transfers
-        ended = [job for row in rows if (job := own.jobs.get(row)) is not None and job.task is None]
+        ended = [job for row in rows if (job := own.jobs.get(row)) is not None and not job.is_running]
         if not ended:
             others = (self.bridge.transfers[row] for row in rows if row in self.bridge.transfers)
             text = "Only this dashboard's failed or cancelled transfers can be retried."
@@ -566,7 +571,7 @@ class TransferActions(Controller):
         self.app.lists.filter_by(filters[(position + step) % len(filters)])
 
     def do_clear(self) -> None:
-        unfinished = [own for own in self.bridge.own_transfers.jobs.values() if own.task is None]
+        unfinished = self.bridge.own_transfers.ended
         if not unfinished:
             self._clear()
             return
@@ -594,3 +599,22 @@ def default_download_dir() -> str:
     if home == "~":
         return f"{Path.cwd()}/"
     return "~/Downloads/" if Path(home, "Downloads").is_dir() else "~/"
+
+
+async def _open_and_report(bridge: Bridge, path: str) -> None:
+    """Open a local file in its default application, and report the result."""
+    shown = fmt.tilde(path)
+    again = "To open a retrieved file, press enter on it in Transfers (5)."
+    with bridge.track_action(f"{open_with.program()} {fmt.quote_path(shown)}", "Not opened", again) as action:
+        await open_with.open_file(path)
+        action.message, action.outcome = f"Opened {shown}", "opened"
+
+
+async def dropped_paths(bridge: Bridge, text: str) -> Sequence[str]:
+    """Return the paths that a dropped or pasted text names. On a disk error, log it and return ()."""
+    find = partial(paths_in, text, local_fs.exists, home=user_home())
+    try:
+        return await local_fs.with_deadline(local_fs.DISK_TIMEOUT_S, find)
+    except SourceError as error:
+        bridge.note(Level.ERROR, str(error))
+        return ()

@@ -22,8 +22,10 @@ from textual.worker import Worker
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.transfers.actions import dropped_paths
 from dfs_tui.transfers.drop_parser import BurstGuard, KeyDecision
 from dfs_tui.transfers.state import UploadRequest
+from dfs_tui.transfers.upload import Upload
 from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX, Preview
 from dfs_tui.widgets import format as fmt
@@ -139,7 +141,7 @@ class DropHandler(Controller):
         from dfs_core.client.texts.pasted_invitation import is_recovery_sheet
         from dfs_tui.transfers.store_dialog import StoreDialog
 
-        paths = await self.bridge.own_transfers.dropped_paths(text)
+        paths = await dropped_paths(self.bridge, text)
         if not paths:
             if field is not None:
                 field.insert_pasted(text)
@@ -205,9 +207,10 @@ class DropHandler(Controller):
     async def _store(self, request: UploadRequest, row: str) -> None:
         key, bridge = request.plan.name, self.bridge  # the user may switch clusters during the upload
         try:
-            made: dict[str, int] = {}
+            upload = Upload(bridge.own_transfers, request, row)
+            made = upload.tracker.new_versions  # filled while the upload runs
             try:
-                await bridge.own_transfers.store(request, made, row)
+                await upload.run(pushes_undo=False)
             finally:
                 # Even a cancelled upload may have stored the file. A finished one may have found it stored already.
                 if key in made:

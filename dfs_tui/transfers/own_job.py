@@ -14,23 +14,30 @@ from dfs_core.client.progress.jobs import RunningJob
 from dfs_tui.files.undo import Step
 from dfs_tui.transfers.job_records import JobRecord, Work
 from dfs_tui.transfers.pause_gate import PauseGate
-from dfs_tui.transfers.state import UploadRequest
+from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload_history import UploadHistory
+
+FAILURES_LOGGED_MAX = 20  # the most failed files to log per transfer
 
 
 @dataclass
 class OwnJob:
-    """A job with its row, and all that is needed to continue it. `task` is None unless it is running."""
+    """A job with its row, and all that is needed to continue it.
+
+    `job` has the live counters, which the transfer advances. A *snapshot* is a frozen copy of them, and is what events
+    and records carry in their own field `job`. A job that was adopted from an earlier dashboard, and has not run since,
+    has only its `recorded_snapshot`. `state` is the snapshot of either kind of job.
+    """
 
     row: str
     job: RunningJob
     keys: frozenset[str] = frozenset()
-    work: Work = None
+    work: Work = None  # the request of an upload, or the requests of a download
     advice: str = ""  # how to start it again, if it has no `work`
     is_temporary: bool = False  # its local files are deleted when the dashboard exits
     recorded_snapshot: Job | None = None  # its state according to the record of an earlier dashboard
     record: JobRecord | None = None
-    task: asyncio.Task[object] | None = None
+    task: asyncio.Task[object] | None = None  # while it is running
     gate: PauseGate = field(default_factory=PauseGate)
     is_continued: bool = False  # it has taken the place of an unfinished attempt
     is_cancelled: bool = False  # by the user, and not by the end of the dashboard
@@ -45,6 +52,22 @@ class OwnJob:
     def state(self) -> Job:
         """A snapshot of the job's counts and outcome."""
         return self.recorded_snapshot or self.job.snapshot()
+
+    @property
+    def is_running(self) -> bool:
+        return self.task is not None
+
+    @property
+    def downloads(self) -> list[DownloadRequest]:
+        """The requests of a download (`work` itself, not a copy). Any other job has none."""
+        return self.work if isinstance(self.work, list) else []
+
+    def start_listing_finished_files(self) -> None:
+        """Make the counters enter each finished file in `job.done`, which is needed to continue the job."""
+        self.job.done = {}  # while it is None, they only count
+
+    def save_state(self, **fields: object) -> None:
+        self.save(job=self.state, **fields)
 
     def save(self, **fields: object) -> None:
         if (record := self.record) is not None:

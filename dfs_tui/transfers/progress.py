@@ -1,7 +1,7 @@
 """Track the progress of one upload or folder download from the client's callbacks, and add advice to its errors.
 
 A job consists of *attempts*: a pause, a lost connection, an election or the end of the dashboard ends one, and the
-next goes through all files again. `tasks.py` calls a tracker's `run` once or more, and then its `end`. During `run`,
+next goes through all files again. The job calls its tracker's `run` once or more, and then its `end`. During `run`,
 the client calls the tracker as its `StoreWatcher` or `RetrieveWatcher`.
 
 Each file counts once, however many attempts meet it. The files that earlier attempts have finished are *carried*: they

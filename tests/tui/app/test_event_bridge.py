@@ -9,8 +9,10 @@ from dfs_tui.app.event_bridge import SAMPLE_S, SAMPLES, Bridge
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.transfers.actions import dropped_paths
+from dfs_tui.transfers.own_job import FAILURES_LOGGED_MAX
 from dfs_tui.transfers.state import UploadRequest
-from dfs_tui.transfers.tasks import FAILURES_LOGGED_MAX, LARGE_CONCURRENCY, SMALL_BYTES, SMALL_CONCURRENCY
+from dfs_tui.transfers.tasks import LARGE_CONCURRENCY, SMALL_BYTES, SMALL_CONCURRENCY
 from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.widgets.cells import ASCII
 from tests.support.virtual_time import settle
@@ -144,7 +146,7 @@ async def test_a_cancelled_upload_reports_the_stored_files(bridge, source, uploa
 async def test_a_drop_from_a_disk_that_hangs_is_reported(bridge, monkeypatch):
     hangs = mock.AsyncMock(side_effect=SourceError("the disk did not answer"))
     monkeypatch.setattr("dfs_tui.cluster.local_fs.with_deadline", hangs)
-    assert await bridge.own_transfers.dropped_paths("/x") == ()
+    assert await dropped_paths(bridge, "/x") == ()
     assert notes(bridge) == ["the disk did not answer"]
 
 

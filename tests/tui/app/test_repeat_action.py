@@ -18,8 +18,9 @@ from dfs_tui.repair.sheet_actions import confirm_recovery
 from dfs_tui.repair.state import WorkerAt, WorkerRequest
 from dfs_tui.sharing.actions import create_access
 from dfs_tui.sharing.state import NewAccessKey, Permission
+from dfs_tui.transfers.download import retrieve_again
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
-from dfs_tui.transfers.tasks import retrieve_again, store_again
+from dfs_tui.transfers.upload import store_again
 from dfs_tui.transfers.upload_plan import Plan
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource

@@ -11,8 +11,8 @@ from dfs_tui.peers import actions as peers
 from dfs_tui.peers.state import peer_links
 from dfs_tui.repair import actions as repair
 from dfs_tui.repair.state import WorkerAt, WorkerRequest
+from dfs_tui.transfers.download import retrieve_again
 from dfs_tui.transfers.state import DownloadRequest
-from dfs_tui.transfers.tasks import retrieve_again
 from tests.tui.printed_commands.templates import assert_all_were_run, fixed
 
 KEY = "it's a/key"

@@ -48,8 +48,9 @@ from dfs_tui.sharing.state import NewAccessKey, Permission, Route
 from dfs_tui.space import actions as space
 from dfs_tui.sync import tasks as sync
 from dfs_tui.sync.state import FolderChoices, FolderWithState
+from dfs_tui.transfers.download import retrieve_line
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
-from dfs_tui.transfers.tasks import retrieve_line, store_line
+from dfs_tui.transfers.upload import store_line
 from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.widgets.shell_commands import with_node_options
 from tests.tui.app_driver import dashboard

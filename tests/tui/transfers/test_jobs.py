@@ -25,6 +25,7 @@ from dfs_tui.transfers.job_records import JobRecord, JobRecords
 from dfs_tui.transfers.render import transfer_cells, transfer_lines
 from dfs_tui.transfers.state import DownloadRequest, PendingUpload, UploadRequest
 from dfs_tui.transfers.unfinished_jobs import describe
+from dfs_tui.transfers.upload import wait_for_scan
 from dfs_tui.transfers.upload_plan import Conflict, Plan
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.support.damaged_files import unlistable
@@ -558,7 +559,7 @@ async def test_an_upload_that_failed_before_its_count_continues_with_its_choices
     choices = UploadRequest(Plan((str(tmp_path / "card"),), world.key(), conflict=Conflict.RENAME), "")
     pending = PendingUpload("card/", asyncio.sleep(0, "too few nodes respond"), choices)
     first = started(world, tmp_path).own_transfers
-    assert await first.wait_for_scan(pending, first.new_id(), lambda request: request) is None
+    assert await wait_for_scan(first, pending, first.new_id(), lambda request: request) is None
     await first.close()
     second = started(world, tmp_path)
     assert await continued(second)

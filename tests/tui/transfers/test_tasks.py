@@ -31,10 +31,11 @@ from dfs_core.problems.advice import Explanation
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock, with_names
+from dfs_tui.transfers.download import retrieve_line
 from dfs_tui.transfers.pause_gate import PauseGate
 from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, hint_for, with_hint
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
-from dfs_tui.transfers.tasks import retrieve_line, store_line
+from dfs_tui.transfers.upload import store_line
 from dfs_tui.transfers.upload_plan import Plan
 from tests.support.virtual_time import advance_until, settle
 from tests.tui.values import entry_of

@@ -15,7 +15,7 @@ from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.source import SystemClock
-from dfs_tui.transfers.tasks import store_line
+from dfs_tui.transfers.upload import store_line
 from dfs_tui.transfers.upload_plan import Conflict, Plan
 from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX, Preview
 from dfs_tui.widgets.path_completion import free_name
