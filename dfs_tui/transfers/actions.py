@@ -31,7 +31,7 @@ from dfs_tui.cluster.state import ConnectionState, node_names
 from dfs_tui.files.file_types import is_binary
 from dfs_tui.nodes.state import GONE, node_rows
 from dfs_tui.transfers import open_with
-from dfs_tui.transfers.download import Download, continued_path
+from dfs_tui.transfers.download import DownloadRunner, continued_path
 from dfs_tui.transfers.drop_parser import paths_in
 from dfs_tui.transfers.opened_file import OpenedFile
 from dfs_tui.transfers.own_job import OwnJob
@@ -296,7 +296,7 @@ class TransferActions(Controller):
                 replace(request, place=f"{directory}/", base="", path="")
                 for request, directory in zip(requests, directories, strict=True)
             ]
-            await Download(own, placed, row, is_temporary=True).run(on_written=send)
+            await DownloadRunner(own, placed, row, is_temporary=True).run(on_written=send)
         finally:
             for directory in unsent:
                 await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)

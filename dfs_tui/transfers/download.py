@@ -48,7 +48,7 @@ class _Written(NamedTuple):
     replaces: bool = False  # it has overwritten a local file
 
 
-class Download:
+class DownloadRunner:
     """One run of a download job. If `row` has an unfinished job, this run continues that job."""
 
     def __init__(

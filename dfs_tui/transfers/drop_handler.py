@@ -25,7 +25,7 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.transfers.actions import dropped_paths
 from dfs_tui.transfers.drop_parser import BurstGuard, KeyDecision
 from dfs_tui.transfers.state import UploadRequest
-from dfs_tui.transfers.upload import Upload
+from dfs_tui.transfers.upload import UploadRunner
 from dfs_tui.transfers.upload_plan import Plan
 from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX, Preview
 from dfs_tui.widgets import format as fmt
@@ -207,7 +207,7 @@ class DropHandler(Controller):
     async def _store(self, request: UploadRequest, row: str) -> None:
         key, bridge = request.plan.name, self.bridge  # the user may switch clusters during the upload
         try:
-            upload = Upload(bridge.own_transfers, request, row)
+            upload = UploadRunner(bridge.own_transfers, request, row)
             made = upload.tracker.new_versions  # filled while the upload runs
             try:
                 await upload.run(pushes_undo=False)

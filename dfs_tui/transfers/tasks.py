@@ -28,12 +28,12 @@ from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.undo import Step
-from dfs_tui.transfers.download import Download
+from dfs_tui.transfers.download import DownloadRunner
 from dfs_tui.transfers.job_records import JobRecord, JobRecords, RecordedJob
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.progress import SOURCE, with_hint
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest, failure_text
-from dfs_tui.transfers.upload import Upload
+from dfs_tui.transfers.upload import UploadRunner
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
 
@@ -119,8 +119,8 @@ class OwnTransfers:
         return preview
 
     async def store(self, request: UploadRequest, name: str = "") -> bool:
-        """Run an `Upload`, and return whether all files were stored. `name` is the job's row, if it has one already."""
-        return await Upload(self, request, name).run(pushes_undo=True)
+        """Upload the files, and return whether all were stored. `name` is the job's row, if it has one already."""
+        return await UploadRunner(self, request, name).run(pushes_undo=True)
 
     async def retrieve(self, request: DownloadRequest, *, is_temporary: bool = False) -> str:
         """Download a version of a key, or a folder, like `retrieve_all`."""
@@ -129,8 +129,8 @@ class OwnTransfers:
     async def retrieve_all(
         self, requests: Sequence[DownloadRequest], row: str = "", *, is_temporary: bool = False
     ) -> list[str]:
-        """Run a `Download`, and return the local path of each request. `row` is the job's row, if it has one."""
-        return await Download(self, requests, row, is_temporary=is_temporary).run()
+        """Download the requests, and return the local path of each. `row` is the job's row, if it has one."""
+        return await DownloadRunner(self, requests, row, is_temporary=is_temporary).run()
 
     # -- controlling running transfers
 

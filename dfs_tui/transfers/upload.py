@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 Amend = Callable[[UploadRequest], UploadRequest]  # adds to a request what the dialog does not know
 
 
-class Upload:
+class UploadRunner:
     """One run of an upload job. If `row` has an unfinished job, this run continues that job."""
 
     def __init__(self, transfers: OwnTransfers, request: UploadRequest, row: str) -> None:
