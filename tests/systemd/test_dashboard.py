@@ -212,7 +212,7 @@ def test_a_cluster_is_created_joined_used_and_shrunk_in_the_dashboard(network: N
     desk.soon("dfs-core health")
     attic.shut_down()
     first.at("nodes 2/3", f"2g{PALETTE}remove node{ENTER}")
-    first.at("it is destroyed, or in my hands", ENTER)
+    first.at("Destroyed, or with me", "d")
     first.at("attic leaves the cluster", f"attic{ENTER}")
     first.at("Removed attic")
     second.at("nodes 2/2")
