@@ -75,7 +75,7 @@ async def test_a_sheet_that_replaces_another_is_confirmed_with_its_code(own_worl
     await own_world.client.rotate_secret()
     async with attached_to(node) as drive:
         await drive.sees("nodes 2/2")
-        await drive.press("E", "tab", "y")
+        await drive.press("E", "v", "c")
         await drive.sees("Test the new sheet")
         await drive.paste(own_world.founded.recovery_sheet)
         await drive.press("enter")
