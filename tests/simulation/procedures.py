@@ -137,6 +137,9 @@ class Owner:
         if differs and self._has_alarm(node, "Two histories"):
             return True
         is_older = node.ready.context.members.known.generation < self.leader.ready.context.members.known.generation
+        others = [each.node_id for each in self.cluster.nodes if each.running and each is not node]
+        if is_older and not any(map(node.ready.context.members.member, others)):
+            return True  # it knows nobody who could refuse it, so only the guide says that a lost node must rejoin
         return is_older and self._has_alarm(node, "'dfs-core recovery rejoin INVITATION'")
 
     def _has_alarm(self, node: SimNode, text: str) -> bool:
