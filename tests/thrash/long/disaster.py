@@ -44,6 +44,13 @@ async def rebuild(cluster: Cluster, backups: Backups) -> None:
     for machine in others:
         await join(machine, new)
     await backups.store_papers(new)
+
+    async def misses_nothing() -> bool:
+        done = await new.attempt("dfs-core", "recovery", "missing")
+        return "nothing is missing" in done.stdout + done.stderr
+
+    # Until then, the node has the vault's snapshots unpacked, with the traces of purged files.
+    await until("the vault is checked, and nothing is missing", misses_nothing)
     await new.type(next(command for command in _AFTERWARDS.inline if "lift" in command))
     await until_healthy(new, 3 * PATIENCE_S)
     cluster.diary.end(Trouble(REBUILDING))
