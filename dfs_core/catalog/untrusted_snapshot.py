@@ -171,9 +171,12 @@ def lost_keys(abandoned: Path, current: Path, skipped: Sequence[VersionsLost]) -
         if first_lost is None:
             query = "SELECT coalesce(max(value), 0) + 1 FROM later.counter WHERE name = 'version'"
             (first_lost,) = connection.execute(query).fetchone()
+        # No index begins with `number`, so a join would compare each version with all others. Grouping sorts once.
         (diverged,) = connection.execute(
-            "SELECT coalesce(min(number), ?) FROM main.version AS old JOIN later.version AS new USING (number)"
-            " WHERE old.version_id <> new.version_id",
+            "SELECT coalesce(min(number), ?) FROM (SELECT number FROM"
+            " (SELECT number, version_id, 0 AS is_later FROM main.version"
+            " UNION ALL SELECT number, version_id, 1 FROM later.version)"
+            " GROUP BY number HAVING min(is_later) <> max(is_later) AND min(version_id) <> max(version_id))",
             (first_lost,),
         ).fetchone()
         common_end = min(first_lost, diverged)
