@@ -42,7 +42,8 @@ async def rebuild(cluster: Cluster, backups: Backups) -> None:
     """Take the steps after a restore that apply to a cluster without operators, which was not stolen."""
     new, *others = cluster.spare
     for machine in others:
-        await join(machine, new)
+        if not machine.is_up:  # in a resumed run, it may have joined already
+            await join(machine, new)
     await backups.store_papers(new)
 
     async def misses_nothing() -> bool:
