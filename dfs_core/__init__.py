@@ -6,7 +6,7 @@ Programs use `dfs_core.client` (to control a node), `dfs_core.local` (for cluste
 
 import sys
 
-__version__ = "0.16.0"
+__version__ = "0.17.0"
 
 
 class _OldPathFinder:
