@@ -18,6 +18,8 @@ class SnapshotNote(msgspec.Struct, frozen=True):
     deleted: int  # its `CatalogReader.deleted_versions`
     log_ms: int = 0  # its log time; 0 if unknown
     base: tuple[int, int] | None = None  # `taken_ms` and `deleted` of its base, if it has one
+    verified_week: int = 0  # the week of its base's age in which the holders last read their copies
+    unverified: list[bytes] = []  # the holders that were unreachable then, and have not read theirs since
 
     def encode(self) -> bytes:
         return _MARKER + msgspec.msgpack.encode(self)

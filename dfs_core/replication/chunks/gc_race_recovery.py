@@ -12,7 +12,7 @@ from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.outgoing_chunks import OutgoingChunk
 from dfs_core.replication.chunks.transfer_limits import Budget
 
-_VERIFY_CHUNKS = 16  # per request, so that a slow disk reads them before the request times out
+VERIFY_CHUNKS = 16  # per request, so that a slow disk reads them before the request times out
 
 
 async def recount_copies(
@@ -53,7 +53,7 @@ async def find_holders(
 ) -> dict[Address, set[NodeId]]:
     """Do the work of `recount_copies` as of the log index `as_of`, and return the holders of each chunk."""
     found: dict[Address, set[NodeId]] = {}
-    step = _VERIFY_CHUNKS if verify else ASK_CHUNKS_MAX
+    step = VERIFY_CHUNKS if verify else ASK_CHUNKS_MAX
     for start in range(0, len(addresses), step):
         part = addresses[start : start + step]
         staying = chunks.reachable() & chunks.layout().storing_nodes

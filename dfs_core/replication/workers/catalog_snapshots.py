@@ -205,8 +205,7 @@ class SnapshotMaker:
             parity_page = ManifestPage(
                 last.number + 1, parity_addresses, parities[0].size, parities[-1].size, b"spares"
             )
-            of_base = (segment.base.taken_ms, segment.base_deleted) if segment else None
-            note = SnapshotNote(root.taken_ms, info.deleted, info.log_ms, of_base)
+            note = _note_of(root, info, segment)
             base_pages = _renumbered(segment.pages if segment else (), last.number + 2)
             root_page = ManifestPage(
                 last.number + 2 + len(base_pages), address.digest, len(sealed), len(sealed), note.encode()
@@ -215,7 +214,7 @@ class SnapshotMaker:
 
             async def again() -> int:
                 once_more = await recount_copies(
-                    extra_addresses, needed, chunks=self._writer.chunks, window=self._writer.window
+                    extra_addresses, needed, chunks=self._writer.chunks, window=self._writer.window, verify=False
                 )
                 return min(once_more, await upload.recount_last_page())
 
@@ -284,6 +283,13 @@ def pages_from_root(root: RootChunk, address: Address, root_bytes: int, deleted:
     pages = pages_of([root, root.base, *root.segments] if root.base else [root])
     note = SnapshotNote(root.taken_ms, deleted).encode() if root.taken_ms else b"root"
     return _renumbered([*pages, ManifestPage(0, address.digest, root_bytes, root_bytes, note)], 1)
+
+
+def _note_of(root: RootChunk, state: CatalogState, segment: Segment | None) -> SnapshotNote:
+    if segment is None:
+        return SnapshotNote(root.taken_ms, state.deleted, state.log_ms)
+    base = segment.base.taken_ms, segment.base_deleted
+    return SnapshotNote(root.taken_ms, state.deleted, state.log_ms, base, segment.verified_week, segment.unverified)
 
 
 def _renumbered(pages: Sequence[ManifestPage], first: int) -> list[ManifestPage]:

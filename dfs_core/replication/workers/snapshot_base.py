@@ -2,6 +2,10 @@
 
 Such a snapshot references the chunks and parity chunks of its base and of the earlier segments itself. They are
 therefore kept and repaired even after their own snapshots are dropped.
+
+A snapshot only counts the copies of these chunks, because reading them costs as much as the whole catalog. But all
+recent snapshots depend on them, and a vault may neither scrub nor be reachable for a drill. The holders therefore read
+them once in each further week of the base's age. The snapshot's note records that, so any full node can continue.
 """
 
 from __future__ import annotations
@@ -27,9 +31,9 @@ from dfs_core.limits import KIB, MIB
 from dfs_core.model.consensus.raft_types import LogEntry
 from dfs_core.model.content.manifest import decode_page
 from dfs_core.model.copies.layout import LEVEL_LOG_SEGMENTS
-from dfs_core.model.ids import Address, split_addresses
+from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.snapshot_note import SnapshotNote
-from dfs_core.replication.chunks.gc_race_recovery import recount_copies
+from dfs_core.replication.chunks.gc_race_recovery import VERIFY_CHUNKS, recount_copies
 from dfs_core.replication.files.chunk_encoding import sealed_size
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
@@ -41,6 +45,7 @@ _log = logging.getLogger(__name__)
 
 WHOLE_BELOW_BYTES = 256 * KIB
 BASE_AGE_MS_MAX = 7 * 86_400_000  # of a base that still has purged rows
+VERIFY_PERIOD_MS = 7 * 86_400_000
 BASE_PAGES_MAX = 16  # the manifest pages of a base must fit in the command that registers a snapshot
 SEGMENTS_MAX = 128  # likewise
 SEGMENT_BYTES_MIN = 512 * KIB  # a smaller segment is stored again, together with the next entries
@@ -57,7 +62,9 @@ class Segment(NamedTuple):
     reverted: list[RecordedVersion]
     base: RootChunk
     earlier: list[RootChunk]
-    base_deleted: int  # for the `SnapshotNote`
+    base_deleted: int  # this and the next two are for the `SnapshotNote`
+    verified_week: int
+    unverified: list[bytes]
     pages: Sequence[ManifestPage]  # list the chunks and parity chunks of the stored parts
     as_of: int  # the log index as of which their copies were confirmed
 
@@ -134,12 +141,34 @@ class SegmentMaker:
             if len(msgspec.msgpack.encode(records)) > RECORD_BYTES_MAX:
                 return None
             pages, writer = pages_of([base, *earlier]), self._writer
-            as_of = await recount_copies(addresses_in(pages), needed, chunks=writer.chunks, window=writer.window)
+            addresses = addresses_in(pages)
+            week, unverified = await self._verify_if_due(addresses, base, note)
+            as_of = await recount_copies(addresses, needed, chunks=writer.chunks, window=writer.window, verify=False)
             base_deleted = note.base[1] if note.base else note.deleted
-            return Segment(recorder.state, size, *record, base, earlier, base_deleted, pages, as_of)
+            return Segment(recorder.state, size, *record, base, earlier, base_deleted, week, unverified, pages, as_of)
         except (DfsError, OSError) as error:
             _log.warning("the catalog snapshot is stored whole, because the last one cannot be extended: %s", error)
             return None
+
+    async def _verify_if_due(
+        self, addresses: Sequence[Address], base: RootChunk, last: SnapshotNote
+    ) -> tuple[int, list[bytes]]:
+        """Make each holder read its copies of `addresses`, unless it has done so in this week of the base's age.
+
+        A holder quarantines and reports its damaged copies. Returns the week, and the holders that were unreachable.
+        """
+        chunks = self._writer.chunks
+        week = int(abs(self._context.clock.wall() * 1000 - base.taken_ms) // VERIFY_PERIOD_MS)
+        due = chunks.layout().storing_nodes
+        if week == last.verified_week:
+            due &= set(map(NodeId, last.unverified))
+        reading = due & chunks.reachable()
+        for start in range(0, len(addresses), VERIFY_CHUNKS):
+            if not reading:
+                break
+            await chunks.held_by(addresses[start : start + VERIFY_CHUNKS], reading, chunks.fence.newest, verify=True)
+            reading &= chunks.reachable()
+        return week, sorted(node.digest for node in due - reading)
 
     async def _find_previous(
         self, state: CatalogState, secrets: ClusterSecrets, epoch: int
