@@ -7,8 +7,9 @@ structure. An attacker may still have falsified the rows, but that only changes 
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
@@ -145,6 +146,13 @@ def difference(before: Path, after: Path) -> Difference:
     return Difference(files - common, common - int(same), earlier_files - common)
 
 
+def newest_file_index(path: Path) -> int:
+    """Return the log index at which the newest current file was stored, or 0 if there is none. Does blocking I/O."""
+    with _opened(path) as connection:
+        query = f"SELECT coalesce(max(log_index), 0) FROM current JOIN version USING (key, number) WHERE {_IS_FILE}"
+        return int(connection.execute(query).fetchone()[0])
+
+
 def changed_keys(before: Path, after: Path) -> list[str]:
     """Return the keys of the files in `before` whose version is not current in `after`. Does blocking I/O."""
     with _opened(before) as connection:
@@ -208,6 +216,13 @@ def has_given_up(path: Path, other: Path) -> bool:
     )
     with _opened(path) as connection:
         return connection.execute(query, (GIVEN_UP_BEFORE, newest)).fetchone() is not None
+
+
+def copy_database(source: Path, target: Path) -> None:
+    """Copy the bytes of a database and of its write-ahead log. Both paths must have the same disk key, or none."""
+    shutil.copyfile(source, target)
+    with suppress(FileNotFoundError):
+        shutil.copyfile(f"{source}-wal", f"{target}-wal")
 
 
 def delete_catalog(path: Path) -> None:

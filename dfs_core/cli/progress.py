@@ -12,7 +12,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from dfs_core.cli.quiet import is_quiet, say_note
-from dfs_core.cli.terminal import ProgressBarState, say
+from dfs_core.cli.terminal import ProgressBarState, StatusLine, say
 from dfs_core.client.api.client import Client
 from dfs_core.client.progress.job_progress import JobProgress, amount_text, has_many_files
 from dfs_core.client.progress.jobs import RunningJob
@@ -61,7 +61,21 @@ class PeriodicProgress:
     def __call__(self, done: int, total: int) -> None:
         if time.monotonic() - self._printed_at >= _PRINT_EVERY_S:
             self._printed_at = time.monotonic()
-            say(f"{done:,} of {counted(total, self._what)} {self._done}")
+            StatusLine().remove()
+            say(f"{self._amount(done, total)} {self._done}")
+
+    def _amount(self, done: int, total: int) -> str:
+        return f"{done:,} of {counted(total, self._what)}"
+
+
+class SnapshotDownloadProgress(PeriodicProgress):
+    """The progress of fetching a catalog snapshot, which counts bytes."""
+
+    def __init__(self) -> None:
+        super().__init__("the list of files", "fetched")
+
+    def _amount(self, done: int, total: int) -> str:
+        return f"{format_size(done)} of {format_size(total)} of {self._what}"
 
 
 class ProgressBar:

@@ -47,6 +47,7 @@ from dfs_core.model.content.manifest import ChunkRef, Page, decode_page
 from dfs_core.model.ids import Address, ClusterId, split_addresses
 from dfs_core.replication.snapshot_delta import decode_delta
 from dfs_core.replication.snapshot_segments import decode_entries
+from dfs_core.util.shield import finish_future
 
 FORMAT_WHOLE, FORMAT_DELTA, FORMAT_SEGMENT = 1, 2, 3
 
@@ -131,26 +132,40 @@ async def unpack_snapshot(root: RootChunk, fetch: Fetch, path: Path, *, cluster:
     if several chunks of one group are unavailable, and SealBroken or IntegrityError if the data is corrupt.
     """
     base = root.base if root.format == FORMAT_SEGMENT else None
+    await unpack_file(base or root, fetch, path, cluster=cluster)
+    if base:
+        await asyncio.to_thread(check_untrusted, path)  # writing to it would run any trigger that an attacker has added
+        await apply_segments([*root.segments, root], fetch, path, cluster=cluster, result=root)
+
+
+async def unpack_file(root: RootChunk, fetch: Fetch, path: Path, *, cluster: ClusterId) -> None:
+    """Download a snapshot that is whole or a delta into the catalog file `path`. Raises like `unpack_snapshot`."""
     await asyncio.to_thread(delete_catalog, path)
     try:
         with await asyncio.to_thread(open_private, portable_path(path), "wb") as file:
-            await _fetch_file(base or root, fetch, file, cluster)
+            await _fetch_file(root, fetch, file, cluster)
         await asyncio.to_thread(adopt_snapshot, path)
     finally:
         await asyncio.to_thread(portable_path(path).unlink, missing_ok=True)
-    if base is None:
-        return
-    await asyncio.to_thread(check_untrusted, path)  # writing to it would run any trigger that an attacker has added
+
+
+async def apply_segments(
+    segments: Sequence[RootChunk], fetch: Fetch, path: Path, *, cluster: ClusterId, result: RootChunk | None = None
+) -> None:
+    """Download `segments`, and apply them to the catalog `path`, which must have passed `check_untrusted`.
+
+    The catalog must then be that of the snapshot `result`, if one is given. Raises like `unpack_snapshot`.
+    """
     applier = await asyncio.to_thread(Applier, path)
     try:
-        for segment in (*root.segments, root):
+        for segment in segments:
             async for entries in decode_entries(StoredContent(segment, fetch, cluster).read, applier.applied_index):
-                await asyncio.to_thread(applier.apply, entries)
+                await finish_future(asyncio.to_thread(applier.apply, entries))
     except CatalogHalted as error:
         raise IntegrityError(f"the catalog snapshot is invalid, or was made by a newer dfs: {error}") from error
     finally:
         await asyncio.to_thread(applier.close)
-    if (applier.applied_index, applier.digest) != (root.taken_at, root.hash):
+    if result and (applier.applied_index, applier.digest) != (result.taken_at, result.hash):
         raise IntegrityError("the catalog snapshot assembled from its segments does not match its digest")
 
 

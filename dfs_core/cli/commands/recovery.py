@@ -50,7 +50,7 @@ from dfs_core.cli.options import (
     with_node,
 )
 from dfs_core.cli.output import names_of, out_json
-from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
+from dfs_core.cli.progress import PeriodicProgress, SnapshotDownloadProgress, with_wait_notice
 from dfs_core.cli.qr_pictures import is_image, qr_image, qr_lines
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import EXIT_CODES, NodeSelector, with_client
@@ -376,6 +376,7 @@ def restore(
             autolock=autolock,
             passphrase=passphrase,
             key_file=unlocking.key_file,
+            download_progress=SnapshotDownloadProgress(),
         )
     report_new_node(directory, unlocking.key_file)
     return _report_restore(result, place, data_dir, as_json)
@@ -470,6 +471,7 @@ def drill(
         rng=SystemRandom(),
         progress=PeriodicProgress("file", "compared"),
         data_dirs=[where.data_dir] if where.data_dir else [],
+        download_progress=SnapshotDownloadProgress(),
     )
     found = _compare_with_cluster(found, sheet, where)
     snapshot = found.snapshot
@@ -603,6 +605,11 @@ def _describe_snapshot(found: SnapshotSummary) -> list[str]:
         lines.append(
             f"newer snapshots differ only by the removal of {counted(found.removed_later, 'file')}, which this"
             " restore undoes; to restore the newest snapshot instead, add --at 1s"
+        )
+    if found.removal_unchecked:
+        lines.append(
+            f"a mass removal was not checked ({found.removal_unchecked}): if files are missing, 'dfs-core recovery"
+            " files' lists the earlier snapshots, and --at restores one"
         )
     lines += [*map(earlier_version_text, found.earlier), *_lost_files(found)]
     if found.restore_point_ms and (found.earlier or found.lost_files):

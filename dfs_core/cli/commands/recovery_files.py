@@ -27,7 +27,7 @@ import click
 
 from dfs_core.cli.options import KEY, PATH, arrival_option, json_option
 from dfs_core.cli.output import out_table
-from dfs_core.cli.progress import PeriodicProgress, ProgressBar
+from dfs_core.cli.progress import PeriodicProgress, ProgressBar, SnapshotDownloadProgress
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import exit_code_of_all, run_async
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
@@ -178,6 +178,7 @@ class _FileRecovery:
     """The steps of the command that read from the opened sources."""
 
     def __init__(self, sheet: RecoverySheet, options: _Options, sources: _Sources, temp_dir: Path) -> None:
+        from dfs_core.server.recovery.snapshot_unpacker import SnapshotUnpacker
         from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 
         self._sheet = sheet
@@ -185,7 +186,8 @@ class _FileRecovery:
         self._sources = sources
         self._temp_dir = temp_dir
         self._chunks = VaultSources(sources.chunk_sources)
-        self.snapshots = VaultSnapshots(sheet, self._chunks, temp_dir)
+        unpacker = SnapshotUnpacker(sheet.cluster, temp_dir, SnapshotDownloadProgress())
+        self.snapshots = VaultSnapshots(sheet, self._chunks, temp_dir, unpacker)
 
     async def find_snapshots(self) -> None:
         """Fill `snapshots` from all sources, and print what cannot be used."""
@@ -349,8 +351,14 @@ async def _list_snapshots(
     from dfs_core.cli.commands.recovery_catalogs import best_catalog, warning_about
 
     line = StatusLine()
-    found = await snapshots.overview(lambda state: line.show(f"reading the snapshot of {_local_time(state.taken_ms)}"))
-    line.remove()
+    try:
+        found = await snapshots.overview(
+            lambda state: line.show(f"reading the snapshot of {_local_time(state.taken_ms)}")
+        )
+    finally:
+        line.remove()
+    for error in list(snapshots.too_large.values())[-1:]:
+        say(f"{counted(len(snapshots.too_large), 'snapshot')} not listed: {error}")
     if found:
         newest = found[-1].state
         for why in snapshots.unreadable_after(newest.root, None):

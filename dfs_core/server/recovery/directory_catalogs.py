@@ -7,7 +7,6 @@ These may list files that the cluster no longer knows.
 from __future__ import annotations
 
 import re
-import shutil
 import tempfile
 from contextlib import closing, suppress
 from pathlib import Path
@@ -17,7 +16,7 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.given_up import GIVEN_UP_CATALOGS
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.catalog.untrusted_snapshot import check_untrusted, delete_catalog
+from dfs_core.catalog.untrusted_snapshot import check_untrusted, copy_database, delete_catalog
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.db.connection import copy_content
 from dfs_core.disk import presence
@@ -72,19 +71,13 @@ def copy_catalog(source: Path, target: Path, sheet: RecoverySheet) -> int:
 
 def _copy_with_log(source: Path, target: Path) -> None:
     with translate_os_errors(source):
-        _copy_database(source, target)
+        copy_database(source, target)
     check_untrusted(target)
     log = target.with_name(f"{target.stem}-log.sqlite")
     with suppress(DfsError, OSError):  # without its log, the catalog only lacks the changes of the last moments
-        _copy_database(source.with_name(source.name.replace("catalog", "log")), log)
+        copy_database(source.with_name(source.name.replace("catalog", "log")), log)
         _apply_rest(log, target)
     delete_catalog(log)
-
-
-def _copy_database(source: Path, target: Path) -> None:
-    shutil.copyfile(source, target)
-    with suppress(FileNotFoundError):
-        shutil.copyfile(f"{source}-wal", f"{target}-wal")
 
 
 def _apply_rest(log_path: Path, catalog: Path) -> None:

@@ -25,6 +25,7 @@ import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
+from itertools import islice
 from pathlib import Path
 from random import Random
 from typing import NamedTuple, Protocol
@@ -45,12 +46,11 @@ from dfs_core.catalog.snapshot import (
     keep_restored_snapshot,
     move_catalog,
 )
-from dfs_core.catalog.untrusted_snapshot import delete_catalog, has_given_up
+from dfs_core.catalog.untrusted_snapshot import delete_catalog
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.seal import epoch_of_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.disk import presence
-from dfs_core.encoding.admin_messages import HealthItem
 from dfs_core.encoding.commands import (
     Admit,
     AnyCommand,
@@ -84,7 +84,7 @@ from dfs_core.model.members.member import check_listen, check_zone
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.member_list import record_of
-from dfs_core.replication.snapshot_content import RootChunk, open_snapshot_root, unpack_snapshot
+from dfs_core.replication.snapshot_content import RootChunk, open_snapshot_root
 from dfs_core.replication.workers.catalog_snapshots import pages_from_root
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
 from dfs_core.server.creation.cluster_init import capacity_to_offer, load_or_create_identity
@@ -96,11 +96,14 @@ from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from dfs_core.server.recovery.earlier_versions import EarlierVersion, EarlierVersionSearch, Replacements
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.locked_directories import key_from_sheet, work_directory
+from dfs_core.server.recovery.mass_removal import MassRemoval, find_mass_removal
+from dfs_core.server.recovery.snapshot_unpacker import DownloadProgress, SnapshotUnpacker, no_progress
 from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivors
-from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources, overview_indexes
+from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 from dfs_core.server.recovery.vault_sources import DirectVaultSource, MissingDisk, storage_named
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, Marker, marker_of
 from dfs_core.util.format import counted, short_id
+from dfs_core.util.shield import finish_future
 
 _log = logging.getLogger(__name__)
 
@@ -109,6 +112,8 @@ _BATCHES = 16  # each catalog query reads the addresses for this many requests
 
 
 _ITEMS_PAGE = 1000
+
+_INSTALL_COPIES = 2  # of a catalog while it is installed: the file and its write-ahead log
 
 
 Lacking = Callable[[Sequence[bytes]], Awaitable[set[bytes]]]
@@ -156,13 +161,27 @@ async def rescue_catalog(
     `pointers` must be ordered newest first, and `temporary` is the path to download to. Raises NotFound if no snapshot
     is usable.
     """
+    async with SnapshotUnpacker(sheet.cluster, temporary.parent) as unpacker:
+        return await _install_first_usable(sheet, pointers, source, unpacker, temporary, catalog)
+
+
+async def _install_first_usable(
+    sheet: RecoverySheet,
+    pointers: Sequence[Candidate],
+    source: ChunkSource,
+    unpacker: SnapshotUnpacker,
+    temporary: Path,
+    catalog: Path,
+) -> RescuedCatalog:
+    """Do what `rescue_catalog` does, with an `unpacker` that the caller may use for other snapshots too."""
     passed_over: list[str] = []
     for pointer in pointers:
         try:
             sealed = await source.fetch(pointer.root)
             root = open_snapshot_root(sealed, secrets=sheet.secrets, cluster=sheet.cluster, number=pointer.number)
-            await unpack_snapshot(root, source.fetch, temporary, cluster=sheet.cluster)
-            snapshot = await asyncio.to_thread(install_snapshot, temporary, catalog)
+            await unpacker.unpack(root, source.fetch, temporary)
+            await asyncio.to_thread(unpacker.make_room, _INSTALL_COPIES * root.size)
+            snapshot = await finish_future(asyncio.to_thread(install_snapshot, temporary, catalog))
         except (DfsError, OSError) as error:
             passed_over.append(f"snapshot {pointer.number}: {error}")
             continue
@@ -232,7 +251,7 @@ async def _rescue_newest(
         with suppress(DfsError):  # the pointers may still work, and the reasons why they fail say more
             await snapshots.find_snapshots(progress)
         candidates = snapshots.newest_first(remains.survivors.pointers())
-    rescued = await rescue_catalog(sheet, candidates, remains, temporary, catalog)
+    rescued = await _install_first_usable(sheet, candidates, remains, snapshots.unpacker, temporary, catalog)
     tried = {each.root for each in candidates}
     return rescued.also_passing_over(snapshots.unreadable_after(rescued.pointer.root, None, tried))
 
@@ -255,15 +274,14 @@ async def lost_versions(catalog: CatalogReader, lacking: Lacking) -> tuple[LostV
 
 
 def _versions_with(catalog: CatalogReader, lost: dict[bytes, int]) -> tuple[LostVersion, ...]:
-    items: list[HealthItem] = []
+    versions: list[LostVersion] = []
     key, version = "", 0
     while True:
         found = under_replicated_versions(catalog, lost, target_copies=1, key=key, version=version, limit=_ITEMS_PAGE)
-        items += found.items
+        versions += [_lost_version(catalog, item.key, item.version) for item in found.items]
         key, version = found.key, found.version
         if not key:
-            break
-    return tuple(_lost_version(catalog, item.key, item.version) for item in items)
+            return tuple(versions)
 
 
 def _versions_in_gaps(catalog: CatalogReader, sheet: RecoverySheet) -> Iterator[LostVersion]:
@@ -317,6 +335,7 @@ class SnapshotSummary:
     missing_disks: tuple[MissingDisk, ...] = ()
     from_single_disks: tuple[str, ...] = ()  # those of `stored` whose disks were read without their data directory
     unlisted: tuple[str, ...] = ()  # vaults that responded, but joined after the snapshot, and so must rejoin
+    removal_unchecked: str = ""  # why it is unknown whether the last change was a mass removal
 
 
 @dataclass(frozen=True, slots=True)
@@ -356,6 +375,7 @@ def restore(
     autolock: bool = False,
     passphrase: str = "",
     key_file: Path | str | None = None,
+    download_progress: DownloadProgress = no_progress,
 ) -> RestoreResult | ClusterAlive:
     """Create a full node in `data_dir` that continues the cluster from a catalog snapshot. It is durable on return.
 
@@ -363,9 +383,11 @@ def restore(
     before that removal is used. With `at_ms`, the newest snapshot that existed at that time is used.
 
     `addresses` lists HOST:PORT of surviving nodes, and data directories or bucket URLs of vaults. `progress(done,
-    states)` is called during the search for earlier snapshots. `agree` receives a summary and returns whether to
-    continue. If a full node responds, nothing is created and the result is ClusterAlive, unless `ignores_full_nodes` is
-    set. Start the node afterwards with `dfs-core node`. With `autolock`, a `passphrase` or a `key_file`, the node is
+    states)` is called during the search for earlier snapshots, and `download_progress(done, total)` with the bytes
+    of a snapshot that is being fetched. `agree` receives a summary and returns whether to continue.
+
+    If a full node responds, nothing is created and the result is ClusterAlive, unless `ignores_full_nodes` is set.
+    Start the node afterwards with `dfs-core node`. With `autolock`, a `passphrase` or a `key_file`, the node is
     encrypted from the start.
 
     Raises PeerUnreachable if no node responds, InvalidInput if the user declines, NotFound if no snapshot is usable,
@@ -383,9 +405,8 @@ def restore(
         begin_locked(directory, autolock, passphrases, sheet.secrets)
         try:
             check_listening(config.listen)
-            answer = asyncio.run(
-                restore_catalog(sheet, addresses, RestoreRequest(at_ms, ignores_full_nodes, progress), directory.path)
-            )
+            request = RestoreRequest(at_ms, ignores_full_nodes, progress, download_progress)
+            answer = asyncio.run(restore_catalog(sheet, addresses, request, directory.path))
             if not isinstance(answer, ClusterAlive) and not agree(answer.snapshot):
                 raise InvalidInput("not confirmed: nothing was restored")
         except BaseException:
@@ -490,15 +511,13 @@ def is_data_dir(data_dir: Path) -> bool:
     return presence.exists(data_dir / MARKER_NAME)
 
 
-SMALL_CATALOG_BYTES = 32 << 20  # catalogs up to this size are cheap enough to fetch several and compare them
-
-
 class RestoreRequest(NamedTuple):
-    """The arguments of `restore` that select the snapshot."""
+    """The arguments of `restore` that select the snapshot, and show the progress."""
 
     at_ms: int | None
     ignores_full_nodes: bool
     progress: Callable[[int, int], None]
+    download_progress: DownloadProgress = no_progress
 
 
 @dataclass(frozen=True, slots=True)
@@ -537,15 +556,16 @@ async def restore_catalog(
             if alive := await _running_cluster(survivors, request):
                 return alive
         with tempfile.TemporaryDirectory(dir=temporary.parent) as name:
-            snapshots = VaultSnapshots(sheet, remains, Path(name))
+            unpacker = SnapshotUnpacker(sheet.cluster, Path(name), request.download_progress)
+            snapshots = VaultSnapshots(sheet, remains, Path(name), unpacker)
             async with remains.naming_missing_disks():
                 if request.at_ms is None:
-                    rescued, removed = await _rescue_default(sheet, remains, snapshots, request, temporary, catalog)
+                    rescued, removal = await _rescue_default(sheet, remains, snapshots, request, temporary, catalog)
                 else:
                     candidates = await _snapshots_until(snapshots, request)
-                    rescued = await rescue_catalog(sheet, candidates, remains, temporary, catalog)
+                    rescued = await _install_first_usable(sheet, candidates, remains, unpacker, temporary, catalog)
                     rescued = rescued.also_passing_over(snapshots.unreadable_after(rescued.pointer.root, request.at_ms))
-                    removed = 0
+                    removal = MassRemoval()
             if stored:  # only the snapshot tells where the other nodes are
                 members = (await asyncio.to_thread(_layout_of, catalog)).members
                 listed = [address for each in members if each.listed for address in each.addresses]
@@ -554,7 +574,8 @@ async def restore_catalog(
                     return alive
             found, replacements = await _complete(sheet, remains, snapshots, rescued, catalog, request.at_ms)
         nodes = tuple(each.node for each in stored)
-        found = replace(found, removed_later=removed, stored=nodes, undecrypted=snapshots.later)
+        found = replace(found, removed_later=removal.files, removal_unchecked=removal.unchecked)
+        found = replace(found, stored=nodes, undecrypted=snapshots.later)
         index, term = max(survivors.revision, rescued.snapshot.index), rescued.snapshot.term
         is_chosen = request.at_ms is not None
         return InstalledSnapshot(found, rescued, index, term, survivors.generation, is_chosen, replacements)
@@ -636,23 +657,31 @@ async def _rescue_default(
     request: RestoreRequest,
     temporary: Path,
     catalog: Path,
-) -> tuple[RescuedCatalog, int]:
-    """Install the newest snapshot, or the one before a mass removal. Return it with the number of removals undone."""
+) -> tuple[RescuedCatalog, MassRemoval]:
+    """Install the newest snapshot, or the one before a mass removal. Return it with the removal that this undoes."""
+
+    async def install(pointer: Candidate) -> RescuedCatalog:
+        await asyncio.to_thread(delete_catalog, catalog)
+        return await _install_first_usable(sheet, [pointer], remains, snapshots.unpacker, temporary, catalog)
+
     rescued = await _rescue_newest(sheet, remains, snapshots, temporary, catalog, request.progress)
-    before_removal, removed = await _before_removal(snapshots, rescued.pointer)
-    if before_removal is None:
-        return rescued, 0
+    removal = await find_mass_removal(snapshots, rescued.pointer.root, catalog, request.progress)
+    if removal.before is None:
+        return rescued, removal
     restorable = await _restorable_files(catalog, remains)
-    await asyncio.to_thread(delete_catalog, catalog)
-    earlier = await rescue_catalog(sheet, [before_removal], remains, temporary, catalog)
+    await snapshots.delete_unpacked()
+    try:
+        earlier = await install(removal.before)
+    except NotFound:
+        await install(rescued.pointer)
+        return rescued, MassRemoval(unchecked=f"{removal.before} has more files, but could not be installed")
     layout = await asyncio.to_thread(_layout_of, catalog)
     has_more = await _restorable_files(catalog, remains) > restorable
     if has_more or remains.silent_vaults(layout) or remains.from_single_disks or await remains.missing_disks():
-        return replace(earlier, passed_over=rescued.passed_over), removed
+        return replace(earlier, passed_over=rescued.passed_over), removal
     # The vaults have released the removed files, so they would come back only as lost ones.
-    await asyncio.to_thread(delete_catalog, catalog)
-    await rescue_catalog(sheet, [rescued.pointer], remains, temporary, catalog)
-    return rescued, 0
+    await install(rescued.pointer)
+    return rescued, MassRemoval()
 
 
 async def _restorable_files(catalog: Path, remains: _Remains) -> int:
@@ -673,36 +702,6 @@ async def _snapshots_until(snapshots: VaultSnapshots, request: RestoreRequest) -
     raise NotFound(
         "these nodes have no snapshot as old as the requested time: 'dfs-core recovery files' lists the available ones"
     )
-
-
-async def _before_removal(snapshots: VaultSnapshots, restored: Candidate) -> tuple[Candidate | None, int]:
-    """Find the last snapshot before a mass removal, and return it with the number of files removed since.
-
-    A mass removal means that more than a tenth of the files were removed, and none added or changed. Returns (None, 0)
-    if there was none. The vaults keep pointers only to the newest snapshots, and an attacker could push out the good
-    ones by taking many more. All snapshots on the vaults are therefore searched.
-    """
-    newest = next((at for at, state in enumerate(snapshots.snapshots) if state.root == restored.root), 0)
-
-    async def removed_since(at: int) -> int:
-        now, state = snapshots.snapshots[newest], snapshots.snapshots[at]
-        if now.size > SMALL_CATALOG_BYTES and state.size <= now.size:  # slow to fetch, and unlikely to have more files
-            return 0
-        with suppress(DfsError):
-            compared = await snapshots.compare(now, state)
-            since = compared.since
-            if since is None or not compared.is_mass_change or since.added or since.changed:
-                return 0
-            catalogs = await snapshots.catalog(now), await snapshots.catalog(state)
-            return 0 if await asyncio.to_thread(has_given_up, *catalogs) else since.removed
-        return 0
-
-    most, low = max([(await removed_since(at), at) for at in overview_indexes(newest)], default=(0, 0))
-    high = newest if most else 0
-    while high - low > 1:
-        removed = await removed_since(middle := (low + high) // 2)
-        low, high, most = (middle, high, removed) if removed >= most else (low, middle, most)
-    return (snapshots.snapshots[low], most) if most else (None, 0)
 
 
 def summarize(
@@ -861,18 +860,22 @@ def drill(
     rng: Random,
     progress: Callable[[int, int], None] = lambda done, files: None,
     data_dirs: Sequence[Path] = (),
+    download_progress: DownloadProgress = no_progress,
 ) -> DrillResult:
     """Test whether the vaults and the recovery sheet could restore everything. Nothing changes on any node.
 
     In a temporary directory, this installs the newest snapshot as `restore` would, checks that the vaults have every
     chunk in it, then reads files and verifies their hashes. `addresses` lists vaults, or nodes that know the vaults.
     `sample` is the number of files to read, or None for all. `progress(done, files)` is called after each file.
-    `data_dirs` are nodes of this machine besides the default one; see `work_directory`.
+    `data_dirs` are nodes of this machine besides the default one; see `work_directory`. `download_progress` is as for
+    `restore`.
 
     Raises PeerUnreachable if no node responds, and NotFound if there is no vault or no usable snapshot.
     """
     with work_directory("dfs-drill-", data_dirs) as directory:
-        return asyncio.run(drill_in(sheet, addresses, directory, sample, rng, progress))
+        return asyncio.run(
+            drill_in(sheet, addresses, directory, sample, rng, progress, download_progress=download_progress)
+        )
 
 
 async def drill_in(
@@ -884,13 +887,15 @@ async def drill_in(
     progress: Callable[[int, int], None] = lambda done, files: None,
     *,
     size_max: int = FILE_BYTES_MAX,
+    download_progress: DownloadProgress = no_progress,
 ) -> DrillResult:
     """Run a restore drill in an existing directory; see `drill`. Files larger than `size_max` are not sampled."""
     async with Survivors(sheet) as survivors:
         await survivors.connect_vaults_only(addresses)
         temporary, catalog, remains = directory / SNAPSHOT_NAME, directory / "catalog.sqlite", _Remains(survivors)
-        snapshots = VaultSnapshots(sheet, remains, directory)
-        async with remains.naming_missing_disks():
+        unpacker = SnapshotUnpacker(sheet.cluster, directory, download_progress)
+        async with unpacker, remains.naming_missing_disks():
+            snapshots = VaultSnapshots(sheet, remains, directory, unpacker)
             rescued = await _rescue_newest(sheet, remains, snapshots, temporary, catalog)
         reader = await asyncio.to_thread(CatalogReader, catalog)
         try:
@@ -898,34 +903,42 @@ async def drill_in(
             vaults = tuple(str(survivor.node) for survivor in survivors.found)
             snapshot = await asyncio.to_thread(summarize, sheet, reader, rescued, vaults, lost)
             snapshot = replace(snapshot, missing_disks=await remains.missing_disks())
-            chosen = await asyncio.to_thread(_sample_files, reader, sample, rng, size_max)
             files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=survivors, catalog=reader)
-            failed, read_bytes = [], 0
-            for done, version in enumerate(chosen, 1):
-                try:
-                    await check_file(files, version)
-                except DfsError as error:
-                    failed.append((version.key, str(error)))
-                read_bytes += version.size
-                progress(done, len(chosen))
+            count, keys = await asyncio.to_thread(_sample_keys, reader, sample, rng, size_max)
+            failed, read, read_bytes = [], 0, 0
+            while versions := await asyncio.to_thread(_next_versions, reader, keys):
+                for version in versions:
+                    try:
+                        await check_file(files, version)
+                    except DfsError as error:
+                        failed.append((version.key, str(error)))
+                    read, read_bytes = read + 1, read_bytes + version.size
+                    progress(read, count)
         finally:
             await asyncio.to_thread(reader.close)
-    return DrillResult(snapshot, len(chosen), read_bytes, tuple(failed))
+    return DrillResult(snapshot, read, read_bytes, tuple(failed))
 
 
-def _sample_files(catalog: CatalogReader, sample: int | None, rng: Random, size_max: int) -> list[Version]:
-    """Return a random sample of the current versions of at most `size_max` bytes, sorted by key."""
+def _sample_keys(catalog: CatalogReader, sample: int | None, rng: Random, size_max: int) -> tuple[int, Iterator[str]]:
+    """Choose random files of at most `size_max` bytes, or all. Return their number, and their keys in order."""
+    if sample is None:
+        return sum(1 for _ in _keys(catalog, size_max)), _keys(catalog, size_max)
     chosen: list[str] = []
-    seen, after = 0, ""
+    for seen, key in enumerate(_keys(catalog, size_max), 1):
+        if len(chosen) < sample:
+            chosen.append(key)
+        elif (slot := rng.randrange(seen)) < sample:
+            chosen[slot] = key
+    return len(chosen), iter(sorted(chosen))
+
+
+def _keys(catalog: CatalogReader, size_max: int) -> Iterator[str]:
+    after = ""
     while page := catalog.list(after=after, limit=_PAGE):
         after = page[-1].key
-        for version in page:
-            if version.size > size_max:
-                continue
-            seen += 1
-            if sample is None or len(chosen) < sample:
-                chosen.append(version.key)
-            elif (slot := rng.randrange(seen)) < sample:
-                chosen[slot] = version.key
-    found = (catalog.current(key) for key in sorted(chosen))  # a listing omits the versions' heads, so read them again
-    return [version for version in found if version is not None]
+        yield from (version.key for version in page if version.size <= size_max)
+
+
+def _next_versions(catalog: CatalogReader, keys: Iterator[str]) -> list[Version]:
+    """Return the current versions of the next few `keys`, with the heads that a listing omits."""
+    return list(islice(filter(None, map(catalog.current, keys)), _PAGE))

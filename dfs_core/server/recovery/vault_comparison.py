@@ -30,6 +30,7 @@ from dfs_core.server.records.record_store import RecordStore, Topic
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.member_sources import MemberChunks, open_member_vault
+from dfs_core.server.recovery.snapshot_unpacker import SnapshotUnpacker
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshot, VaultSnapshots, VaultSources
 from dfs_core.util.task_record import TaskRecord
 
@@ -131,8 +132,9 @@ class VaultComparison:
             if self._context.consensus.leads:
                 with self._task.attempt():
                     await self.begin()
-                    for vault in filter(self._is_due, self.unchecked()):
-                        await self._attempt(vault)
+                    async with SnapshotUnpacker(self._context.cluster, self._data_dir / "tmp") as unpacker:
+                        for vault in filter(self._is_due, self.unchecked()):
+                            await self._attempt(vault, unpacker)
 
     def _is_due(self, vault: NodeId) -> bool:
         reachable = self._chunks.reachable()
@@ -141,13 +143,13 @@ class VaultComparison:
         result = self._result(self._name(vault))
         return result is None or any(node.digest not in result.reachable for node in reachable)
 
-    async def _attempt(self, vault: NodeId) -> None:
+    async def _attempt(self, vault: NodeId, unpacker: SnapshotUnpacker) -> None:
         name, earlier = self._name(vault), self._result(self._name(vault)) or Comparison()
         reachable = {*earlier.reachable, *(node.digest for node in self._chunks.reachable())}
         results = (self._result(each) for each in self._results.all() if each.startswith(f"{self._log.number} "))
         compared = {root for result in results if result for root in result.roots}
         try:
-            roots, is_complete = await self._compare(vault, compared)
+            roots, is_complete = await self._compare(vault, compared, unpacker)
         except DfsError as error:
             self._failed[vault] = str(error), self._context.clock.now() + RETRY_S
             return
@@ -159,7 +161,10 @@ class VaultComparison:
 
     @asynccontextmanager
     async def reading(
-        self, vaults: Sequence[NodeId], failed: Callable[[NodeId, DfsError], None] | None = None
+        self,
+        vaults: Sequence[NodeId],
+        failed: Callable[[NodeId, DfsError], None] | None = None,
+        unpacker: SnapshotUnpacker | None = None,
     ) -> AsyncIterator[VaultSnapshots]:
         """Yield the snapshots of connected `vaults`, not searched yet. `failed` gets those that cannot be asked."""
         sheet, work_dir = RecoverySheet(self._context.cluster, self._keyring.secrets), self._data_dir / "tmp" / "vaults"
@@ -177,14 +182,16 @@ class VaultComparison:
             with translate_os_errors(work_dir):
                 await asyncio.to_thread(work_dir.mkdir, parents=True, exist_ok=True)
             stack.push_async_callback(asyncio.to_thread, shutil.rmtree, work_dir, ignore_errors=True)
-            yield VaultSnapshots(sheet, VaultSources(sources), work_dir)
+            yield VaultSnapshots(sheet, VaultSources(sources), work_dir, unpacker)
 
-    async def _compare(self, vault: NodeId, compared: Collection[bytes]) -> tuple[list[bytes], bool]:
+    async def _compare(
+        self, vault: NodeId, compared: Collection[bytes], unpacker: SnapshotUnpacker
+    ) -> tuple[list[bytes], bool]:
         """Keep the snapshots of `vault` that are ahead, except those `compared` before.
 
         Returns their roots, and whether they are the newest. Raises DfsError if another attempt may succeed.
         """
-        async with self.reading([vault]) as snapshots:
+        async with self.reading([vault], unpacker=unpacker) as snapshots:
             points = {each.root for each in await snapshots.sources.intact_receipts()}
             with suppress(NotFound):
                 await snapshots.find_snapshots()

@@ -17,7 +17,6 @@ snapshots, so that the owner can select one by a time.
 from __future__ import annotations
 
 import asyncio
-import shutil
 import struct
 from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
@@ -29,15 +28,17 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dfs_core.catalog.given_up import files_only_in
-from dfs_core.catalog.untrusted_snapshot import Difference, Totals, check_untrusted, delete_catalog, difference, totals
+from dfs_core.catalog.untrusted_snapshot import Difference, Totals, delete_catalog, difference, totals
 from dfs_core.clock import SystemClock
 from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, SnapshotPointer, number_of_root
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, PeerError, StoreFull
 from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
-from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, RootChunk, open_snapshot_root, unpack_snapshot
+from dfs_core.replication.snapshot_content import RootChunk, open_snapshot_root
 from dfs_core.server.recovery.arrival_order import Arrival, combined, in_order_of_arrival
 from dfs_core.server.recovery.directory_catalogs import copy_catalog
+from dfs_core.server.recovery.snapshot_unpacker import SnapshotUnpacker
 from dfs_core.server.recovery.vault_sources import DirectVaultSource, MissingDisk, VaultSource
 
 NUMBERS_NEAR = 500  # how many numbers above the last known one are tried first
@@ -51,7 +52,6 @@ MASS_CHANGE_FRACTION = (
 CATALOG_READS_MAX = 60  # the most catalogs read for one overview
 CATALOGS_KEPT = 3  # unpacked catalogs cached on disk
 CLOCK_SKEW_MS = 600_000  # how far the clock of a node that takes snapshots may be ahead of this machine's
-SPARE_BYTES = 1 << 28  # disk space that must stay free after unpacking a catalog
 
 _EPOCH = struct.Struct(f">{len(ROOT_MARKER)}xI")
 
@@ -177,14 +177,20 @@ class VaultSources:
 class VaultSnapshots:
     """Find, unpack and compare the catalog snapshots on some vaults. Catalogs are unpacked in a temporary directory."""
 
-    def __init__(self, sheet: RecoverySheet, sources: VaultSources, work_dir: Path) -> None:
+    def __init__(
+        self, sheet: RecoverySheet, sources: VaultSources, work_dir: Path, unpacker: SnapshotUnpacker | None = None
+    ) -> None:
+        """The caller deletes `work_dir`. Without an `unpacker`, one is created that keeps its files there."""
         self._sheet, self.sources, self._work_dir = sheet, sources, work_dir
+        self.unpacker = unpacker or SnapshotUnpacker(sheet.cluster, work_dir)
+        self._totals: dict[VaultSnapshot, Totals] = {}
         self._unpacked: OrderedDict[VaultSnapshot, Path] = OrderedDict()
         self._copied: dict[VaultSnapshot, Path] = {}  # catalogs from data directories
         self.snapshots: list[VaultSnapshot] = []  # oldest first
         self._unreadable: list[Arrival] = []  # the roots that are missing or damaged
         self._places: dict[Address, int] = {}  # of all roots, in the order of arrival
         self.fetch_error: PeerError | None = None  # why a root that may be intact was not read
+        self.too_large: dict[VaultSnapshot, StoreFull] = {}  # those that `overview` has left out for lack of space
         self.later = self.unopened = 0  # counts of roots from a later secret epoch, and of unreadable roots
 
     async def add_catalog(self, source: Path) -> None:
@@ -315,9 +321,9 @@ class VaultSnapshots:
         path = self._work_dir / f"{state.number}-{state.root.short}.sqlite"
         root = self._open(await self.sources.fetch(state.root), state.number)
         try:
-            await asyncio.to_thread(_check_room, root, self._work_dir)
-            await unpack_snapshot(root, self.sources.fetch, path, cluster=self._sheet.cluster)
-            await asyncio.to_thread(check_untrusted, path)
+            with translate_os_errors(path):
+                await asyncio.to_thread(self.unpacker.check_room, root)
+                await self.unpacker.unpack_validated(root, self.sources.fetch, path)
         except BaseException:
             await asyncio.to_thread(delete_catalog, path)
             raise
@@ -338,6 +344,11 @@ class VaultSnapshots:
         path = await self.catalog(state)
         self._unpacked.pop(state, None)
         return path
+
+    async def delete_unpacked(self) -> None:
+        """Free the disk space of the cached catalogs."""
+        while self._unpacked:
+            await asyncio.to_thread(delete_catalog, self._unpacked.popitem()[1])
 
     def newest_first(self, pointers: Sequence[SnapshotPointer]) -> list[SnapshotPointer | VaultSnapshot]:
         """Return `pointers`, which must be ordered newest first, and between them the snapshots that have no pointer.
@@ -398,11 +409,12 @@ class VaultSnapshots:
 
         Raises DfsError if either catalog is incomplete or invalid.
         """
+        before = await self.catalog(earlier) if earlier else None  # first, or reading `state` may evict it
         path = await self.catalog(state)
-        since = None
-        if earlier is not None:
-            since = await asyncio.to_thread(difference, await self.catalog(earlier), path)
-        return SnapshotComparison(state, await asyncio.to_thread(totals, path), since)
+        since = await asyncio.to_thread(difference, before, path) if before else None
+        if state not in self._totals:
+            self._totals[state] = await asyncio.to_thread(totals, path)
+        return SnapshotComparison(state, self._totals[state], since)
 
     async def overview(
         self, progress: Callable[[VaultSnapshot], None] = lambda state: None
@@ -424,7 +436,9 @@ class VaultSnapshots:
             progress(state)
             try:
                 compared = await self.compare(state, earlier)
-            except DfsError:
+            except DfsError as error:
+                if isinstance(error, StoreFull):  # its size may be forged, so the others are still listed
+                    self.too_large[state] = error
                 usable.remove(state)
                 waiting[:0] = between[-1:]
                 continue
@@ -537,16 +551,3 @@ def overview_indexes(count: int) -> list[int]:
         return list(range(count))
     ages = {round((count - 1) ** (step / (OVERVIEW_SNAPSHOTS - 1))) for step in range(OVERVIEW_SNAPSHOTS)} | {0}
     return sorted(count - 1 - age for age in ages)
-
-
-def _check_room(root: RootChunk, directory: Path) -> None:
-    """Raise StoreFull unless the snapshot fits into `directory`, so that a forged root cannot fill the disk."""
-    size = root.size
-    if root.base and root.format == FORMAT_SEGMENT:
-        size = max(size, root.base.size + sum(each.stored_bytes() for each in (*root.segments, root)))
-    free = shutil.disk_usage(directory).free - SPARE_BYTES
-    if size > free:
-        raise StoreFull(
-            f"unpacking the list of files needs {size:,} bytes in {directory.parent}, but only {max(0, free):,} are"
-            " available: set TMPDIR to a directory on a larger disk"
-        )
