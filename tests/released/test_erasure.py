@@ -1,4 +1,4 @@
-"""What the last release has purged is erased after the upgrade, also next to a node that is not upgraded yet."""
+"""What an older release has purged is erased after the upgrade, also next to a node that is not upgraded yet."""
 
 import asyncio
 import contextlib

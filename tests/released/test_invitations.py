@@ -1,4 +1,4 @@
-"""The end of all invitations, in a cluster with a node of the last release that cannot end its own."""
+"""The end of all invitations, in a cluster with a node of 0.15.0 that cannot end its own."""
 
 import asyncio
 import json

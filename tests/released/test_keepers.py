@@ -1,4 +1,4 @@
-"""A node of the last release is no keeper, and becomes one when it is upgraded."""
+"""A node of 0.12.0 is no keeper, and becomes one when it is upgraded."""
 
 import asyncio
 

@@ -18,7 +18,7 @@ from tests.reader.stored_cluster import files_in
 from .archives import HERE, WRITTEN
 from .program import extract
 
-WITH_SNAPSHOTS = {"format-1", "held", "disks", "migrated", "recovered"}
+WITH_SNAPSHOTS = {"format-1", "held", "disks", "migrated", "recovered", "segments"}
 
 
 def has_snapshot(directory: Path) -> bool:
