@@ -71,6 +71,19 @@ def has_deleted(connection: SqliteConnection, path: str) -> bool:
     )
 
 
+def removed_version(connection: SqliteConnection, moves: Moves, key: str) -> int:
+    """Return the number of the row before the newest row of `key`, if that is a tombstone and no move has left it.
+
+    Returns 0 otherwise.
+    """
+    query = "SELECT number, removed FROM version WHERE key = ? ORDER BY number DESC LIMIT 2"
+    rows = connection.execute(query, (key,)).fetchall()
+    if len(rows) < 2:
+        return 0
+    (newest, is_removed), (previous, _) = rows
+    return previous if is_removed and not moves.ending(key, newest) else 0
+
+
 def _select_deleted(where: str, has_moves: bool) -> str:
     """Return an SQL SELECT of the key, tombstone, time and last version of the deleted files that match `where`."""
     stays = not_moved("gone.key", "gone.number") if has_moves else "1"

@@ -116,6 +116,10 @@ class Case:
         missing = self.client.move(f"{self.src}/missing", f"{self.box}/missing")
         return await asyncio.gather(self.client.move(self.source, self.key), missing, return_exceptions=True)
 
+    async def restore_in_batch(self):
+        missing = self.client.restore(f"{self.box}/missing")
+        return await asyncio.gather(self.client.restore(self.key, self.first), missing, return_exceptions=True)
+
     async def multipart(self):
         upload = re.search(rb"<UploadId>(\w+)", (await self.send("POST", f"/{self.key}?uploads"))[2])[1].decode()
         await self.send("PUT", f"/{self.key}?uploadId={upload}&partNumber=1", self.content)
@@ -189,6 +193,7 @@ WAYS = [
     ("move", "dashboard", "", in_dashboard(moves=True)),
     ("move", "drive", "", lambda c: c.drive("MOVE", c.source, to=c.key)),
     ("restore", "client", "", lambda c: c.client.restore(c.key, c.first)),
+    ("restore", "batch", "", Case.restore_in_batch),
     ("restore", "restore -r", "", command("restore -r {c.box} --at {then} --delete")),
     ("restore", "dashboard", "", lambda c: c.dashboard(c.past)),
     ("restore", "undo", "", lambda c: c.dashboard(c.undone_removal)),

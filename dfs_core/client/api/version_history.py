@@ -26,7 +26,7 @@ from dfs_core.encoding.control_messages import (
     VersionPage,
 )
 from dfs_core.encoding.trash_messages import PlanRemoval, RemovalPage
-from dfs_core.errors import InvalidInput, NotFound, VersionChanged
+from dfs_core.errors import InvalidInput, NoMajority, NotFound, VersionChanged
 from dfs_core.model.ids import as_list, check_key, normal_forms
 from dfs_core.model.s3.bucket_settings import bucket_of_entry
 from dfs_core.problems.advice import Explanation
@@ -169,8 +169,13 @@ class HistoryCalls(Calls):
         the key's history.
 
         `expects` is as in `store_path`. Undoing a removal raises VersionChanged too, if another client stores the key
-        during the call.
+        during the call. Concurrent calls without `at` share requests, so make them together for many files.
         """
+        if at is None:
+            request = CopyKey(key, check_key(key), False, version, expects=expects if version else 0)
+            with contextlib.suppress(NoMajority):  # the reads below may find another node that has a leader
+                if stored := await self._copy_in_batch(request):
+                    return stored
         with confirmed_reads():
             if len(normal_forms(key)) > 1:  # the cluster may have the key in the other Unicode normal form
                 key = (await self.page_history(key, limit=1)).entries[0].key
@@ -200,6 +205,9 @@ class HistoryCalls(Calls):
 
     @abstractmethod
     async def _copy(self, request: CopyKey) -> FileStored: ...
+
+    @abstractmethod
+    async def _copy_in_batch(self, request: CopyKey) -> FileStored | None: ...
 
     async def _version(self, name: str, version: int, at: datetime | None) -> int:
         """Return the version number that the caller selected with `version` or `at`. 0 means the current version."""

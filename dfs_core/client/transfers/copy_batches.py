@@ -1,4 +1,4 @@
-"""Let concurrent copies and moves share one request, so that a folder does not cost a request for each file.
+"""Let concurrent copies, moves and restores share one request, so that a folder does not cost a request for each file.
 
 A batch saves work and changes no rule: each file has its own commit and upload id. The node returns no result for a
 file that needs special treatment or is refused. Its caller then sends it alone, and so gets its own error.
@@ -53,7 +53,7 @@ class _Batch:
 
 
 class CopyBatches:
-    """Sends the copies and moves of one client."""
+    """Sends the copies, moves and restores of one client."""
 
     def __init__(self, client: upload.OutcomeQueries) -> None:
         self._client = client
@@ -61,11 +61,14 @@ class CopyBatches:
 
     async def send(self, link: Link, request: CopyKey) -> FileStored:
         """Carry out `request` like `upload.derive`, and raise the same errors."""
-        is_restore = request.source == request.target  # which the node would leave out
-        stored = await self._in_batch(link, request) if link.supports(CopyKeys) and not is_restore else None
+        is_restore = request.source == request.target  # `Client.restore` has tried a batch already
+        stored = None if is_restore else await self.send_in_batch(link, request)
         return stored or await upload.derive(link, request, self._client)
 
-    async def _in_batch(self, link: Link, request: CopyKey) -> FileStored | None:
+    async def send_in_batch(self, link: Link, request: CopyKey) -> FileStored | None:
+        """Send `request` with the concurrent ones. Returns None if there are none, or if the node has left it out."""
+        if not link.supports(CopyKeys):
+            return None
         if self._batch is None or not self._batch.has_room(link):
             self._batch = _Batch(link)
         try:

@@ -1,4 +1,4 @@
-"""Handle a client's request to copy or move many keys at once.
+"""Handle a client's request to copy, move or restore many keys at once.
 
 The handler of `CopyKey` owns all special cases and all errors of single files. This one only selects the requests to
 which none applies, and leaves out the others, which the client then sends alone.
@@ -6,8 +6,11 @@ which none applies, and leaves out the others, which the client then sends alone
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 
+from dfs_core.catalog.query import VERSION_MAX
 from dfs_core.encoding.control_messages import CopyKey, FileStored
 from dfs_core.encoding.folder_move_messages import COPIES_PER_REQUEST_MAX, CopyKeys, KeysCopied
 from dfs_core.errors import IntegrityError, InvalidInput, NotEnoughCopies, Refused
@@ -15,17 +18,21 @@ from dfs_core.model.copies.layout import LEVEL_MOVES
 from dfs_core.model.ids import VersionId, check_key, is_hidden
 from dfs_core.model.s3.bucket_settings import bucket_of_entry
 from dfs_core.replication.files.batch_copier import BatchCopier, Copy
-from dfs_core.replication.files.reader import OpenVersion
+from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.version_operations import copy_request
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.server.dispatch import answers
+from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.server.files.key_lookup import Lookup
 from dfs_core.transport.exchange import Exchange
 
 
 class BatchCopiesApi:
-    def __init__(self, lookup: Lookup, copier: BatchCopier, levels: FeatureLevels) -> None:
+    def __init__(
+        self, lookup: Lookup, reader: FileReader, copier: BatchCopier, levels: FeatureLevels, buckets: BucketSettings
+    ) -> None:
         self._lookup, self._copier, self._levels = lookup, copier, levels
+        self._reader, self._buckets = reader, buckets
 
     @answers(CopyKeys)
     async def _copy_keys(self, exchange: Exchange, request: CopyKeys) -> None:
@@ -34,12 +41,15 @@ class BatchCopiesApi:
         if len({each.id for each in request.copies}) < len(request.copies):
             raise InvalidInput("each copy in a request needs an id of its own")
         wanted = [each for each in request.copies if _is_ordinary(each)]
-        found = await self._lookup.find_currents_for_change([each.source for each in wanted])
+        transfers = [each for each in wanted if each.source != each.target]
+        found = await self._lookup.find_currents_for_change([each.source for each in transfers])
         copies = [
-            Copy(source, copy_request(source, each.target, VersionId(each.id), move=each.move, expects=each.expects))
-            for each, source in zip(wanted, found, strict=True)
+            _copy_of(source, each)
+            for each, source in zip(transfers, found, strict=True)
             if isinstance(source, OpenVersion) and _names(each, source)
         ]
+        if restores := [each for each in wanted if _is_restore(each)]:  # the lookup has caught up with the log
+            copies += await asyncio.to_thread(self._restoring_copies, restores)
         if any(each.request.moved_from for each in copies):
             await self._levels.raise_if_supported(LEVEL_MOVES)
         stored: dict[bytes, FileStored] = {}
@@ -47,18 +57,40 @@ class BatchCopiesApi:
             stored = await self._copier.copy(copies)
         await exchange.respond(KeysCopied([stored.get(each.id) for each in request.copies]))
 
+    def _restoring_copies(self, restores: Sequence[CopyKey]) -> list[Copy]:
+        """Return the copies for the `restores` that need no special treatment. Does blocking I/O."""
+        versions = self._reader.catalog.versions_to_restore((each.source, each.version) for each in restores)
+        copies = []
+        for request, version in zip(restores, versions, strict=True):
+            # The return of a bucket's settings needs the right `manage`, which is checked only for a `CopyKey`.
+            if version is None or self._buckets.returning_with(version.key, version.number):
+                continue
+            with suppress(IntegrityError):
+                source = OpenVersion(version, self._reader.head_of(version), stale=False)
+                copies.append(_copy_of(source, request))
+        return copies
+
+
+def _copy_of(source: OpenVersion, request: CopyKey) -> Copy:
+    version_id = VersionId(request.id)
+    return Copy(source, copy_request(source, request.target, version_id, move=request.move, expects=request.expects))
+
 
 def _is_ordinary(request: CopyKey) -> bool:
-    """Return whether a request is valid, and concerns neither a hidden key, nor a restore, nor a bucket's entry.
+    """Return whether a request is valid, and concerns neither a hidden key, nor a bucket's entry.
 
-    The last two may need the right `manage`, which is checked only for a `CopyKey`.
+    The latter may need the right `manage`, which is checked only for a `CopyKey`.
     """
     try:
         keys = check_key(request.source), check_key(request.target)
         VersionId(request.id)
     except InvalidInput:
         return False
-    return request.source != request.target and not any(is_hidden(key) or bucket_of_entry(key) for key in keys)
+    return not any(is_hidden(key) or bucket_of_entry(key) for key in keys)
+
+
+def _is_restore(request: CopyKey) -> bool:
+    return request.source == request.target and not request.move and 0 <= request.version <= VERSION_MAX
 
 
 def _names(request: CopyKey, current: OpenVersion) -> bool:

@@ -148,7 +148,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             buckets=buckets,
             renames=renames,
         ),
-        BatchCopiesApi(lookup, BatchCopier(reader, writer), levels),
+        BatchCopiesApi(lookup, reader, BatchCopier(reader, writer), levels, buckets),
         S3Api(
             context,
             lookup=lookup,

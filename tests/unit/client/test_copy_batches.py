@@ -1,4 +1,4 @@
-"""Concurrent copies and moves share a request, and follow the same rules as single ones."""
+"""Concurrent copies, moves and restores share a request, and follow the same rules as single ones."""
 
 import asyncio
 import os
@@ -12,6 +12,7 @@ from dfs_core.client import (
     FileStored,
     InvalidInput,
     KeyNotFound,
+    NotFound,
     PeerUnreachable,
     QuotaExceeded,
     Refused,
@@ -20,11 +21,12 @@ from dfs_core.client import (
 )
 from dfs_core.client.filename_key_mapping import FOLDER_PART
 from dfs_core.client.folders.comparison_policy import Direction
-from dfs_core.encoding.control_messages import CopyKey
+from dfs_core.encoding.control_messages import CopyKey, GetHistory
 from dfs_core.encoding.folder_move_messages import CopyKeys, KeysCopied
 from dfs_core.server.log_replica import LogReplica
 from tests.support.moved_files import folders_of, start_moves, store_numbered
 from tests.support.virtual_time import advance_until, settle
+from tests.unit.cli.moments import now
 from tests.unit.client.test_folder_sync import synchronise_key
 
 
@@ -57,6 +59,58 @@ async def test_a_sync_needs_one_request_for_a_renamed_directory(world, folder):
     await synchronise_key(world.client, folder, Direction.BOTH, world.folder, delete=True)
     assert (len(world.asked(CopyKeys)), sent_alone(world)) == (1, [])
     assert await world.names() == ["b/1", "b/2", "b/3"]
+
+
+async def restore_all(world, *names):
+    restores = (world.client.restore(world.key(name)) for name in names)
+    return await asyncio.gather(*restores, return_exceptions=True)
+
+
+@pytest.mark.parametrize("has_time", [False, True])
+async def test_a_restore_needs_one_request_for_the_files_of_a_folder(world, has_time):
+    await world.put("a/1", "a/2", "a/ä", data=b"draft")
+    await world.put("a/1", "a/2", "a/ä", data=(content := os.urandom(5000)))
+    options = ["--at", (await now()).isoformat()] if has_time else []
+    await world.client.remove(world.key("a"), prefix=True)
+    assert (await world.run("restore", "-r", world.key("a"), *options))[0] == 0
+    assert (len(world.asked(CopyKeys)), sent_alone(world), world.asked(GetHistory)) == (1, [], [])
+    assert [await world.client.retrieve(world.key(f"a/{name}")) for name in "12ä"] == [content] * 3
+
+
+async def test_each_restore_gets_the_result_of_a_single_request(world):
+    await world.put("deleted", "exists", "renamed", "marked twice", "forgotten")
+    await world.client.move(world.key("renamed"), world.key("new name"))
+    forgotten = (await world.client.stat(world.key("forgotten"))).entry
+    await world.client.remove([world.key(name) for name in ("deleted", "marked twice", "forgotten")])
+    await world.client.mark_removed(world.key("marked twice"))
+    await world.client.forget(forgotten.key, forgotten.version)
+    results = await restore_all(world, "deleted", "exists", "renamed", "marked twice", "forgotten", "missing")
+    assert [*map(type, results)] == [FileStored, InvalidInput, FileStored, FileStored, NotFound, KeyNotFound]
+    assert sent_alone(world) == ["marked twice", "renamed"]
+
+
+async def test_a_restore_does_not_undo_a_version_that_is_stored_before_its_commit(world):
+    await world.put("a", "b")
+    await world.client.remove([world.key("a"), world.key("b")])
+    consensus = world.node.full.consensus
+    propose_all = consensus.propose_all
+
+    async def store_first(commands):
+        consensus.propose_all = propose_all
+        await world.put("a", data=b"newer")
+        return await propose_all(commands)
+
+    consensus.propose_all = store_first
+    assert [*map(type, await restore_all(world, "a", "b"))] == [VersionChanged, FileStored]
+    assert await world.client.retrieve(world.key("a")) == b"newer"
+
+
+async def test_files_are_restored_alone_if_an_older_node_leaves_them_out(world):
+    await world.put("a", "b")
+    await world.client.remove([world.key("a"), world.key("b")])
+    world.answers[CopyKeys] = KeysCopied([None, None])
+    await restore_all(world, "a", "b")
+    assert sent_alone(world) == await world.names() == ["a", "b"]
 
 
 async def test_a_result_equals_that_of_a_single_request(world):
