@@ -168,8 +168,9 @@ class HistoryCalls(Calls):
         KeyNotFound, VersionNotFound or NotFound if the version no longer exists, and NoMajority if no leader confirms
         the key's history.
 
-        `expects` is as in `store_path`. Undoing a removal raises VersionChanged too, if another client stores the key
-        during the call. Concurrent calls without `at` share requests, so make them together for many files.
+        `expects` is as in `store_path`. Undoing a removal never replaces a version that another client stores during
+        the call: it raises InvalidInput if it sees that version in the history, and otherwise VersionChanged.
+        Concurrent calls without `at` share requests, so make them together for many files.
         """
         if at is None:
             request = CopyKey(key, check_key(key), False, version, expects=expects if version else 0)

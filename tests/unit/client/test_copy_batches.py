@@ -84,6 +84,7 @@ async def test_each_restore_gets_the_result_of_a_single_request(world):
     await world.client.remove([world.key(name) for name in ("deleted", "marked twice", "forgotten")])
     await world.client.mark_removed(world.key("marked twice"))
     await world.client.forget(forgotten.key, forgotten.version)
+    world.requests.clear()
     results = await restore_all(world, "deleted", "exists", "renamed", "marked twice", "forgotten", "missing")
     assert [*map(type, results)] == [FileStored, InvalidInput, FileStored, FileStored, NotFound, KeyNotFound]
     assert sent_alone(world) == ["marked twice", "renamed"]
@@ -101,7 +102,7 @@ async def test_a_restore_does_not_undo_a_version_that_is_stored_before_its_commi
         return await propose_all(commands)
 
     consensus.propose_all = store_first
-    assert [*map(type, await restore_all(world, "a", "b"))] == [VersionChanged, FileStored]
+    assert [*map(type, await restore_all(world, "a", "b"))] == [InvalidInput, FileStored]
     assert await world.client.retrieve(world.key("a")) == b"newer"
 
 
