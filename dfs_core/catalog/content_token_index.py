@@ -41,13 +41,18 @@ _ADD = (
     " WHERE log_index > ? AND removed = 0 ORDER BY 1, 2, 3"
 )
 
-FIND = (
-    "SELECT version.key, version.number FROM content JOIN version USING (log_index, number)"
-    f" WHERE start = substr(?1, 1, {_PREFIX_BYTES}) AND content_token = ?1 AND removed = 0"
-    " UNION ALL SELECT key, number FROM version"
-    " WHERE log_index IN (SELECT value FROM json_each(?2)) AND content_token = ?1 AND removed = 0"
+# The queries for the newest version with the token ?1: in the table `content`, and in the unindexed log entry ?2. Each
+# reads its index backwards, so that the number of equal files does not matter. A further condition replaces the braces.
+FIND_INDEXED = (
+    "SELECT key, version.number FROM content CROSS JOIN version USING (log_index, number)"
+    f" WHERE start = substr(?1, 1, {_PREFIX_BYTES}) AND content_token = ?1 AND removed = 0 {{}}"
+    " ORDER BY content.log_index DESC, content.number DESC LIMIT 1"
 )
-"""The query for the key and number of every version with the token ?1. ?2 comes from `RecentTokens.candidates`."""
+FIND_IN_ENTRY = (
+    "SELECT key, number FROM version WHERE log_index = ?2 AND content_token = ?1 AND removed = 0 {}"
+    " ORDER BY number DESC LIMIT 1"
+)
+_ONLY_CURRENT = "AND EXISTS (SELECT 1 FROM current WHERE key = version.key AND number = version.number)"
 
 
 def prepare(connection: SqliteConnection) -> None:
@@ -85,25 +90,31 @@ class RecentTokens:
     """A reader's index of the versions that are not in the table `content` yet. It is not thread-safe."""
 
     def __init__(self) -> None:
-        self._entries: dict[bytes, tuple[int, ...]] = {}  # log indexes, by the prefix of a token
+        self._entries: dict[bytes, list[int]] = {}  # ascending log indexes, by the prefix of a token
         self._upto = self._read = 0
 
-    def candidates(self, connection: SqliteConnection, tokens: Sequence[bytes]) -> list[tuple[bytes, str]]:
-        """Return the tokens that a version may have, each with a JSON list of the unindexed log entries to search.
-
-        Most contents of an upload are new, and one query rules out many.
-        """
+    def find(self, connection: SqliteConnection, tokens: Sequence[bytes]) -> dict[bytes, tuple[str, int]]:
+        """Return the key and number of a version for each token that has one: the newest current one, or the newest."""
         self._catch_up(connection)
         starts = {token: token[:_PREFIX_BYTES] for token in tokens}
-        indexed: set[bytes] = set()
-        for among, batch in batched_in_clauses(starts.values()):
-            rows = connection.execute(f"SELECT DISTINCT start FROM content WHERE start {among}", batch)
-            indexed.update(start for (start,) in rows)
-        return [
-            (token, str(list(self._entries.get(start, ()))))
-            for token, start in starts.items()
-            if start in indexed or start in self._entries
-        ]
+        indexed: set[bytes] = set()  # most contents of an upload are new, and one query rules out many
+        for _, batch in batched_in_clauses(starts.values()):
+            wanted = ", ".join(["(?)"] * len(batch))
+            query = f"SELECT column1 FROM (VALUES {wanted}) WHERE EXISTS (SELECT 1 FROM content WHERE start = column1)"
+            indexed.update(start for (start,) in connection.execute(query, batch))
+        found = {}
+        for token, start in starts.items():
+            if start in indexed or start in self._entries:
+                found[token] = self._newest(connection, token, _ONLY_CURRENT) or self._newest(connection, token, "")
+        return {token: row for token, row in found.items() if row}
+
+    def _newest(self, connection: SqliteConnection, token: bytes, condition: str) -> tuple[str, int] | None:
+        row: tuple[str, int] | None
+        for index in reversed(self._entries.get(token[:_PREFIX_BYTES], ())):
+            if row := connection.execute(FIND_IN_ENTRY.format(condition), (token, index)).fetchone():
+                return row
+        row = connection.execute(FIND_INDEXED.format(condition), (token,)).fetchone()
+        return row
 
     def _catch_up(self, connection: SqliteConnection) -> None:
         query = "SELECT content_upto.log_index, applied.log_index FROM content_upto, applied"
@@ -112,9 +123,10 @@ class RecentTokens:
             self._entries, self._upto, self._read = {}, upto, upto
         if applied > self._read:
             query = f"SELECT substr(content_token, 1, {_PREFIX_BYTES}), log_index FROM version WHERE log_index > ?"
-            for start, index in connection.execute(f"{query} AND removed = 0", (self._read,)):
-                if index not in (known := self._entries.get(start, ()))[-1:]:
-                    self._entries[start] = (*known, index)
+            for start, index in connection.execute(f"{query} AND removed = 0 ORDER BY log_index", (self._read,)):
+                known = self._entries.setdefault(start, [index])
+                if known[-1] != index:
+                    known.append(index)
             self._read = applied
 
 

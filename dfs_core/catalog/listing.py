@@ -43,14 +43,15 @@ def key_range(prefix: str, after: str) -> tuple[str, tuple[str, ...]]:
 
 
 def rows_with_delimiter(
-    connection: SqliteConnection, query: str, prefix: str, after: str, delimiter: str
+    connection: SqliteConnection, query: str, prefix: str, after: str, delimiter: str, until: str = ""
 ) -> Generator[str | tuple[Any, ...], None, None]:
     """Yield the rows and folder names of a listing with a delimiter, following `after` in UTF-8 byte order.
 
     `query` comes from `select_versions`. A folder's name ends with the delimiter. If `after` is a folder's name, the
-    whole folder is skipped.
+    whole folder is skipped. The listing ends with the key `until`, if that is given and starts with `prefix`.
     """
-    end = prefix_upper_bound(prefix)
+    # No key contains a null character, so none lies between `until` and this end.
+    end = f"{until}\1" if until and until.startswith(prefix) else prefix_upper_bound(prefix)
     start: str | None = after if after >= prefix else prefix
     compare = ">" if after >= prefix else ">="
     if after and after == _folder(after, prefix, delimiter):

@@ -4,7 +4,7 @@ A file is deleted if the newest row of its key that no move has taken is a tombs
 restore. A folder is deleted if no key below it exists, and the last file to leave it was deleted rather than moved.
 
 From LEVEL_MOVES on, an index holds the tombstones in the order of their numbers, so a page reads no versions of
-existing files.
+existing files. That index has the tombstones of all folders, so the rows of a small folder are sorted instead.
 """
 
 from __future__ import annotations
@@ -19,6 +19,9 @@ from dfs_core.catalog.schema import IS_FOLDER
 from dfs_core.db.connection import SqliteConnection
 from dfs_core.model.ids import UPLOADS
 
+SORTED_ROWS_MIN = 1000  # a folder with at most this many rows is always sorted
+
+_TOMBSTONE_INDEX = "version_removed"
 _IS_FILE = f"NOT {IS_FOLDER} AND substr(key, 1, {len(UPLOADS)}) != '{UPLOADS}'"
 
 
@@ -46,9 +49,7 @@ def deleted(
     """
     has_moves = Moves.reading(connection).exist
     folders: dict[str, DeletedRow | None] = {}
-    where, values = key_range(prefix, "") if prefix else ("1", ())
-    query = f"{_select_deleted(where, has_moves)} AND number < ? ORDER BY number DESC"
-    with closing(connection.execute(query, (*values, before or NEWEST))) as rows:
+    with closing(_newest_first(connection, prefix, before or NEWEST, has_moves)) as rows:
         for key, number, deleted_ms, version in rows:
             folder, end = None, len(prefix) - 1
             while not flat and folder is None and (end := key.find("/", end + 1)) >= 0:
@@ -60,6 +61,34 @@ def deleted(
                 yield DeletedRow(key, number, deleted_ms, size.fetchone()[0], version)
             elif folder.number == number:
                 yield folder
+
+
+def _newest_first(
+    connection: SqliteConnection, prefix: str, before: int, has_moves: bool
+) -> Generator[tuple[str, int, int, int], None, None]:
+    """Yield the rows of `_select_deleted` for `prefix` that have a tombstone below `before`, newest first.
+
+    Sorting a large folder for each page would be slow, and so would a search of all tombstones for those of a small
+    folder. So the index is searched in spans that double in length, until one would be longer than the folder.
+    """
+    where, values = key_range(prefix, "") if prefix else ("1", ())
+    order = "AND number < ? ORDER BY number DESC"
+    is_indexed = connection.execute("SELECT 1 FROM sqlite_schema WHERE name = ?", (_TOMBSTONE_INDEX,)).fetchall()
+    by_index = f"INDEXED BY {_TOMBSTONE_INDEX}"
+    end_of_span = f"SELECT number FROM version {by_index} WHERE removed = 1 {order} LIMIT 1 OFFSET ?"
+    in_span = f"{_select_deleted(where, has_moves, by_index)} AND number >= ? {order}"
+    has_more_rows = f"SELECT 1 FROM version WHERE {where} LIMIT 1 OFFSET ?"
+    span = SORTED_ROWS_MIN
+    while prefix and is_indexed and connection.execute(has_more_rows, (*values, span)).fetchall():
+        (oldest,) = connection.execute(end_of_span, (before, span)).fetchone() or (0,)
+        with closing(connection.execute(in_span, (*values, oldest, before))) as rows:
+            yield from rows
+        if not oldest:
+            return
+        before = oldest
+        span *= 2
+    with closing(connection.execute(f"{_select_deleted(where, has_moves)} {order}", (*values, before))) as rows:
+        yield from rows
 
 
 def has_deleted(connection: SqliteConnection, path: str) -> bool:
@@ -84,15 +113,15 @@ def removed_version(connection: SqliteConnection, moves: Moves, key: str) -> int
     return previous if is_removed and not moves.ending(key, newest) else 0
 
 
-def _select_deleted(where: str, has_moves: bool) -> str:
+def _select_deleted(where: str, has_moves: bool, indexed_by: str = "") -> str:
     """Return an SQL SELECT of the key, tombstone, time and last version of the deleted files that match `where`."""
     stays = not_moved("gone.key", "gone.number") if has_moves else "1"
     same_file = "key = gone.key" + f" AND {not_moved('version.key', 'version.number')}" * has_moves
     content = f"SELECT number FROM version WHERE {same_file} AND removed = 0 ORDER BY number DESC LIMIT 1"
     return (
-        f"SELECT key, number, stored_ms, ({content}) AS content FROM version AS gone WHERE removed = 1 AND {where}"
-        f" AND {stays} AND {_IS_FILE} AND NOT EXISTS (SELECT 1 FROM version WHERE {same_file} AND number > gone.number)"
-        " AND content IS NOT NULL"
+        f"SELECT key, number, stored_ms, ({content}) AS content FROM version AS gone {indexed_by}"
+        f" WHERE removed = 1 AND {where} AND {stays} AND {_IS_FILE}"
+        f" AND NOT EXISTS (SELECT 1 FROM version WHERE {same_file} AND number > gone.number) AND content IS NOT NULL"
     )
 
 

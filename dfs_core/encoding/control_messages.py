@@ -388,7 +388,8 @@ class ListLevel(ClientRequest, frozen=True, tag="list_level"):
 
     A key is grouped if `delimiter` occurs in it after `prefix`. The page starts after the key or folder `after`, and
     has at most `limit` keys and folders together. With `above`, every page but the last also contains the entries of
-    the folders that enclose its last item. The other fields are as in `ListKeys`.
+    the folders that enclose its last item. `until` is a key at which the node may end the listing; nodes before 0.17.0
+    ignore it. The other fields are as in `ListKeys`.
     """
 
     prefix: str = ""
@@ -399,6 +400,7 @@ class ListLevel(ClientRequest, frozen=True, tag="list_level"):
     hashes: bool = False
     at_ms: int = 0
     above: bool = False
+    until: str = ""
     reply = LevelPage
     right = "read"
     protocol = 2

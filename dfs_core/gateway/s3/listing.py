@@ -92,18 +92,28 @@ class Listings:
         return S3Response.document("ListBucketResult", value)
 
     async def list_page(
-        self, bucket: str, prefix: str, delimiter: str, after: str, limit: int, *, removed: bool = False
+        self,
+        bucket: str,
+        prefix: str,
+        delimiter: str,
+        after: str,
+        limit: int,
+        *,
+        removed: bool = False,
+        until: str = "",
     ) -> ListingPage:
         """Return up to `limit` objects and common prefixes that sort after the S3 key `after`.
 
-        With `removed`, list the deleted keys instead of the current ones.
+        With `removed`, list the deleted keys instead of the current ones. With `until`, the result may lack the items
+        from that S3 key on.
         """
         if not limit:
             return ListingPage({}, False)
         items: dict[str, KeyEntry | None] = {}
         at = "" if after <= prefix else _position(bucket, after)
+        last = _position(bucket, until) if until else ""
         while True:
-            found, at = await self._fetch_page(bucket, prefix, delimiter, at, limit, removed)
+            found, at = await self._fetch_page(bucket, prefix, delimiter, at, limit, removed, last)
             items |= {key: entry for key, entry in found.items() if key and key.startswith(prefix) and key > after}
             if not at or len(items) > limit:
                 break
@@ -111,9 +121,9 @@ class Listings:
         return ListingPage({key: items[key] for key in ordered[:limit]}, len(ordered) > limit)
 
     async def _fetch_page(
-        self, bucket: str, prefix: str, delimiter: str, at: str, limit: int, removed: bool
+        self, bucket: str, prefix: str, delimiter: str, at: str, limit: int, removed: bool, until: str
     ) -> tuple[dict[str, KeyEntry | None], str]:
-        """Fetch one page of a listing from the node, starting after the dfs key `at`.
+        """Fetch one page of a listing from the node, from after the dfs key `at` up to the dfs key `until`, if given.
 
         Returns the items by S3 key, and the dfs key after which the next page starts ("" at the end). Normally the node
         groups the keys into common prefixes. If the delimiter contains a character that also occurs in escaped keys,
@@ -129,6 +139,7 @@ class Listings:
             limit=limit + 1,
             removed=removed,
             above=True,
+            until=until,
         )
         found: dict[str, KeyEntry | None] = {}
         group = ""
@@ -138,20 +149,27 @@ class Listings:
             group = key[: end + len(delimiter)] if end >= 0 else ""
             found[group or key] = None if group else entry
         found |= {object_key(f"{folder}x")[:-1]: None for folder in page.folders}
-        if page.after:
-            found |= await self._out_of_order_entries(bucket, page, prefix, delimiter, found.keys(), removed)
+        if last := page.after or until:
+            found |= await self._out_of_order_entries(bucket, page, last, prefix, delimiter, found.keys(), removed)
         if page.after and group.rpartition("/")[2].strip("."):  # skip the remaining keys of this common prefix
             return found, f"{bucket}/{dfs_prefix(group)}\U0010ffff"
         return found, page.after
 
     async def _out_of_order_entries(
-        self, bucket: str, page: LevelPage, prefix: str, delimiter: str, known: Collection[str], removed: bool
+        self,
+        bucket: str,
+        page: LevelPage,
+        last_key: str,
+        prefix: str,
+        delimiter: str,
+        known: Collection[str],
+        removed: bool,
     ) -> dict[str, KeyEntry | None]:
-        """Return the entries that S3 sorts before the last key of `page`, but that the node would list on a later page.
+        """Return the entries that S3 sorts before `page`'s `last_key`, but that the node would list on a later page.
 
         These are the entries of that key's parent folders, and keys whose last component is "." or "..".
         """
-        last = object_key(page.after)
+        last = object_key(last_key)
         wanted = [
             key
             for key in (last[:end] for end in range(1, len(last) + 1))
@@ -233,7 +251,8 @@ class Listings:
         """
         pages = [await self.list_page(bucket.name, prefix, delimiter, after, limit)]
         if bucket.status:
-            pages.append(await self.list_page(bucket.name, prefix, delimiter, after, limit, removed=True))
+            until = pages[0].last  # or each page would search the rest of the bucket for delete markers
+            pages.append(await self.list_page(bucket.name, prefix, delimiter, after, limit, removed=True, until=until))
         ends = [page.last for page in pages if page.more]
         merged: dict[str, KeyEntry | None] = {}
         for page in pages:

@@ -377,9 +377,12 @@ async def page_of(
     limit: int = 1000,
     removed: bool = False,
     above: bool = False,
+    until: str = "",
 ) -> LevelPage:
     """List one page of dfs keys, including their hashes and attributes, and including folder entries."""
-    return await client.list_level(prefix, delimiter, after, limit, removed, folders=True, hashes=True, above=above)
+    return await client.list_level(
+        prefix, delimiter, after, limit, removed, folders=True, hashes=True, above=above, until=until
+    )
 
 
 def failing_over() -> AbstractContextManager[None]:

@@ -97,7 +97,7 @@ class KeyListings:
             return
         hashes, heads = request.hashes and not request.removed, self._head_cache()
         query = partial(self._catalog.list, heads=hashes, known=heads, removed=request.removed, at_ms=request.at_ms)
-        prefix = await asyncio.to_thread(known_normal_form, request.prefix, lambda one: query(one, "", 1))
+        prefix = await asyncio.to_thread(_listed_prefix, query, request.prefix, request.after)
         found = await asyncio.to_thread(_visible_page, partial(query, prefix), request.after, request.limit, prefix)
         if request.removed:
             found = await asyncio.to_thread(self._catalog.with_new_keys, found)
@@ -136,8 +136,9 @@ class KeyListings:
             removed=request.removed,
             at_ms=request.at_ms,
         )
-        prefix = known_normal_form(request.prefix, lambda one: query(one, "", 1))
-        found = _visible_page(partial(query, prefix), request.after, request.limit, prefix)
+        # A listing with `until` complements one of current keys, so it must spell the prefix like that one.
+        prefix = _listed_prefix(self._catalog.names if request.until else query, request.prefix, request.after)
+        found = _visible_page(partial(query, prefix, until=request.until), request.after, request.limit, prefix)
         entries: list[KeyEntry] = []
         folders: list[str] = []
         last, size = "", 0
@@ -172,7 +173,7 @@ class KeyListings:
         end).
         """
         names = partial(self._catalog.names, at_ms=request.at_ms)
-        prefix = known_normal_form(request.prefix, lambda one: names(one, "", 1))
+        prefix = _listed_prefix(names, request.prefix, request.after)
         found = _visible_page(partial(names, prefix), request.after, request.limit, prefix)
         more = len(found) == request.limit
         while len(text := "\0".join(found)) > PAGE_CHARACTERS_MAX:
@@ -240,7 +241,7 @@ class KeyListings:
 
     def _changes(self, request: ListChanges, stale: bool) -> ChangesListed:
         query = partial(self._catalog.changes, from_ms=request.from_ms, to_ms=request.to_ms)
-        prefix = known_normal_form(request.prefix, lambda one: query(one, "", 1))
+        prefix = _listed_prefix(query, request.prefix, request.after)
         found = query(prefix, request.after, request.limit)
         changes: list[KeyChange] = []
         last, size = "", 0
@@ -334,6 +335,15 @@ Item = TypeVar("Item", bound=Version | str)
 def _check_limit(limit: int) -> None:
     if not 1 <= limit <= LIST_PAGE_MAX:
         raise InvalidInput(f"the limit of a listing must be 1 to {LIST_PAGE_MAX} entries per page")
+
+
+def _listed_prefix(query: Callable[[str, str, int], Sequence[object]], prefix: str, after: str) -> str:
+    """Return `prefix` in the Unicode normal form for which the listing `query` has any result.
+
+    The search begins at the page after `after`, because the first result may be far from the start of the folder.
+    """
+    starts = (after, "") if after else ("",)
+    return known_normal_form(prefix, lambda one: any(query(one, start, 1) for start in starts))
 
 
 def _visible_page(

@@ -107,7 +107,8 @@ class KeysApi(KeyListings):
         await catch_up_or_fail(self._log)
         if request.prefix:
             paths = [await self._folder_to_remove(names[0], purge=request.purge)]
-            await self._buckets.check_unlocked(paths[0])
+            if not request.after:  # the check covers the whole folder
+                await self._buckets.check_unlocked(paths[0])
             keys = await asyncio.to_thread(self._remover.page_below, paths[0], request.after, request.purge)
         else:
             paths = await self._all_to_remove(names)
@@ -134,7 +135,7 @@ class KeysApi(KeyListings):
         cutoff_ms = 0 if purge else self._retry_cutoff_ms()
 
         def is_known(one: str) -> bool:
-            return bool(self._catalog.names(f"{one}/", "", 1)) or self._catalog.changed_ms(f"{one}/") >= cutoff_ms
+            return bool(self._catalog.names(f"{one}/", "", 1)) or self._catalog.has_changed_since(f"{one}/", cutoff_ms)
 
         return await asyncio.to_thread(known_normal_form, folder, is_known)
 

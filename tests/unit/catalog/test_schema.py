@@ -9,7 +9,7 @@ import pytest
 
 from dfs_core.catalog import schema
 from dfs_core.catalog import schema as rows_module
-from dfs_core.catalog.content_token_index import FIND
+from dfs_core.catalog.content_token_index import FIND_IN_ENTRY, FIND_INDEXED
 from dfs_core.catalog.folder_target_copies import NEXT, NUMBERS
 from dfs_core.catalog.schema import (
     EVERY_TABLE,
@@ -84,7 +84,8 @@ def test_a_table_in_the_file_is_the_declared_one(connection, table):
             "SELECT number FROM version WHERE log_index <= 9 ORDER BY log_index DESC, number DESC LIMIT 1",
             "version_by_entry",
         ),
-        (FIND.replace("?1", "x'00'").replace("?2", "'[7]'"), "version_by_entry"),
+        (FIND_INDEXED.format("").replace("?1", "x'00'"), "version_by_entry"),
+        (FIND_IN_ENTRY.format("").replace("?1", "x'00'").replace("?2", "7"), "version_by_entry"),
         (
             "SELECT 1 FROM reference WHERE count = 0 AND unreferenced_ms >= 0 ORDER BY unreferenced_ms, address",
             "reference_unreferenced",
@@ -100,7 +101,7 @@ def test_a_table_in_the_file_is_the_declared_one(connection, table):
 def test_frequent_queries_use_an_index(connection, question, index):
     plan = [detail for *_, detail in connection.execute(f"EXPLAIN QUERY PLAN {question}")]
     assert any(index in step for step in plan), plan
-    assert not any(("SCAN" in step and "json_each" not in step) or "TEMP B-TREE" in step for step in plan), plan
+    assert not any("SCAN" in step or "TEMP B-TREE" in step for step in plan), plan
 
 
 def test_the_document_names_every_table_column_and_counter():

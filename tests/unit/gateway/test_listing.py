@@ -33,3 +33,17 @@ async def test_a_listing_matches_s3_for_any_delimiter(world):
             found += level.items
             after, more = level.last, level.more
         assert found == as_s3(prefix, delimiter), (delimiter, prefix, limit)
+
+
+@pytest.mark.slow
+async def test_a_listing_of_deleted_keys_is_complete_up_to_its_bound(world):
+    bucket = world.folder.replace(" ", "-")
+    for key in KEYS:
+        await world.client.store(dfs_key(bucket, key), b"")
+    await world.client.remove([dfs_key(bucket, key) for key in KEYS])
+    listings = Listings(world.client, Buckets(world.client))
+    for delimiter in ("", "/", "o", ".", "//", "-", "‛", "/."):
+        items = as_s3("", delimiter)
+        for until in items:
+            page = await listings.list_page(bucket, "", delimiter, "", 1000, removed=True, until=until)
+            assert [key for key in page.items if key < until] == items[: items.index(until)], (delimiter, until)
