@@ -109,12 +109,12 @@ class RecentTokens:
         return {token: row for token, row in found.items() if row}
 
     def _newest(self, connection: SqliteConnection, token: bytes, condition: str) -> tuple[str, int] | None:
-        row: tuple[str, int] | None
         for index in reversed(self._entries.get(token[:_PREFIX_BYTES], ())):
-            if row := connection.execute(FIND_IN_ENTRY.format(condition), (token, index)).fetchone():
-                return row
-        row = connection.execute(FIND_INDEXED.format(condition), (token,)).fetchone()
-        return row
+            for key, number in connection.execute(FIND_IN_ENTRY.format(condition), (token, index)).fetchall():
+                return key, number
+        for key, number in connection.execute(FIND_INDEXED.format(condition), (token,)).fetchall():
+            return key, number
+        return None
 
     def _catch_up(self, connection: SqliteConnection) -> None:
         query = "SELECT content_upto.log_index, applied.log_index FROM content_upto, applied"
