@@ -1,4 +1,4 @@
-"""Batches of moves beside a node of 0.14.0, and through a node that is killed."""
+"""Batches of moves and restores beside a node of 0.14.0, and through a node that is killed."""
 
 import asyncio
 
@@ -43,5 +43,9 @@ async def test_each_file_keeps_one_name_beside_an_old_node_and_after_a_kill(tmp_
             for client in (of_old, of_new):
                 assert {*(await folders_of(client, contents)).values()} == {"c"}
             assert [entry.key async for entry in of_old.history("c/001")] == ["c/001", "b/001", "a/001"]
+
+            await of_new.remove("c", prefix=True)
+            await asyncio.gather(*(of_new.restore(f"c/{name}") for name in contents))
+            assert {*(await folders_of(of_old, contents)).values()} == {"c"}
     finally:
         await new.down()
