@@ -100,8 +100,7 @@ def change_files(client: SyncClient, home: Path) -> None:
     client.remove("notes/removed")
     client.remove("notes/purged", purge=True)
     client.move("notes/draft", "notes/final")
-    successor = client.store("notes/reverted", b"deleted as a version")
-    client.forget("notes/reverted", successor.version)
+    client.forget("notes/reverted", client.stat("notes/reverted").entry.version)
     root = add_restore_point(client, home)
     assert [version.key for each in (*root.segments, root) for version in each.reverted] == ["notes/reverted"]
 
@@ -119,6 +118,7 @@ def use_until_the_loss(cli: Cli) -> None:
             cli.ok("recovery", "export", cli.home / "sheet.txt")
             cli.ok("recovery", "confirm")
             store(client, IN_BASE)
+            client.store("notes/reverted", b"current in the base, and deleted in a segment")
             add_restore_point(client, cli.home)
             change_files(client, cli.home)
         with SyncClient.connect(controls["attic"]) as client:
