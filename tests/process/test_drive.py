@@ -9,13 +9,15 @@ import subprocess
 import time
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
+from unittest.mock import Mock, patch
 
 import aiohttp
 import pytest
 
 from dfs_core.client import KeyNotFound, SyncClient
+from dfs_core.gateway.drive import locks, unfilled_files
 from tests.support.cli import Cli
-from tests.support.drive import Visitor, new_link, opened
+from tests.support.drive import LOCK, Visitor, new_link, opened, serving
 from tests.support.programs import ended_well, found
 from tests.support.waiting import eventually
 
@@ -133,30 +135,48 @@ def test_cadaver_copies_renames_and_fetches_a_tree(drive, tree, tmp_path):
     assert contents(back) == contents(tree)
 
 
-@pytest.mark.needs("mount.davfs", "mount", "root")
-def test_davfs2_copies_edits_and_fetches_a_tree(drive, tree, tmp_path):
-    """Each mount has a namespace, which ends it even if the test fails, and a new cache."""
-    (url, key), mounted = drive, tmp_path / "mounted"
-    mounted.mkdir()
+def on_davfs2(url, key, tmp_path, work, settings="delay_upload 0"):
+    """Run the shell commands `work` in a mount with a new cache. Its namespace ends it even after an error."""
+    (mounted := tmp_path / "mounted").mkdir(exist_ok=True)
     # With its default buffer, davfs2 1.6.1 cannot list directories on recent kernels.
-    (tmp_path / "davfs2.conf").write_text("buf_size 64\ndelay_upload 0\ncache_dir /run/cache\n")
+    (tmp_path / "davfs2.conf").write_text(f"buf_size 64\ncache_dir /run/cache\n{settings}\n")
     mount = "mount -t tmpfs tmpfs /run; mkdir -m 777 /run/cache;"
     mount += f"{found('mount.davfs')} {url} {mounted} -o conf={tmp_path}/davfs2.conf"
     unmount = "cd /; umount -i $0; while ls /run/mount.davfs/*.pid; do sleep 0.1; done"  # it uploads before it exits
     shell = ("unshare", "--mount", "--pid", "--kill-child", "--mount-proc", "sh", "-ec")
-    for work in (
-        f"cp -r {tree} davfs; echo more >> davfs/case; sed -i s/more/edited/ davfs/case; mv davfs davfs2",
-        f"cp -r davfs2 {tmp_path}/back",
-    ):
-        done = subprocess.run(
-            [*shell, f"{mount}; cd $0; {work}; {unmount}", mounted],
-            input=f"{key.name}\n{key.secret_access_key}\n".encode(),
-            env={"PATH": f"{os.defpath}:/usr/sbin", "LC_ALL": "C.UTF-8"},
-            capture_output=True,
-            timeout=100,
-            check=False,
-        )
-        assert done.returncode == 0, done.stderr.decode()
+    done = subprocess.run(
+        [*shell, f"{mount}; cd $0; {work}; {unmount}", mounted],
+        input=f"{key.name}\n{key.secret_access_key}\n".encode(),
+        env={"PATH": f"{os.defpath}:/usr/sbin", "LC_ALL": "C.UTF-8"},
+        capture_output=True,
+        timeout=100,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr.decode()
+
+
+@pytest.mark.needs("mount.davfs", "mount", "root", "vim")
+async def test_davfs2_uploads_a_delayed_save_of_vim_and_replaces_an_abandoned_file(cluster, drive, tmp_path):
+    """Both depend on the date of an unfilled file."""
+    _, key = drive
+    (tmp_path / "photo").write_text("photo")
+    os.utime(tmp_path / "photo", (1e9, 1e9))
+    vim = "vim -u NONE -i NONE -N -es -c 'set backupskip= writebackup' -c 'e letter' -c s/old/new/ -c wq"
+    async with await client_of(cluster, "n1") as client, serving(client) as url, aiohttp.ClientSession() as http:
+        await client.store("box/letter", b"old\n")
+        with patch.object(unfilled_files, "time", Mock(time=lambda: time.time() - locks.LOCK_S - 1)):
+            async with serving(client) as earlier:
+                assert await Visitor(http, earlier, key).status("LOCK", "box/photo", LOCK) == 201
+        work = f"{vim}; cp -u {tmp_path}/photo ."
+        await asyncio.to_thread(on_davfs2, f"{url}/box/", key, tmp_path, work, settings="")
+        assert [await client.retrieve(f"box/{name}") for name in ("letter", "photo")] == [b"new\n", b"photo"]
+
+
+@pytest.mark.needs("mount.davfs", "mount", "root")
+def test_davfs2_copies_edits_and_fetches_a_tree(drive, tree, tmp_path):
+    edit = f"cp -r {tree} davfs; echo more >> davfs/case; sed -i s/more/edited/ davfs/case; mv davfs davfs2"
+    on_davfs2(*drive, tmp_path, edit)
+    on_davfs2(*drive, tmp_path, f"cp -r davfs2 {tmp_path}/back")
     (tree / "case").write_bytes((tree / "case").read_bytes() + b"edited\n")
     assert contents(tmp_path / "back") == contents(tree)
 

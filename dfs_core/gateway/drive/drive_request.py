@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from aiohttp import web
 
@@ -155,17 +155,18 @@ class DriveRequest:
         lists = [term.etag for term in self._etag_terms() if not term.is_negated]
         return etags_in(",".join([self.if_match or "", *lists])) - {"", "*"}
 
-    async def check(self, item: Item | None, *changed: str) -> None:
+    async def check(self, item: Item | None, *changed: str, former_etags: Collection[str] = ()) -> None:
         """Raise DriveError unless the conditions hold, and the request has the tokens for the paths `changed`.
 
         `item` is what the key sees at the request's path. Call this only after the request has been authorized.
+        A condition that expects one of `former_etags` holds as if `item` had it.
         """
-        if self.if_match is not None and not _has_etag(item, self.if_match):
+        if self.if_match is not None and not _has_etag(item, self.if_match, former_etags):
             raise DriveError(412)
         none_match = self.headers.get("if-none-match")
         if none_match and item and not item.is_unfilled and _has_etag(item, none_match):
             raise DriveError(412)
-        if self._alternatives and not any([await self._holds(each, item) for each in self._alternatives]):
+        if self._alternatives and not any([await self._holds(each, item, former_etags) for each in self._alternatives]):
             raise DriveError(412, "The file has changed, or the lock token is not valid. Nothing was changed.")
         for path in changed:
             self.locks.check(path, self.submitted, below=True)
@@ -176,18 +177,25 @@ class DriveRequest:
     def _is_own(self, alternative: Alternative) -> bool:
         return to_nfc(alternative.path) == to_nfc(self.path)
 
-    async def _holds(self, alternative: Alternative, item: Item | None) -> bool:
+    async def _holds(self, alternative: Alternative, item: Item | None, former_etags: Collection[str]) -> bool:
         if not self._is_own(alternative) and any(term.etag for term in alternative.terms):
-            item = await self.files.file(alternative.path)
+            item, former_etags = await self.files.file(alternative.path), ()
         tokens = {lock.token for lock in (*self.locks.on(alternative.path), *self.held_locks(alternative.path))}
-        return all(
-            (_has_etag(item, term.etag) if term.etag else term.token in tokens) != term.is_negated
-            for term in alternative.terms
-        )
+
+        def is_true(term: Term) -> bool:
+            if not term.etag:
+                return (term.token in tokens) != term.is_negated
+            return not _has_etag(item, term.etag) if term.is_negated else _has_etag(item, term.etag, former_etags)
+
+        return all(map(is_true, alternative.terms))
 
 
-def _has_etag(item: Item | None, wanted: str) -> bool:
-    return item is not None and (matches(wanted, etag_of(item.entry)) if item.entry else wanted.strip() == "*")
+def _has_etag(item: Item | None, wanted: str, former_etags: Collection[str] = ()) -> bool:
+    if item is None:
+        return False
+    if item.entry is None:
+        return wanted.strip() == "*"
+    return any(matches(wanted, etag) for etag in (etag_of(item.entry), *former_etags))
 
 
 def unchanged(item: Item | None) -> dict[str, str]:

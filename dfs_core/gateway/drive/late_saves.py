@@ -1,19 +1,18 @@
 """Keep a late save as a conflict copy: a PUT with a valid lock token, whose condition on the ETag fails.
 
-Somebody else has changed the file while the lock was not binding, or in a way that no lock binds. The PUT is refused,
-but a mount cannot tell its user, whose program has long finished. A mount also uploads documents that were merely open,
-so a content that the cluster has had before is not work, and gets no copy.
+Somebody else has changed the content while the lock was not binding, or in a way that no lock binds. The PUT is
+refused, but a mount cannot tell its user, whose program has long finished. A mount also uploads documents that were
+merely open, so a content that the cluster has had before is not work, and gets no copy. Nor does the edit of a version
+that is no longer kept, because a copy would undo a purge.
 
 The answer stays 412: after a success, davfs2 would go on showing its own content under the document's name.
 """
 
 from __future__ import annotations
 
-import hashlib
 import operator
-import re
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import reduce
 from pathlib import Path
 
@@ -29,33 +28,52 @@ from dfs_core.gateway.drive.errors import DriveError, drive_error, is_failed_con
 from dfs_core.gateway.drive.files import Files, is_file
 from dfs_core.gateway.drive.paths import name_of, parent_of
 from dfs_core.gateway.drive.readers import has_more_readers
-from dfs_core.gateway.drive.upload_target import upload_headers
+from dfs_core.gateway.drive.upload_target import UploadTarget, upload_headers, upload_target
 from dfs_core.gateway.s3.body import Content
 from dfs_core.gateway.s3.errors import S3Error
-from dfs_core.gateway.s3.metadata import etag_of, opaque_etag
+from dfs_core.gateway.s3.metadata import etag_of
 from dfs_core.gateway.s3.spool import Spool
 from dfs_core.gateway.s3.tags import TAGGING
-from dfs_core.model.s3.object_acl import ACL, inherited_acl
+from dfs_core.model.s3.object_acl import inherited_acl
 
 RECORDED_BYTES_MAX = 64 * 1024 * 1024
-_COMPARABLE_ETAG = re.compile(r"[0-9a-f]{32}(-1)?")  # that of several parts depends on where they were cut
-_PRIVATE_MODE = 0o600
+_ATTEMPTS = 3
 
 
-@asynccontextmanager
-async def keeping_late_save(request: DriveRequest) -> AsyncIterator[None]:
-    """Store the body of a PUT as a conflict copy if the block, which uploads it, finds it to be a late save."""
+async def upload_or_keep(
+    request: DriveRequest, store: Callable[[UploadTarget], Awaitable[str]]
+) -> tuple[UploadTarget, str]:
+    """Upload the body of a PUT with `store`, and return its target and its ETag. Raises DriveError for a late save.
+
+    If another version arrives during the upload, the save is judged again, since that version may change no content.
+    """
     if not (request.tests_etag and request.held_locks(request.path)):
-        yield
-        return
+        target = await upload_target(request)
+        return target, await store(target)
     with Spool() as spool:
-        recording = request.content = _Recording(request.content, spool)
-        try:
-            yield
-        except Exception as error:
-            if is_failed_condition(error) and (copy := await _try_copy(request, recording)):
-                raise DriveError(412, f"The file has changed in the meantime. Yours was kept as {copy}.") from None
-            raise
+        recording = _Recording(request.content, spool)
+        target = await _target_or_copy(request, recording)
+        for _ in range(_ATTEMPTS):
+            request.content = _Blocks(recording.replay())
+            try:
+                return target, await store(target)
+            except Exception as error:
+                if not is_failed_condition(error):
+                    raise
+            target = await _target_or_copy(request, recording)
+            if not recording.is_complete:
+                break
+    raise DriveError(503, "The file was touched during the upload. Send it again.", {"retry-after": "1"})
+
+
+async def _target_or_copy(request: DriveRequest, recording: _Recording) -> UploadTarget:
+    """Return the target of a save that is not late. Otherwise, keep its body if possible, and raise the refusal."""
+    try:
+        return await upload_target(request)
+    except DriveError as error:
+        if is_failed_condition(error) and (copy := await _try_copy(request, recording)):
+            raise DriveError(412, f"The file has changed in the meantime. Yours was kept as {copy}.") from None
+        raise
 
 
 class _Recording:
@@ -68,12 +86,12 @@ class _Recording:
         self._recorded_bytes = 0
 
     @property
-    def _is_complete(self) -> bool:
+    def is_complete(self) -> bool:
         return self._recorded_bytes == self._read_bytes
 
     async def readany(self) -> bytes:
         block = await self._content.readany()
-        has_room = self._is_complete and self._read_bytes + len(block) <= RECORDED_BYTES_MAX
+        has_room = self.is_complete and self._read_bytes + len(block) <= RECORDED_BYTES_MAX
         self._read_bytes += len(block)
         if block and has_room:
             with suppress(S3Error):  # a full temporary directory must not fail an ordinary save
@@ -83,7 +101,7 @@ class _Recording:
 
     async def replay(self) -> AsyncIterator[bytes]:
         """Yield the whole body: what has been read, and then the rest. Raises DriveError if some is not recorded."""
-        if not self._is_complete:
+        if not self.is_complete:
             raise DriveError(412)
         async for block in self._spool:
             yield block
@@ -95,28 +113,24 @@ class _AlreadyKept(Exception):
     """Ends the upload of a copy before its commit."""
 
 
-class _NewContent:
-    """A body that raises _AlreadyKept at its end if it has one of these hashes or ETags."""
+class _Blocks:
+    """A body that consists of `blocks`."""
 
-    def __init__(self, blocks: AsyncIterator[bytes], hashes: set[str], etags: set[str]) -> None:
+    def __init__(self, blocks: AsyncIterator[bytes]) -> None:
         self._blocks = blocks
-        self._hashes = hashes
-        self._etags = etags
-        self._blake3 = blake3()
-        self._md5 = hashlib.md5(usedforsecurity=False)
 
     async def readany(self) -> bytes:
-        if block := await anext(self._blocks, b""):
-            self._blake3.update(block)
-            self._md5.update(block)
-        elif self._blake3.hexdigest() in self._hashes or self._possible_etags() & self._etags:
-            raise _AlreadyKept
-        return block
+        return await anext(self._blocks, b"")
 
-    def _possible_etags(self) -> set[str]:
-        """Return the ETags that this content has if it is stored with an MD5, without one, or as a single part."""
-        single_part = hashlib.md5(self._md5.digest(), usedforsecurity=False)
-        return {self._md5.hexdigest(), opaque_etag(self._blake3.hexdigest()), f"{single_part.hexdigest()}-1"}
+
+async def _unless_kept(blocks: AsyncIterator[bytes], hashes: set[str]) -> AsyncIterator[bytes]:
+    """Yield `blocks`. Raises _AlreadyKept at their end if they have one of these hashes."""
+    content_hash = blake3()
+    async for block in blocks:
+        content_hash.update(block)
+        yield block
+    if content_hash.hexdigest() in hashes:
+        raise _AlreadyKept
 
 
 async def _try_copy(request: DriveRequest, recording: _Recording) -> str:
@@ -138,8 +152,8 @@ async def _store_copy(request: DriveRequest, recording: _Recording) -> str:
     versions = [row async for row in rows if is_file(row)]
     etags = request.expected_etags
     named = [version for version in versions if etag_of(version).strip('"') in etags]
-    if not named and not all(map(_COMPARABLE_ETAG.fullmatch, etags)):
-        return ""  # it may be an unchanged document that somebody has purged
+    if not versions or (etags and not named):
+        return ""
 
     first_choice = f"{parent_of(path)}/{conflict_name(name_of(path), request.user)}"
     copies = await _conflict_copies(files, first_choice)
@@ -158,10 +172,10 @@ async def _store_copy(request: DriveRequest, recording: _Recording) -> str:
     hashes = {entry.hash for entry in (*versions, *copies)}
     if 0 <= request.body().size <= RECORDED_BYTES_MAX:
         # Compare it first, or a full folder would report an unchanged document as a refused upload.
-        request.content = _NewContent(recording.replay(), hashes, etags)
+        request.content = _Blocks(_unless_kept(recording.replay(), hashes))
         async for _ in request.body():
             pass
-    request.content = _NewContent(recording.replay(), hashes, etags)
+    request.content = _Blocks(_unless_kept(recording.replay(), hashes))
     headers = upload_headers(request) | unchanged(None)
     allowed = await request.permissions.require("PUT", copy, headers, body=request.body())
     await files.objects.put(allowed, _attributes_of_copy(originals), mode=_mode_of_copy(originals))
@@ -176,17 +190,13 @@ async def _conflict_copies(files: Files, copy: str) -> list[KeyEntry]:
 
 
 def _mode_of_copy(originals: Sequence[KeyEntry]) -> int:
-    """Return the strictest of the modes, or 0 for none. Of a purged file, nobody knows who could read it."""
-    if not originals:
-        return _PRIVATE_MODE
+    """Return the strictest of the modes, or 0 for none."""
     modes = [each.mode for each in originals if each.mode]
     return reduce(operator.and_, modes) if modes else 0
 
 
 def _attributes_of_copy(originals: Sequence[KeyEntry]) -> dict[str, str]:
     """Return the attributes that limit who may read: a private ACL, and the tags that a policy can test."""
-    if not originals:
-        return {ACL: "private"}
     attributes: dict[str, str] = {}
     for each in originals:
         attributes |= inherited_acl(each.attributes)

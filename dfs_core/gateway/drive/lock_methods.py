@@ -70,7 +70,7 @@ async def _new_file(request: DriveRequest) -> Item:
 
 async def _refresh(request: DriveRequest, item: Item | None) -> web.StreamResponse:
     for held in request.held_locks(request.path):
-        request.locks.renew(held)
+        request.locks.renew(held, is_unfilled=bool(held.unfilled_s and item and item.is_unfilled))
         if item and item.is_unfilled:
             await request.unfilled.keep(request.user, item)
         return reply(200, dav_xml.lock_document(held), XML)

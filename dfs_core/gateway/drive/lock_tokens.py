@@ -27,7 +27,8 @@ def new_lock(path: str, access: Access, *, is_deep: bool, is_shared: bool, owner
     kind = _UUID_VARIANT | _DEEP * is_deep | _SHARED * is_shared
     nonce = secrets.token_hex(3)
     fields = f"opaquelocktoken:{unfilled_s:08x}-{path.count('/') + 1:04x}-8{nonce[:3]}-{kind:x}{nonce[3:]}"
-    return Lock(path, access.name, is_deep, is_shared, owner_xml, _signed(fields, path, access), unfilled_s)
+    token = _signed(fields, path, access)
+    return Lock(path, access.name, is_deep, is_shared, owner_xml, token, unfilled_s, is_unfilled=bool(unfilled_s))
 
 
 def adopted_lock(token: str, path: str, access: Access) -> Lock | None:

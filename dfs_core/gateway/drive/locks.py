@@ -4,6 +4,9 @@ A token stays valid without its entry here: after a restart, at another drive, o
 then adopts the lock from the token (`lock_tokens.py`). An adopted lock binds nobody until its client renews it. A
 token never ends, not even with UNLOCK: davfs2 presents those of a renamed folder again when the old names are reused.
 
+A key has a limited number of locks that bind. A new one displaces an old one, because davfs2 locks every file of a
+large copy before it uploads the first, and reports a refused LOCK as an I/O error.
+
 A lock belongs to the access key that took it; its token is useless to another key. Callers authorize a request before
 they check its locks, or a refusal would reveal the files that other keys have open.
 """
@@ -14,6 +17,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from dfs_core.client.filename_key_mapping import folders_above, is_below, to_nfc
 from dfs_core.gateway.drive.errors import DriveError
@@ -21,6 +25,7 @@ from dfs_core.gateway.drive.paths import is_within
 
 LOCK_S = 600  # Office needs at least three minutes
 PER_KEY_MAX = 1000
+_TIMEOUTS_MAX = 20_000  # bounds the memory of displaced locks
 
 
 @dataclass
@@ -35,16 +40,22 @@ class Lock:
     token: str
     unfilled_s: int  # the date of the unfilled file that was locked, or 0 for a stored file or folder
     ends: float = 0.0
+    is_unfilled: bool = False  # its file is still unfilled, as far as this drive has seen
 
     def covers(self, path: str) -> bool:
         return is_within(path, self.path) if self.is_deep else to_nfc(path) == self.path
+
+
+class _Timeout(NamedTuple):
+    lock: Lock
+    waiting: asyncio.Task[None]
 
 
 class Locks:
     def __init__(self) -> None:
         self._by_path: dict[str, list[Lock]] = {}
         self._by_token: dict[str, Lock] = {}
-        self._timeouts: dict[str, asyncio.Task[None]] = {}  # by token
+        self._timeouts: dict[str, _Timeout] = {}  # by token, also of displaced locks
 
     def on(self, path: str, *, below: bool = False) -> list[Lock]:
         """Return the locks that cover `path`. With `below`, add those on paths below it."""
@@ -71,26 +82,33 @@ class Locks:
                 raise DriveError(423)
 
     def add(self, new: Lock) -> None:
-        """Add a lock. Raises DriveError if it conflicts with another, or its key has too many."""
+        """Add a lock. Raises DriveError if it conflicts with another."""
         if any(not (lock.is_shared and new.is_shared) for lock in self.on(new.path, below=new.is_deep)):
             raise DriveError(423)
-        now, locks = time.monotonic(), [*self._by_token.values()]
-        if sum(lock.user == new.user and lock.ends > now for lock in locks) >= PER_KEY_MAX:
-            raise DriveError(503, f"This access key holds {PER_KEY_MAX} locks. Close some files first.")
-        for lock in locks:
-            if lock.ends <= now:
-                self._remove(lock)
+        now = time.monotonic()
+        for lock in [lock for lock in self._by_token.values() if lock.ends <= now]:
+            self._remove(lock)
+        self._make_room(new.user)
         new.path = to_nfc(new.path)
         new.ends = now + LOCK_S
         self._by_path.setdefault(new.path, []).append(new)
         self._by_token[new.token] = new
 
-    def renew(self, lock: Lock) -> None:
+    def renew(self, lock: Lock, *, is_unfilled: bool) -> None:
         """Renew a lock. One that a request has adopted begins to bind, and raises DriveError as in `add`."""
+        if timeout := self._timeouts.get(lock.token):
+            lock = timeout.lock  # its timeout must see the new end, also if the lock was displaced
         if known := self.find(lock.token):
+            known.is_unfilled = is_unfilled
             known.ends = time.monotonic() + LOCK_S
         else:
+            lock.is_unfilled = is_unfilled
             self.add(lock)
+
+    def mark_filled(self, path: str) -> None:
+        """Count the locks on `path` as those of a document from now on."""
+        for lock in self.on(path):
+            lock.is_unfilled = False
 
     def at_timeout(self, lock: Lock, action: Callable[[], Awaitable[None]]) -> None:
         """Run `action` if `lock` times out, because its client has neither renewed nor ended it."""
@@ -100,24 +118,41 @@ class Locks:
                 await asyncio.sleep(left_s)
             await action()
 
-        task = self._timeouts[lock.token] = asyncio.create_task(wait())
+        task = asyncio.create_task(wait())
+        self._timeouts[lock.token] = _Timeout(lock, task)
         task.add_done_callback(lambda _: self._timeouts.pop(lock.token))
 
     def close(self) -> None:
-        for task in self._timeouts.values():
-            task.cancel()
+        for timeout in self._timeouts.values():
+            timeout.waiting.cancel()
 
     def end(self, lock: Lock) -> None:
         """Let a lock stop binding."""
         self._remove(lock)
-        if waiting := self._timeouts.get(lock.token):
-            waiting.cancel()
+        if timeout := self._timeouts.get(lock.token):
+            timeout.waiting.cancel()
 
     def end_within(self, path: str) -> None:
         """End the locks on and below a path that is gone."""
         for lock in self.on(path, below=True):
             if is_within(lock.path, path):
                 self.end(lock)
+        path = to_nfc(path)
+        below = f"{path}/"
+        for lock, waiting in self._timeouts.values():
+            if lock.path == path or lock.path.startswith(below):
+                waiting.cancel()
+
+    def _make_room(self, user: str) -> None:
+        """At the key's limit, displace its oldest lock of an unfilled file, or else its oldest lock."""
+        own = [lock for lock in self._by_token.values() if lock.user == user]
+        if len(own) < PER_KEY_MAX:
+            return
+        oldest = min([lock for lock in own if lock.is_unfilled] or own, key=lambda lock: lock.ends)
+        if len(self._timeouts) < _TIMEOUTS_MAX:
+            self._remove(oldest)  # its client may still leave, so its timeout goes on
+        else:
+            self.end(oldest)
 
     def _remove(self, lock: Lock) -> None:
         self._by_token.pop(lock.token, None)

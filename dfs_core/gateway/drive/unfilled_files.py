@@ -10,11 +10,16 @@ content returns to the name (`editor_saves.py`).
 
 davfs2 also discards a new file that a listing lacks. So an unfilled file outlasts its lock, and is recorded in a hidden
 key, where every drive finds it, also after a restart.
+
+Once its lock has timed out, it gets a date in 1970, so that `cp -u` repeats a copy that a power cut has interrupted.
+davfs2 discards its upload if the name has a later date than it has seen. So the date never moves forward again, and is
+never early at first, when the last content of a document may still return to the name.
 """
 
 from __future__ import annotations
 
 import hashlib
+import math
 import time
 from collections.abc import Iterable
 from contextlib import suppress
@@ -28,20 +33,21 @@ from dfs_core.gateway.drive.paths import is_within, name_of, parent_of
 from dfs_core.gateway.s3.key_mapping import UPLOADS
 from dfs_core.gateway.s3.request import page_of
 
-PER_KEY_MAX = 2000
+PER_KEY_MAX = 20_000
 UNFILLED_S = 7 * 86400  # a laptop may sleep between its LOCK and its upload
+_ABANDONED_DATE_S = 86400  # davfs2 and lock tokens take 0 for no date
 _EMPTY_MD5 = "d41d8cd98f00b204e9800998ecf8427e"
 _RECORDS = f"{UPLOADS}/~unfilled-"
 # The attributes of a record. Drives of 0.15.0 write no folder, but their records end within an hour.
 _FOLDER, _NAME, _ENDS_S = "dfs-unfilled-folder", "dfs-unfilled-name", "dfs-unfilled-ends"
 
 
-def unfilled_item(path: str, created_s: int, properties: str = "") -> Item:
+def unfilled_item(path: str, date_s: int, properties: str = "") -> Item:
     attributes = {"etag": _EMPTY_MD5}
     if properties:
         attributes[PROPERTIES] = properties
     entry = KeyEntry(
-        path, version=0, size=0, mtime_ns=created_s * 10**9, mode=0, stored_ms=0, chunks=0, attributes=attributes
+        path, version=0, size=0, mtime_ns=date_s * 10**9, mode=0, stored_ms=0, chunks=0, attributes=attributes
     )
     return Item(path, entry)
 
@@ -75,7 +81,7 @@ class UnfilledFiles:
         attributes = {
             _FOLDER: parent_of(item.path),
             _NAME: name_of(item.path),
-            _ENDS_S: str(int(time.time() + UNFILLED_S)),
+            _ENDS_S: str(math.ceil(time.time() + UNFILLED_S)),
             **properties_of(item),
         }
         with suppress(NotEnoughCopies, StoreFull):  # a full cluster refuses the upload, which a client handles better
@@ -106,9 +112,8 @@ class UnfilledFiles:
             return PER_KEY_MAX - len(records)
         records.sort(key=lambda record: record.stored_ms)
         surplus = records[: len(records) - PER_KEY_MAX + 1]
-        renewed_s = int(surplus[-1].attributes[_ENDS_S]) - UNFILLED_S
-        if renewed_s + locks.LOCK_S > time.time():
-            raise DriveError(503, f"This access key has {PER_KEY_MAX} new files without content. Upload some first.")
+        if not _has_timed_out(surplus[-1]):
+            raise DriveError(503, f"This access key has {PER_KEY_MAX:,} new files without content. Upload some first.")
         await self._delete(surplus)
         return 1
 
@@ -141,7 +146,13 @@ class UnfilledFiles:
 
 def _item_of(record: KeyEntry, folder: str) -> Item:
     path = f"{folder}/{record.attributes[_NAME]}"
-    return unfilled_item(path, record.mtime_ns // 10**9, record.attributes.get(PROPERTIES, ""))
+    date_s = _ABANDONED_DATE_S if _has_timed_out(record) else record.mtime_ns // 10**9
+    return unfilled_item(path, date_s, record.attributes.get(PROPERTIES, ""))
+
+
+def _has_timed_out(record: KeyEntry) -> bool:
+    renewed_s = int(record.attributes[_ENDS_S]) - UNFILLED_S
+    return renewed_s + locks.LOCK_S <= time.time()
 
 
 def _has_ended(record: KeyEntry) -> bool:

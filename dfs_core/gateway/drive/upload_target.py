@@ -6,12 +6,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
+from dfs_core.client.connections.paged_history import history_rows
 from dfs_core.gateway.drive.drive_request import DriveRequest, unchanged
 from dfs_core.gateway.drive.errors import DriveError
-from dfs_core.gateway.drive.files import Item
+from dfs_core.gateway.drive.files import Item, is_file
 from dfs_core.gateway.drive.responses import ALLOW, media_type
 from dfs_core.gateway.s3.errors import S3Error
-from dfs_core.gateway.s3.metadata import META
+from dfs_core.gateway.s3.metadata import META, etag_of
 
 
 class UploadTarget(NamedTuple):
@@ -33,8 +34,23 @@ async def upload_target(request: DriveRequest) -> UploadTarget:
         if not request.is_from_page:  # a program must learn that its condition has failed, and a person why
             await request.check(item)
         raise
-    await request.check(item, path)
+    await request.check(item, path, former_etags=await _former_etags(request, item))
     return UploadTarget(path, item, headers | (unchanged(item) if request.tests_etag else {}))
+
+
+async def _former_etags(request: DriveRequest, item: Item | None) -> set[str]:
+    """Return the other ETags that the content of `item` has had, if a request under a lock expects another ETag.
+
+    The same bytes get an MD5 or an opaque ETag, depending on who stores them. So a visitor who only closes the file, or
+    runs `touch`, can change its ETag.
+    """
+    if not (item and item.entry and request.held_locks(request.path)):
+        return set()
+    expected = request.expected_etags
+    if not expected or etag_of(item.entry).strip('"') in expected:
+        return set()
+    rows = history_rows(request.files.client, item.path, hashes=True)
+    return {etag_of(row) async for row in rows if is_file(row) and row.hash == item.entry.hash}
 
 
 def upload_headers(request: DriveRequest) -> dict[str, str]:

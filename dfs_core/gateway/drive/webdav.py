@@ -14,10 +14,10 @@ from dfs_core.gateway.drive.errors import DriveError, is_failed_condition
 from dfs_core.gateway.drive.failed_uploads import FailedUploads
 from dfs_core.gateway.drive.file_changes import FileChanges
 from dfs_core.gateway.drive.files import Item
-from dfs_core.gateway.drive.late_saves import keeping_late_save
+from dfs_core.gateway.drive.late_saves import upload_or_keep
 from dfs_core.gateway.drive.paths import is_within, path_of, url_of
 from dfs_core.gateway.drive.responses import ALLOW, http_date, reply, send_file
-from dfs_core.gateway.drive.upload_target import UploadTarget, committing, upload_target
+from dfs_core.gateway.drive.upload_target import UploadTarget, committing
 
 
 async def get(request: DriveRequest) -> web.StreamResponse:
@@ -35,10 +35,10 @@ async def get(request: DriveRequest) -> web.StreamResponse:
 async def put(request: DriveRequest, failed_uploads: FailedUploads) -> web.StreamResponse:
     if "content-range" in request.headers:  # the part would replace the whole file
         raise DriveError(400, "A file can only be uploaded as a whole.")
-    async with keeping_late_save(request):
-        target = await upload_target(request)
-        headers = {"etag": await _store(request, target, failed_uploads)}
+    target, etag = await upload_or_keep(request, partial(_store, request, failed_uploads=failed_uploads))
+    headers = {"etag": etag}
     if target.replaced and target.replaced.is_unfilled:
+        request.locks.mark_filled(target.path)
         await request.unfilled.end(request.user, target.path)
     if request.headers.get("x-oc-mtime"):
         headers["x-oc-mtime"] = "accepted"
@@ -121,6 +121,7 @@ async def transfer(request: DriveRequest, failed_uploads: FailedUploads, *, move
         await changes.transfer(item, target, replaced, move=move, overwrite=_overwrites(request))
         if replaced and not replaced.entry:
             await request.unfilled.end_below(target)
+        request.locks.mark_filled(target)
         await request.unfilled.end(request.user, target)
     if move:
         if item.entry:

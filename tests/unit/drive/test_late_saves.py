@@ -21,6 +21,7 @@ pytestmark = pytest.mark.slow
 
 OLD, MINE, THEIRS = b"monday", b"my edit", b"their edit"
 LARGE = Random(0).randbytes(700_000)
+WITH_MD5 = {"etag": hashlib.md5(OLD).hexdigest()}  # as after an upload through the drive
 
 
 class Document:
@@ -101,17 +102,83 @@ async def test_a_save_without_a_valid_token_gets_no_copy(doc, token):
     assert await doc.save(If=token) == []
 
 
-@pytest.mark.parametrize("is_purged", [False, True])
-@pytest.mark.parametrize("etag", ["of the hash", "MD5", "one part", "several parts"])
-async def test_an_unchanged_document_gets_no_copy_and_after_a_purge_its_etag_decides(world, doc, etag, is_purged):
-    md5 = hashlib.md5(OLD)
-    of_parts = hashlib.md5(md5.digest()).hexdigest()
-    stored = {"MD5": md5.hexdigest(), "one part": f"{of_parts}-1", "several parts": f"{of_parts}-2"}.get(etag)
-    await doc.open(attributes={"etag": stored} if stored else {})
-    await world.client.remove(doc.path, purge=is_purged)
+@pytest.mark.parametrize("change", ["deleted", "renamed"])
+@pytest.mark.parametrize("stored", [{}, {"etag": f"{'0' * 32}-2"}], ids=["opaque ETag", "several parts"])
+async def test_a_file_that_is_gone_gets_a_copy_only_if_it_was_edited(world, doc, stored, change):
+    await doc.open(attributes=stored)
+    await (world.client.remove(doc.path) if change == "deleted" else world.client.move(doc.path, f"{doc.path}.final"))
     assert await doc.save(OLD) == []
-    assert await doc.save() == ([] if is_purged and etag == "several parts" else [MINE])
+    assert await doc.save() == [MINE]
     assert await doc.dav.status("GET", doc.path) == 404
+
+
+@pytest.mark.parametrize("case", ["purged", "purged, any ETag", "purged and reused", "renamed and purged", "freed"])
+async def test_the_save_of_a_version_that_is_no_longer_kept_gets_no_copy(world, doc, case):
+    client = world.client
+    await doc.open(attributes=WITH_MD5)
+    if case == "freed":
+        await client.store(doc.path, THEIRS)
+        assert (await world.run("free", "versions", "--yes", "--folder", doc.folder))[0] == 0
+    elif case == "renamed and purged":
+        await client.move(doc.path, f"{doc.folder}/final")
+        await client.remove(f"{doc.folder}/final", purge=True)
+    else:
+        await client.remove(doc.path, purge=True)
+    if case == "purged and reused":
+        await client.store(doc.path, THEIRS)
+    assert await doc.save(if_match="*" if case == "purged, any ETag" else doc.etag) == []
+
+
+@pytest.mark.parametrize(
+    ("header", "value", "status"),
+    [
+        ("if_match", "{etag}", 204),
+        ("If", "({token} [{etag}])", 204),
+        ("If", "({token} Not [{etag}])", 204),
+        ("If", "({token} [{etag}] [unknown])", 412),
+        ("if_match", '"unknown"', 412),
+    ],
+)
+async def test_a_save_under_a_lock_may_name_any_version_with_the_current_content(world, doc, header, value, status):
+    await doc.overtaken(attributes=WITH_MD5)
+    await world.client.store(doc.path, OLD)
+    condition = {header: value.format(**vars(doc))}
+    assert await doc.dav.status("PUT", doc.path, MINE, **{"If": f"({doc.token})", **condition}) == status
+    assert await world.client.retrieve(doc.path) == (MINE if status == 204 else OLD)
+
+
+async def test_without_a_lock_a_save_must_name_the_current_etag(world, doc):
+    await doc.open(attributes=WITH_MD5)
+    await doc.dav("UNLOCK", doc.path, lock_token=doc.token)
+    await world.client.store(doc.path, OLD)
+    assert await doc.save(If=None) == []
+
+
+@pytest.mark.parametrize(
+    ("arrives", "recorded_max", "status", "current"),
+    [(OLD, len(LARGE), 204, LARGE), (OLD, len(LARGE) - 1, 503, OLD), (THEIRS, len(LARGE), 412, THEIRS)],
+    ids=["touched", "touched and too large to repeat", "edited"],
+)
+async def test_a_save_is_judged_again_if_a_version_arrives_during_its_upload(
+    world, doc, monkeypatch, arrives, recorded_max, status, current
+):
+    monkeypatch.setattr(late_saves, "RECORDED_BYTES_MAX", recorded_max)
+    await doc.open(attributes=WITH_MD5)
+    await world.client.store(doc.path, OLD)
+
+    async def body():
+        yield LARGE[:600_000]
+        await has_arrived.wait()
+        yield LARGE[600_000:]
+
+    has_arrived = asyncio.Event()
+    saving = asyncio.create_task(doc.dav.status("PUT", doc.path, body(), If=f"({doc.token})", if_match=doc.etag))
+    await settle()
+    await world.client.store(doc.path, arrives)
+    has_arrived.set()
+    assert await saving == status
+    assert await world.client.retrieve(doc.path) == current
+    assert len(await doc.copies()) == (status == 412)
 
 
 @pytest.mark.parametrize("case", ["folder gone", "name is a folder", "full quota", "folder locked"])
@@ -169,7 +236,7 @@ async def test_a_late_save_that_breaks_off_leaves_no_copy(doc):
     assert await doc.save(cut_short(), x_expected_entity_length="99") == []
 
 
-@pytest.mark.parametrize("case", ["replaced", "deleted", "reused by another file", "renamed, then closed", "purged"])
+@pytest.mark.parametrize("case", ["replaced", "deleted", "reused by another file", "renamed, then closed"])
 async def test_a_copy_is_as_private_as_its_original(world, doc, case):
     client, private = world.client, {"mode": 0o600, "attributes": {"dfs-acl": "private", "x-amz-tagging": "secret=yes"}}
     name = "é" * 120  # shortened in the copy, so that a node cannot find the original by it
@@ -179,14 +246,14 @@ async def test_a_copy_is_as_private_as_its_original(world, doc, case):
         await client.store(f"{doc.folder}/final", THEIRS, **private)
     else:
         await doc.overtaken(name, **private)
-    if case in ("deleted", "purged"):
-        await client.remove(doc.path, purge=case == "purged")
+    if case == "deleted":
+        await client.remove(doc.path)
     elif case == "reused by another file":
         await client.store(doc.path, b"for all", mode=0o644, attributes={"dfs-acl": ""})
     assert await doc.save() == [MINE]
     (copy,) = await doc.copies()
     assert (copy.mode, copy.attributes["dfs-acl"]) == (0o600, "private")
-    assert case == "purged" or copy.attributes["x-amz-tagging"] == "secret=yes"
+    assert copy.attributes["x-amz-tagging"] == "secret=yes"
 
 
 @pytest.mark.parametrize("reader", ["nobody else", "key", "public", "link", "other top-level folder"])

@@ -8,7 +8,7 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.gateway.drive import locks, login_token, unfilled_files
-from tests.support.drive import LOCK, Visitor, serving
+from tests.support.drive import LOCK, Visitor, proppatch, serving
 from tests.support.virtual_time import advance
 
 
@@ -153,6 +153,84 @@ async def test_at_the_limit_of_a_key_its_oldest_unfilled_file_with_an_expired_lo
     assert await dav.status("LOCK", f"{box}/a", If=tokens[0]) == 200
     assert await moved.status("LOCK", f"{box}/d", LOCK) == 201
     assert sorted((await dav("PROPFIND", box, depth="1")).paths) == [f"/{box}/{name}" for name in (*"acd", "first")]
+
+
+@pytest.mark.parametrize("filled_by", ["PUT", "MOVE"])
+async def test_at_the_limit_of_a_key_its_oldest_lock_of_an_unfilled_file_stops_binding_first(
+    moved, other, box, monkeypatch, filled_by
+):
+    monkeypatch.setattr(locks, "PER_KEY_MAX", 4)
+
+    async def binding(*names):
+        return [name for name in names if await other.status("PROPPATCH", f"{box}/{name}", proppatch("<a/>")) == 423]
+
+    await locked(other, f"{box}/theirs")
+    tokens = {name: await locked(moved, f"{box}/{name}") for name in ("first", "filled", "a", "b")}
+    if filled_by == "PUT":
+        await moved("PUT", f"{box}/filled", b"1", If=tokens["filled"])
+    else:
+        await moved("PUT", f"{box}/draft", b"1")
+        await moved("MOVE", f"{box}/draft", to=f"{box}/filled", If=f"</{box}/filled> {tokens['filled']}")
+    tokens["c"] = await locked(moved, f"{box}/c")
+    assert [await other.status("MKCOL", f"{box}/{name}") for name in "bc"] == [423, 423]
+    assert await moved.status("PUT", f"{box}/theirs", b"1") == 423
+    assert await shown(f"{box}/a", moved)
+    assert await moved.status("PUT", f"{box}/a", b"1", If=tokens["a"]) == 204
+    assert await binding("first", "filled", "a") == ["first", "filled"]
+    for name in "bc":
+        await moved("PUT", f"{box}/{name}", b"1", If=tokens[name])
+    assert await moved.status("LOCK", f"{box}/a", If=tokens["a"]) == 200
+    assert await binding("first", "filled", *"abc") == ["filled", *"abc"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("then", ["left", "renewed", "deleted"])
+async def test_a_displaced_lock_still_returns_the_last_content_when_it_times_out(world, moved, box, monkeypatch, then):
+    monkeypatch.setattr(locks, "PER_KEY_MAX", 1)
+    monkeypatch.setattr(locks, "LOCK_S", 6)
+    await moved("MOVE", path := f"{box}/first", to=f"{path}~")
+    token = await locked(moved, path)
+    await locked(moved, f"{box}/next")
+    await advance(4)
+    if then == "renewed":
+        assert await moved.status("LOCK", path, If=token) == 200
+    elif then == "deleted":
+        assert await moved.status("DELETE", path) == 204
+    await advance(3)
+    assert (path in [entry.key async for entry in world.client.keys(path)]) == (then == "left")
+
+
+@pytest.mark.parametrize("then", ["renewed", "locked again", "changed", "renamed", "folder moved"])
+async def test_an_unfilled_file_is_dated_1970_for_good_once_its_lock_has_timed_out(dav, moved, box, monkeypatch, then):
+    clock = Mock(time=Mock(return_value=time.time()))
+    monkeypatch.setattr(unfilled_files, "time", clock)
+
+    async def is_dated_1970():
+        date = (await moved("HEAD", path)).headers["last-modified"]
+        assert date.encode() in (await moved("PROPFIND", path.rpartition("/")[0], depth="1")).body
+        return date == "Fri, 02 Jan 1970 00:00:00 GMT"
+
+    await dav("MKCOL", f"{box}/d")
+    token = await locked(dav, path := f"{box}/d/new")
+    for _ in range(2):
+        await dav("LOCK", path, If=token)
+        clock.time.return_value += locks.LOCK_S - 0.001
+        assert not await is_dated_1970()
+    clock.time.return_value += 2
+    assert await is_dated_1970()
+    if then == "renewed":
+        assert await moved.status("LOCK", path, If=token) == 200
+    elif then == "locked again":
+        assert await moved.status("LOCK", path, LOCK) == 200
+    elif then == "changed":
+        assert await moved.status("PROPPATCH", path, proppatch('<a xmlns="urn:test"/>')) == 207
+    elif then == "renamed":
+        assert await moved.status("MOVE", path, to=f"{box}/new") == 201
+        path = f"{box}/new"
+    else:
+        assert await moved.status("MOVE", f"{box}/d", to=f"{box}/e") == 201
+        path = f"{box}/e/new"
+    assert await is_dated_1970()
 
 
 @pytest.mark.slow

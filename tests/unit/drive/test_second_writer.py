@@ -1,24 +1,27 @@
 """Every way of saving or closing a document, with a change by another machine between any two of its requests.
 
 Both people's work stays a current file. Only a request that names no version, or the other's, may move the other's
-work into the history.
+work into the history. A visitor who changes no content causes neither a conflict copy nor a refusal.
 """
 
 import asyncio
+import hashlib
 from contextlib import AsyncExitStack
 
 import pytest
 import pytest_asyncio
 
+from dfs_core.client.filename_key_mapping import CONFLICT_MARK
 from dfs_core.gateway.drive import locks
 from dfs_core.gateway.drive.failed_uploads import CLEAN_UP_S
-from tests.support.drive import Visitor, serving
+from tests.support.drive import LOCK, Visitor, serving
 from tests.support.virtual_time import advance
 from tests.unit.drive.saves import DOCUMENT, OLD, REQUESTS, SAVES, Save
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("cache_ttl_s")]
 
 THEIRS, RENAMED = b"an afternoon of work", "renamed.txt"
+VISITS = {"touch": {"mtime_ns": 10**18}, "chmod": {"mode": 0o600}, "same bytes": {}}  # as a synced folder stores them
 
 
 class OvertakenSave(Save):
@@ -86,6 +89,45 @@ class OvertakenSave(Save):
         return None if was_saved_before and self.new in await self.history(client) else "the save is lost"
 
 
+class VisitedSave(OvertakenSave):
+    """The document begins with the other kind of ETag than the visitor gives it."""
+
+    def __init__(self, name, cut, box, change):
+        super().__init__(name, cut, box, change)
+        self.refused = []
+
+    async def prepare(self, client, dav):
+        attributes = {"etag": hashlib.md5(OLD).hexdigest()} if self.change in VISITS else {}
+        await client.store(self.path, OLD, attributes=attributes)
+        await self.begin(dav)
+
+    async def visit(self, client, guest):
+        """Make the visit, unless the document is missing or the editor's lock keeps the visitor out."""
+        if (content := await self.content(client)) is None:
+            return
+        if self.change in VISITS:
+            await client.store(self.path, content, **VISITS[self.change])
+        elif token := (await guest("LOCK", self.path, LOCK)).headers.get("lock-token"):
+            etag = (await guest("HEAD", self.path)).headers["etag"]
+            assert await guest.status("PUT", self.path, content, If=f"({token})", if_match=etag) == 204
+            await guest("UNLOCK", self.path, lock_token=token)
+
+    async def send(self, dav, method, name, *words):
+        status = await super().send(dav, method, name, *words)
+        is_guarded = (self.agent, method, status) == ("rclone/v1", "DELETE", 409)  # by a new drive, whoever visits
+        if status >= 400 and not is_guarded:
+            self.refused.append(f"{method} {name} gets {status}")
+        return status
+
+    async def fault(self, client):
+        files = await self.files(client)
+        if any(CONFLICT_MARK in name for name in files):
+            return "a conflict copy"
+        if files.get(DOCUMENT) != (self.new if self.name in SAVES else OLD):
+            return "the save is not the document"
+        return ", ".join(self.refused)
+
+
 @pytest_asyncio.fixture(scope="module", loop_scope="module", autouse=True)
 async def settled_drive(visitor):
     """A new drive refuses rclone's first deletion of each file, which would spare some documents."""
@@ -108,6 +150,32 @@ async def test_no_save_undoes_the_work_of_another_machine(world, dav, box, monke
             dav = Visitor(dav.http, await stack.enter_async_context(serving(client)), dav.key)
         elif meanwhile == "expired lock":
             await advance(locks.LOCK_S + 1)
+        await asyncio.gather(*(save.finish(dav) for save in saves))
+    faults = await asyncio.gather(*(save.fault(client) for save in saves))
+    assert {save: fault for save, fault in zip(saves, faults, strict=True) if fault} == {}
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing else", "restart", "expired lock"])
+@pytest.mark.parametrize("name", REQUESTS)
+async def test_a_visitor_who_changes_no_content_disturbs_no_save(world, dav, box, monkeypatch, name, meanwhile):
+    client = world.client
+    if meanwhile == "expired lock":
+        monkeypatch.setattr(locks, "LOCK_S", 2)
+    # Only a request that changes the document can be refused, so the visitor comes just before each of these.
+    cuts = [
+        cut
+        for cut, (method, *words) in enumerate(REQUESTS[name])
+        if method in ("PUT", "MOVE", "DELETE") and any(word.startswith(DOCUMENT) for word in words[:2])
+    ]
+    saves = [VisitedSave(name, cut, box, change) for cut in cuts for change in (*VISITS, "open and close")]
+    await asyncio.gather(*(save.prepare(client, dav) for save in saves))
+    async with AsyncExitStack() as stack:
+        if meanwhile == "restart":
+            dav = Visitor(dav.http, await stack.enter_async_context(serving(client)), dav.key)
+        elif meanwhile == "expired lock":
+            await advance(locks.LOCK_S + 1)
+        guest = Visitor(dav.http, dav.url, await client.create_access(box))
+        await asyncio.gather(*(save.visit(client, guest) for save in saves))
         await asyncio.gather(*(save.finish(dav) for save in saves))
     faults = await asyncio.gather(*(save.fault(client) for save in saves))
     assert {save: fault for save, fault in zip(saves, faults, strict=True) if fault} == {}
