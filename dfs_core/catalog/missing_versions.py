@@ -6,8 +6,8 @@ stay in its file's history: a synced folder that still has the content would tak
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
-from contextlib import closing
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -15,13 +15,14 @@ from msgspec.structs import replace
 from dfs_core.catalog.apply_context import ApplyContext, Outcomes
 from dfs_core.catalog.apply_files import commit, end_version_of_key
 from dfs_core.catalog.schema import DROPPED_BEFORE, LOST_BEFORE, VERSION, References, Rows, open_catalog_for_writing
-from dfs_core.db.connection import transaction, translate_errors
+from dfs_core.db.connection import SqliteConnection, transaction, translate_errors
 from dfs_core.encoding.commands import Commit
 
 LOST_RANGES_MAX = (
     100  # every status lists them; a sync looks further versions up, and keeps its file as a conflict copy
 )
 RANGES_MAX = 1000  # all counters are read often, so the last range also covers the versions between any further ones
+_STEP = 2000  # versions in one transaction, which keeps all its changed pages in memory
 
 
 def drop_missing_versions(
@@ -30,23 +31,33 @@ def drop_missing_versions(
     """Commit `copies` in a catalog that is not in use, and delete the `missing` versions, given by key and number.
 
     The newest remaining row of a key becomes its current one. `is_chosen` is as for `move_catalog`, which must be
-    called first if the catalog is to continue. Raises StoreError if the catalog cannot be written.
+    called first if the catalog is to continue. Raises StoreError if the catalog cannot be written; it may then be
+    partly changed, and must be discarded.
     """
-    with (
-        closing(open_catalog_for_writing(catalog, durable=True)) as connection,
-        translate_errors(catalog),
-        transaction(connection),
-    ):
+    with closing(open_catalog_for_writing(catalog, durable=True)) as connection, translate_errors(catalog):
+        for start in range(0, len(copies), _STEP):
+            with _changing(connection) as context:
+                for command in copies[start : start + _STEP]:
+                    commit(context, replace(command, as_of=context.rows.applied_index))
+        in_order = sorted(missing)
+        for start in range(0, len(in_order), _STEP):
+            with _changing(connection) as context:
+                for key, number in in_order[start : start + _STEP]:
+                    version = context.rows.get(VERSION, key, number)
+                    assert version is not None, "internal error: a missing version is not in the catalog"
+                    end_version_of_key(context, version)
+        with _changing(connection) as context:
+            for at, (first, last) in enumerate([] if is_chosen else _ranges(number for _, number in missing)):
+                context.rows.set_counter(f"{LOST_BEFORE if at < LOST_RANGES_MAX else DROPPED_BEFORE}{last + 1}", first)
+
+
+@contextmanager
+def _changing(connection: SqliteConnection) -> Iterator[ApplyContext]:
+    """Run the block in a transaction that changes rows without a log entry."""
+    with transaction(connection):
         rows = Rows(connection)
         context = ApplyContext(rows, References(rows), Outcomes(rows), rows.applied_index + 1, rows.counter("log_ms"))
-        for command in copies:
-            commit(context, replace(command, as_of=rows.applied_index))
-        for key, number in sorted(missing):
-            version = rows.get(VERSION, key, number)
-            assert version is not None, "internal error: a missing version is not in the catalog"
-            end_version_of_key(context, version)
-        for at, (first, last) in enumerate([] if is_chosen else _ranges(number for _, number in missing)):
-            rows.set_counter(f"{LOST_BEFORE if at < LOST_RANGES_MAX else DROPPED_BEFORE}{last + 1}", first)
+        yield context
         context.references.flush()
         rows.finish(rows.applied_index, rows.applied_term)
 

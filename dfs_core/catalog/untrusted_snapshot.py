@@ -153,16 +153,17 @@ def newest_file_index(path: Path) -> int:
         return int(connection.execute(query).fetchone()[0])
 
 
-def changed_keys(before: Path, after: Path) -> list[str]:
-    """Return the keys of the files in `before` whose version is not current in `after`. Does blocking I/O."""
+def changed_keys(before: Path, after: Path) -> Iterator[str]:
+    """Yield the keys of the files in `before` whose version is not current in `after`, in order. Does blocking I/O."""
     with _opened(before) as connection:
         attach(connection, after, "later")
         rows = connection.execute(
             f"SELECT key FROM main.current JOIN main.version AS old USING (key, number) WHERE {_IS_FILE} AND NOT EXISTS"
             " (SELECT 1 FROM later.current AS now JOIN later.version AS new USING (key, number)"
-            " WHERE now.key = old.key AND new.version_id = old.version_id)"
+            " WHERE now.key = old.key AND new.version_id = old.version_id) ORDER BY key"
         )
-        return [key for (key,) in rows]
+        with closing(rows):
+            yield from (key for (key,) in rows)
 
 
 def lost_keys(abandoned: Path, current: Path, skipped: Sequence[VersionsLost]) -> list[LostKey]:
@@ -179,11 +180,12 @@ def lost_keys(abandoned: Path, current: Path, skipped: Sequence[VersionsLost]) -
         if first_lost is None:
             query = "SELECT coalesce(max(value), 0) + 1 FROM later.counter WHERE name = 'version'"
             (first_lost,) = connection.execute(query).fetchone()
-        # No index begins with `number`, so a join would compare each version with all others. Grouping sorts once.
+        # No index begins with `number`, so a join would compare each version with all others. Grouping sorts once,
+        # and with autolock in memory, so the rows that both catalogs have are left out.
         (diverged,) = connection.execute(
-            "SELECT coalesce(min(number), ?) FROM (SELECT number FROM"
-            " (SELECT number, version_id, 0 AS is_later FROM main.version"
-            " UNION ALL SELECT number, version_id, 1 FROM later.version)"
+            "SELECT coalesce(min(number), ?1) FROM (SELECT number FROM"
+            f" (SELECT number, version_id, 0 AS is_later FROM {_versions_only_in('main', 'later')}"
+            f" UNION ALL SELECT number, version_id, 1 FROM {_versions_only_in('later', 'main')})"
             " GROUP BY number HAVING min(is_later) <> max(is_later) AND min(version_id) <> max(version_id))",
             (first_lost,),
         ).fetchone()
@@ -193,7 +195,8 @@ def lost_keys(abandoned: Path, current: Path, skipped: Sequence[VersionsLost]) -
             " AND new.number >= ?1 AND NOT new.removed AND length(new.content_token)"
             " AND new.content_token = old.content_token)"
             f" FROM main.current JOIN main.version AS old USING (key, number) WHERE {_IS_FILE}"
-            " AND number >= ?1 AND version_id NOT IN (SELECT version_id FROM later.version)",
+            " AND number >= ?1"
+            " AND NOT EXISTS (SELECT 1 FROM later.version WHERE version_id = old.version_id AND removed = 0)",
             (min([common_end, *(each.first for each in skipped)]),),
         )
         return [
@@ -201,6 +204,14 @@ def lost_keys(abandoned: Path, current: Path, skipped: Sequence[VersionsLost]) -
             for key, number, is_stored_again in rows
             if number >= common_end or any(each.first <= number <= each.last for each in skipped)
         ]
+
+
+def _versions_only_in(one: str, other: str) -> str:
+    """Return the SQL for the versions below the number ?1 that the schema `one` has and `other` lacks."""
+    return (
+        f"{one}.version AS own WHERE number < ?1 AND NOT EXISTS (SELECT 1 FROM {other}.version"
+        " WHERE key = own.key AND number = own.number AND version_id = own.version_id)"
+    )
 
 
 def has_given_up(path: Path, other: Path) -> bool:

@@ -13,7 +13,7 @@ import select
 import signal
 import sys
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import TextIO
 
@@ -166,7 +166,7 @@ def input_lines() -> Iterator[str]:
     return decode_lines(islice(lines, 1000))  # endless blank lines must end too
 
 
-def confirm_with_yes(described: Sequence[str], *, yes: bool, otherwise: str = "") -> bool:
+def confirm_with_yes(described: Iterable[str], *, yes: bool, otherwise: str = "") -> bool:
     """Print the lines in `described`, and return whether the user confirms by typing the whole word 'yes'.
 
     Scripts may send the word through a pipe. If `yes` is set (--yes), there is no prompt. `otherwise` is printed

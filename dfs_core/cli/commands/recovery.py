@@ -11,8 +11,9 @@ import json
 import os
 import stat
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -356,10 +357,9 @@ def restore(
         return 0
 
     def agree(found: SnapshotSummary) -> bool:
-        lines = _describe_snapshot(found)
-        if read_slots(directory) is None:  # a snapshot does not record whether the lost nodes had autolock
-            lines.append(_NO_AUTOLOCK)
-        return confirm_with_yes(lines, yes=yes)
+        # A snapshot does not record whether the lost nodes had autolock.
+        about_autolock = [_NO_AUTOLOCK] if read_slots(directory) is None else []
+        return confirm_with_yes(chain(_describe_snapshot(found), about_autolock), yes=yes)
 
     with place.creating():
         result = restore_cluster(
@@ -486,7 +486,7 @@ def drill(
         missing = {"lost": lost, "damaged": damaged, "passed_over": list(snapshot.passed_over), "purged": purged}
         out(json.dumps({**fields, **read, **missing}))
         return 0 if found.ok else EXIT_CODES["integrity"]
-    for line in (*_unusable_snapshots(snapshot), *_lost_files(snapshot)):
+    for line in chain(_unusable_snapshots(snapshot), _lost_files(snapshot)):
         out(line)
     if found.purged:
         out(f"{counted(len(found.purged), 'version')} not counted: purged or expired since the snapshot")
@@ -579,57 +579,55 @@ def _unusable_snapshots(found: SnapshotSummary) -> list[str]:
     return [*(f"not usable: {why}" for why in found.passed_over), *instead]
 
 
-def _lost_files(found: SnapshotSummary) -> list[str]:
-    """Return an output line for each file version that cannot be restored."""
-    return [
-        f"lost: {printable(each.key)}" + ("" if each.current else f", its older version {each.number}")
-        for each in found.lost_files
-    ]
+def _lost_files(found: SnapshotSummary) -> Iterator[str]:
+    """Yield an output line for each file version that cannot be restored."""
+    for each in found.lost_files:
+        yield f"lost: {printable(each.key)}" + ("" if each.current else f", its older version {each.number}")
 
 
-def _describe_snapshot(found: SnapshotSummary) -> list[str]:
-    """Return lines that describe the chosen snapshot and what a restore would lose, for the confirmation prompt."""
-    lines = _unusable_snapshots(found)
+def _describe_snapshot(found: SnapshotSummary) -> Iterator[str]:
+    """Yield lines that describe the chosen snapshot and what a restore would lose, for the confirmation prompt."""
+    yield from _unusable_snapshots(found)
     if found.undecrypted:
-        lines.append(undecrypted_text(found.undecrypted))
+        yield undecrypted_text(found.undecrypted)
     stored = "it contains no files"
     if found.newest_ms:
         stored = (
             f"its newest file was stored on {_format_utc(found.newest_ms)}, by the clock of the node that stored it"
         )
-    lines.append(
+    yield (
         f"the chosen snapshot is number {found.number}, at log index {found.taken_at}, with "
         f"{counted(found.keys, 'key')}; {stored}. Later changes are lost"
     )
     if found.removed_later:
-        lines.append(
+        yield (
             f"newer snapshots differ only by the removal of {counted(found.removed_later, 'file')}, which this"
             " restore undoes; to restore the newest snapshot instead, add --at 1s"
         )
     if found.removal_unchecked:
-        lines.append(
+        yield (
             f"a mass removal was not checked ({found.removal_unchecked}): if files are missing, 'dfs-core recovery"
             " files' lists the earlier snapshots, and --at restores one"
         )
-    lines += [*map(earlier_version_text, found.earlier), *_lost_files(found)]
+    yield from map(earlier_version_text, found.earlier)
+    yield from _lost_files(found)
     if found.restore_point_ms and (found.earlier or found.lost_files):
-        lines.append(restore_point_text(found.restore_point_ms))
+        yield restore_point_text(found.restore_point_ms)
     if found.vaults:
-        lines.append(f"{counted(len(found.vaults), 'node')} responded: {', '.join(map(short_id, found.vaults))}")
+        yield f"{counted(len(found.vaults), 'node')} responded: {', '.join(map(short_id, found.vaults))}"
     if found.silent:
         names = ", ".join(short_id(node) for node in found.silent)
-        lines.append(
+        yield (
             f"these vaults did not respond, and may have the missing data: {names}. Start them, or name their new"
             " addresses or their data directories with --from, and run this again"
         )
-    lines += map(str, found.missing_disks)
+    yield from map(str, found.missing_disks)
     if found.lost_files and found.from_single_disks:
-        lines.append("if there are more disks, name each of them with --from, and run this again")
+        yield "if there are more disks, name each of them with --from, and run this again"
     if found.lost_files and (found.missing_disks or found.from_single_disks):
-        lines.append("if you go on, the lost files keep all their versions, and are readable again if a disk returns")
+        yield "if you go on, the lost files keep all their versions, and are readable again if a disk returns"
     names = ", ".join(short_id(node) for node in found.lost)
-    lines.append(f"these full nodes did not respond and are removed from the cluster permanently: {names}")
-    return lines
+    yield f"these full nodes did not respond and are removed from the cluster permanently: {names}"
 
 
 def _is_output_kept() -> bool:

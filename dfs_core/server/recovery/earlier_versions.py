@@ -8,7 +8,7 @@ snapshots, because versions may have expired. The result has at least the state 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -51,17 +51,21 @@ class Replacements:
     copies: list[Commit] = field(default_factory=list)
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
+class _Intact:
+    """The newest intact version of a file that was found so far."""
+
+    number: int
+    stored_ms: int
+    copy: Commit | None  # unless the version becomes current when the later ones are deleted
+
+
+@dataclass(frozen=True, slots=True)
 class _File:
-    """A file whose current version is incomplete, with the newest intact version that was found so far."""
+    """A file whose current version is incomplete. Nearly all files may be such, so only a few exist at a time."""
 
     history: list[Version]  # newest first
-    intact: Version | None = None
-    copy: Commit | None = None  # unless `intact` becomes current when the later versions are deleted
-
-    @property
-    def floor(self) -> int:
-        return self.intact.number if self.intact else 0
+    floor: int  # the number of its newest intact version so far, or 0
 
 
 class EarlierVersionSearch:
@@ -83,46 +87,51 @@ class EarlierVersionSearch:
 
     async def run(self, keys: Sequence[str], older: Iterable[VaultSnapshot]) -> Replacements:
         """Search for the files `keys`, whose current versions are incomplete. `older` must be ordered newest first."""
-        with closing(CatalogReader(self._catalog)) as reader:
-            files = await asyncio.to_thread(lambda: [_File(reader.file_history(key, _WHOLE_HISTORY)) for key in keys])
-        unsettled = await self._search(self._catalog, files)
+        intact: dict[str, _Intact] = {}
+        unsettled = await self._search(self._catalog, keys, intact)
         for state in older:
             if unsettled:
                 with suppress(DfsError):  # the snapshot is itself incomplete
                     path = await self._snapshots.catalog(state)
                     if not await asyncio.to_thread(has_given_up, self._catalog, path):
-                        unsettled = await self._search(path, unsettled)
+                        unsettled = await self._search(path, unsettled, intact)
+        return await asyncio.to_thread(self._replacements, keys, intact)
+
+    def _replacements(self, keys: Sequence[str], intact: Mapping[str, _Intact]) -> Replacements:
         found = Replacements()
-        for file in files:
-            if file.intact is not None:
-                current, later = file.history[0], (row for row in file.history if row.number > file.floor)
-                found.earlier.append(EarlierVersion(current.key, file.floor, file.intact.stored_ms, current.number))
-                found.missing.update((row.key, row.number) for row in later if not row.removed)
-                found.copies += [file.copy] if file.copy else []
+        with closing(CatalogReader(self._catalog)) as reader:
+            for key in keys:
+                if version := intact.get(key):
+                    history = reader.file_history(key, _WHOLE_HISTORY)
+                    later = (row for row in history if row.number > version.number)
+                    found.earlier.append(EarlierVersion(key, version.number, version.stored_ms, history[0].number))
+                    found.missing.update((row.key, row.number) for row in later if not row.removed)
+                    found.copies += [version.copy] if version.copy else []
         return found
 
-    async def _search(self, catalog: Path, files: Sequence[_File]) -> list[_File]:
-        """Look for newer intact versions in `catalog`. Return the files for which older catalogs may have more."""
+    async def _search(self, catalog: Path, keys: Sequence[str], intact: dict[str, _Intact]) -> list[str]:
+        """Add newer versions from `catalog` to `intact`. Return the keys for which older catalogs may have more."""
         unsettled = []
-        with closing(CatalogReader(catalog)) as reader:
-            for start in range(0, len(files), _FILES_PER_STEP):
-                some = files[start : start + _FILES_PER_STEP]
-                histories = await asyncio.to_thread(list, map(partial(_candidates, reader), some))
+        with closing(CatalogReader(self._catalog)) as own, closing(CatalogReader(catalog)) as reader:
+            for start in range(0, len(keys), _FILES_PER_STEP):
+                some = keys[start : start + _FILES_PER_STEP]
+                files = await asyncio.to_thread(_files, own, some, intact)
+                histories = await asyncio.to_thread(list, map(partial(_candidates, reader), files))
                 incomplete = await self._incomplete(reader, [row for rows in histories for row in rows])
-                for file, rows in zip(some, histories, strict=True):
-                    if intact := next((row for row in rows if row.version_id not in incomplete), None):
-                        await asyncio.to_thread(self._take, reader, file, intact)
-                    if rows and rows[0].number > file.floor:
-                        unsettled.append(file)
+                for key, file, rows in zip(some, files, histories, strict=True):
+                    if newest := next((row for row in rows if row.version_id not in incomplete), None):
+                        with suppress(DfsError):  # its manifest is damaged or forged
+                            intact[key] = await asyncio.to_thread(self._take, reader, file, newest)
+                    if rows and rows[0].number > _floor(intact, key):
+                        unsettled.append(key)
         return unsettled
 
-    def _take(self, reader: CatalogReader, file: _File, intact: Version) -> None:
+    def _take(self, reader: CatalogReader, file: _File, intact: Version) -> _Intact:
         current = file.history[0]
         rows = [row for row in reader.history(current.key, _WHOLE_HISTORY) if row.number >= intact.number]
         is_below = current in rows and intact in rows and intact in file.history
         is_below = is_below and not any(row.removed for row in rows)
-        with suppress(DfsError):  # its manifest is damaged or forged
-            file.intact, file.copy = intact, None if is_below else self._copy(reader, intact, current)
+        return _Intact(intact.number, intact.stored_ms, None if is_below else self._copy(reader, intact, current))
 
     def _copy(self, reader: CatalogReader, earlier: Version, missing: Version) -> Commit:
         """Return the command that gives the key of `missing` a new version with the content of `earlier`."""
@@ -170,6 +179,14 @@ class EarlierVersionSearch:
             lacking = await self._snapshots.sources.lacking(list(dict(batch)))
             found.update(id_ for address, id_ in batch if address in lacking)
         return found
+
+
+def _floor(intact: Mapping[str, _Intact], key: str) -> int:
+    return intact[key].number if key in intact else 0
+
+
+def _files(reader: CatalogReader, keys: Sequence[str], intact: Mapping[str, _Intact]) -> list[_File]:
+    return [_File(reader.file_history(key, _WHOLE_HISTORY), _floor(intact, key)) for key in keys]
 
 
 def _candidates(reader: CatalogReader, file: _File) -> list[Version]:

@@ -49,7 +49,7 @@ OVERVIEW_SNAPSHOTS = 12  # snapshots in an overview, unless a mass change adds m
 MASS_CHANGE_FRACTION = (
     0.1  # the fraction of files, replaced or removed between two snapshots, that counts as a mass change
 )
-CATALOG_READS_MAX = 60  # the most catalogs read for one overview
+CATALOG_READS_MAX = 60  # after so many, an overview reads only the rest of its selection
 CATALOGS_KEPT = 3  # unpacked catalogs cached on disk
 CLOCK_SKEW_MS = 600_000  # how far the clock of a node that takes snapshots may be ahead of this machine's
 
@@ -428,9 +428,9 @@ class VaultSnapshots:
         found: list[SnapshotComparison] = []
         usable = list(self.snapshots)
         waiting = _selection(usable)
-        for reading in range(CATALOG_READS_MAX):
-            if not waiting:
-                break
+        reads = 0
+        while waiting:
+            reads += 1
             state, earlier = waiting.pop(0), found[-1].state if found else None
             between = usable[usable.index(earlier) + 1 if earlier else 0 : usable.index(state)]
             progress(state)
@@ -440,9 +440,9 @@ class VaultSnapshots:
                 if isinstance(error, StoreFull):  # its size may be forged, so the others are still listed
                     self.too_large[state] = error
                 usable.remove(state)
-                waiting[:0] = between[-1:]
+                waiting[:0] = between[-1:] if reads < CATALOG_READS_MAX else []
                 continue
-            if compared.is_mass_change and between and reading < CATALOG_READS_MAX // 2:
+            if compared.is_mass_change and between and reads <= CATALOG_READS_MAX // 2:
                 waiting[:0] = [between[len(between) // 2], state]  # bisect to find when it happened
             else:
                 found.append(compared)

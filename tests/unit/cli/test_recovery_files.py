@@ -258,6 +258,16 @@ def test_forged_snapshots_hide_no_real_one_and_do_not_fill_the_disk(run, vault, 
     for minute, size in ((4, 1000), (5, 1 << 60)):
         vault.snapshot(minute, size=size)
     assert [minute_of(state) for state in states(run, vault)] == [1, 3]
+    assert "1 snapshot not listed: unpacking the list of files needs" in run("recovery", "files", *vault.arguments).err
+
+
+def test_many_unreadable_old_snapshots_do_not_keep_the_newer_ones_off_the_list(run, vault, monkeypatch):
+    monkeypatch.setattr(vault_snapshots, "CATALOG_READS_MAX", 3)
+    vault.store({"a": b"a"})
+    for minute in range(1, 5):
+        vault.snapshot(minute, hash=bytes(32))
+    vault.snapshot(5)
+    assert [minute_of(state) for state in states(run, vault)] == [5]
 
 
 def test_a_missing_chunk_costs_one_file_and_another_vault_can_have_it(run, vault, tmp_path):
