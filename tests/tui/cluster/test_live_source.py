@@ -160,6 +160,10 @@ async def test_changes_to_many_files_continue_after_a_lost_link(world):
         world.requests.clear()
         await bridge.files.move_or_copy({key: (f"{key}.moved", [f"{key}.moved"]) for key in keys}, moves=True)
         assert (len(world.asked(CopyKeys)), world.asked(CopyKey)) == (1, []), "the files share a request"
+        await bridge.files.remove(keys)
+        world.requests.clear()
+        await bridge.steps.undo()
+        assert (len(world.asked(CopyKeys)), world.asked(CopyKey)) == (1, []), "so do their restores"
 
 
 async def test_the_undo_of_a_deletion_says_that_the_file_has_been_purged(world):

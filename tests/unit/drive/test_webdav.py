@@ -1,6 +1,7 @@
 """Files and folders through WebDAV, and the quirks of its clients. tests/process/test_drive.py runs real clients."""
 
 import asyncio
+import json
 import stat
 from functools import partial
 from unicodedata import normalize
@@ -203,6 +204,13 @@ async def test_a_name_is_found_in_either_unicode_form_and_gets_no_twin(world, da
         assert (await dav("GET", normalize(sent, f"{box}/été/{name}"))).body == b"new"
     listed = (await dav("PROPFIND", normalize(sent, f"{box}/été"), depth="1")).paths
     assert listed == [normalize(stored, f"/{box}/été/{name}") for name in "àü"]
+
+
+async def test_the_deleted_files_of_a_folder_return_with_one_request(world, dav, box):
+    keys = [(await world.client.store(f"{box}/d/{name}", b"1")).key for name in "abc"]
+    await world.client.remove(keys)
+    assert (await dav("POST", "", json.dumps([f"{box}/d/"]), query="undelete")).json["files"] == 3
+    assert (len(world.asked(CopyKeys)), world.asked(CopyKey)) == (1, [])
 
 
 async def test_names_that_other_programs_have_stored_are_usable_and_symlinks_are_hidden(world, dav, box):

@@ -157,6 +157,8 @@ async def test_only_a_manager_changes_the_rules_of_a_bucket(client, enter):
     await manager.remove("photos", prefix=True)
     with pytest.raises(NotAllowed):  # the settings would return with the file
         await storer.restore("photos/a")
+    in_one_batch = await asyncio.gather(storer.restore("photos/a"), storer.restore(entry), return_exceptions=True)
+    assert [*map(type, in_one_batch)] == [NotAllowed, NotAllowed]
     for attributes in ({}, {"dfs-created": "1"}):  # a folder, or a bucket for which nothing was set
         await storer.store("albums/‛folder", b"", mode=0o700, attributes=attributes)
         await storer.remove("albums", prefix=True)
