@@ -61,7 +61,7 @@ class CopyBatches:
 
     async def send(self, link: Link, request: CopyKey) -> FileStored:
         """Carry out `request` like `upload.derive`, and raise the same errors."""
-        is_restore = request.source == request.target  # `Client.restore` has tried a batch already
+        is_restore = request.source == request.target  # for which `Client` has tried `send_in_batch` already
         stored = None if is_restore else await self.send_in_batch(link, request)
         return stored or await upload.derive(link, request, self._client)
 
