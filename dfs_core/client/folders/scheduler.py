@@ -27,7 +27,7 @@ from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.changing_files import ChangingFiles
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.pending_changes import PendingChanges
-from dfs_core.client.folders.plan.batches import with_packed_files
+from dfs_core.client.folders.plan.batches import with_matching_files, with_packed_files
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction, holding, transfer_size
 from dfs_core.client.folders.transfer_queue import Batch, TransferQueue
 from dfs_core.client.folders.tree_diff import is_at_or_below
@@ -147,6 +147,8 @@ class Scheduler:
         self._new_uploads = []
         if not busy:
             return steps
+        if seen.matching:
+            steps = await asyncio.to_thread(with_matching_files, seen, steps, busy)
         seen.obsolete_keys = [key for key in seen.obsolete_keys if key not in busy]
         seen.recovered_uploads = {key: row for key, row in seen.recovered_uploads.items() if key not in busy}
         in_flight = [step for batch in self._queue.in_flight for step in batch.steps]

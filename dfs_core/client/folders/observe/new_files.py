@@ -120,7 +120,12 @@ def may_be_packed(pair: Pair, direction: Direction) -> bool:
         is_copied = found is not None and direction is not Direction.DOWN and stat.S_ISREG(found.facts.st_mode)
     else:
         is_copied = found is None and direction is not Direction.UP and not stat.S_ISLNK(entry.mode)
-    if not is_copied or is_folder_key(key) or is_ignore_file(key) or key.endswith(SIDE_FILES):
+    return is_copied and has_plain_name(key)
+
+
+def has_plain_name(key: str) -> bool:
+    """Return whether no rule of a sync depends on the name of this file."""
+    if is_folder_key(key) or is_ignore_file(key) or key.endswith(SIDE_FILES):
         return False
     return not looks_like_substitute(key) and not possible_git_folders(key)
 

@@ -36,6 +36,7 @@ from dfs_core.client.folders.name_mapping import may_differ, substitutes_for
 from dfs_core.client.folders.observe.base_correction import BaseCorrector, normalize_key
 from dfs_core.client.folders.observe.directory_identities import DirectoryIdentities
 from dfs_core.client.folders.observe.directory_modes import DirectoryModes, needs_step
+from dfs_core.client.folders.observe.matching_files import MatchingFiles, may_match
 from dfs_core.client.folders.observe.name_clashes import clashing_names
 from dfs_core.client.folders.observe.new_files import NewFiles, may_be_packed
 from dfs_core.client.folders.observe.readers import BaseReader, ClusterReader, disk
@@ -73,6 +74,7 @@ class _Part:
     rows: SyncBaseCursor
     base: BaseCorrector
     known: dict[str, SyncBaseEntry] = field(default_factory=dict)  # the base entries of the pairs that may need a step
+    unverified: MatchingFiles = field(default_factory=MatchingFiles)  # only their hashes can show whether they match
     same: int = 0  # the number of files that the sync base shows to be unchanged on both sides
     conflicts: list[str] = field(default_factory=list)  # paths of conflict copies
     plain_folders: set[str] = field(default_factory=set)  # they need a step only if the cluster has a folder entry
@@ -103,6 +105,7 @@ class Observation:
         self.compared_keys: list[str] = []  # the keys that were compared, each with everything below it
         self.overlap = Overlap()
         self.new_files = NewFiles.empty()  # those that `compare` has not returned
+        self.matching = MatchingFiles()  # those of `compare_packed` that only need to be recorded
         self.stored_folders: set[str] = set()  # keys of the folder entries in the cluster
         self.unreadable_keys: frozenset[str] = frozenset()  # keys whose content no node can read now
         self.without_modes: frozenset[int] = frozenset()  # the devices that store no permissions
@@ -121,15 +124,16 @@ class Observation:
         self._how = Walked(options.policy.links is SymlinkPolicy.KEEP, folders=True, excluded=options.excluded)
         self._local_keys: dict[str, str] = {}  # stored key -> key derived from the local name, where they differ
         self._local_folders: dict[str, str] = {}  # the same for key prefixes, which a file's key may equal
+        self._unverified: list[MatchingFiles] = []  # for `compare_packed`
         self._changed: frozenset[str] | None = None
         self._page_retry = PageRetry()
-        self._refused_names = cache(lambda: substitutes_for(sync_base.below(root.key).finish()))
 
     async def compare(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> list[Difference]:
         """Compare both sides, and return the files that may need a step. Call this once.
 
         If `only` is not empty, compare only those keys and everything below them. Otherwise, if there are many new
-        files, those whose names clash with no other stay in `new_files`.
+        files, those whose names clash with no other stay in `new_files`. If many files may match on both sides, they
+        are left to `compare_packed`.
 
         `changed` matters only on file systems without a ctime, where attributes cannot prove a file unchanged. There,
         the files with the keys in `changed` are read even if they look unchanged; if `changed` is None, all files are
@@ -145,6 +149,13 @@ class Observation:
         for key in self.compared_keys:
             found += await self._compare_below(key, ignored)
         return found
+
+    async def compare_packed(self) -> AsyncIterator[list[Difference]]:
+        """Compare the files that `compare` has left packed, and yield them in batches."""
+        for packed in self._unverified:
+            while files := await asyncio.to_thread(packed.next_batch):
+                self._record_remapped_names([pair for pair, _ in files])
+                yield await self._comparer.compare(files)
 
     @property
     def is_whole(self) -> bool:
@@ -193,6 +204,11 @@ class Observation:
     async def _compare_below(self, key: str, ignored: IgnoredKeys) -> list[Difference]:
         part = await self._begin_part(key)
         pairs = [pair async for batch in self._pairs(key, ignored, partial(self._differing, part)) for pair in batch]
+        if few := part.unverified.take_if_few():
+            part.known.update((pair.key, row) for pair, row in few if row is not None)
+            pairs = list(heapq.merge(pairs, (pair for pair, _ in few), key=lambda pair: pair.key))
+        elif part.unverified:
+            self._unverified.append(part.unverified)
         pairs = await self._complete_pairs(part, pairs, ignored)
         pairs = await self._with_upload_hashes(part, pairs)
         files = [(pair, part.base.corrected(pair, part.known.get(pair.key))) for pair in pairs]
@@ -233,6 +249,9 @@ class Observation:
             if not may_differ(name[len(self.root.key) :]):  # else its folder entry may have another spelling
                 return None
             part.plain_folders.add(name)
+        if name not in part.base.sent and may_match(pair):
+            part.unverified.add(_compact(pair), row)
+            return None
         if row is not None:
             part.known[name] = row
         elif self.is_whole and name not in part.base.sent and may_be_packed(pair, self._policy.direction):
@@ -251,7 +270,9 @@ class Observation:
         if self.new_files.file_count:
             pairs = await asyncio.to_thread(self._with_clashing_files, pairs, gone, ignored)
         others = chain(gone, self.overlap.stored_folders())
-        pairs, unknown = await merge_remapped(pairs, self.root, ignored.unreadable, others, self._refused_names)
+        local_keys = [*(pair.key for pair in pairs if pair.entry is None), *ignored.unreadable]
+        refused_names = cache(partial(self._refused_names, local_keys))
+        pairs, unknown = await merge_remapped(pairs, self.root, ignored.unreadable, others, refused_names)
         self.obsolete_keys += [
             name for name in gone.keys() - {pair.key for pair in pairs} if not is_at_or_below(name, unknown)
         ]
@@ -260,6 +281,10 @@ class Observation:
         self.stored_folders.update(found.key for key, found, entry in pairs if found and entry and is_folder_key(key))
         return pairs
 
+    def _refused_names(self, local_keys: Collection[str]) -> dict[str, str]:
+        """Return the synced names for which parts of `local_keys` are substitutes. Does blocking I/O."""
+        return substitutes_for((key for key, _ in self.base.below(self.root.key)), local_keys)
+
     def _with_clashing_files(self, pairs: list[Pair], gone: Collection[str], ignored: IgnoredKeys) -> list[Pair]:
         """Return `pairs` with the new files whose names may stand for others, or with all if they are few. Blocks."""
         taken = self.new_files.take_if_few()
@@ -267,7 +292,8 @@ class Observation:
             files = {*gone, *(pair.key for pair in pairs)}
             unseen = map(self.disk_key, (*self.excluded_paths, *self.summary.left_out))
             folders = {*self.overlap.folders(), *unseen, *ignored.unreadable}
-            if clashing := clashing_names(files, folders, self.new_files.keys()):
+            unverified = (pair.key for packed in self._unverified for pair in packed)
+            if clashing := clashing_names(files, folders, heapq.merge(self.new_files.keys(), unverified)):
                 taken = self.new_files.take(lambda pair: is_at_or_below(pair.key, clashing))
         return list(heapq.merge(pairs, taken, key=lambda pair: pair.key))
 
@@ -350,7 +376,7 @@ class Observation:
 
     def _was_link(self, key: str) -> bool:
         """Return whether `key` was a symlink at the last sync. Does blocking I/O."""
-        row = self.base.below(key).finish().get(key)
+        row = self.base.below(key).at(key)
         return row is not None and stat.S_ISLNK(row.mode)
 
 

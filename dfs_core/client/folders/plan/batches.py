@@ -58,6 +58,12 @@ def with_packed_files(seen: Observation, steps: list[Step], is_wanted: StepTest 
     return list(merged_steps(steps, seen.new_files.take(lambda pair: is_wanted(_step_of(pair)))))
 
 
+def with_matching_files(seen: Observation, steps: list[Step], keys: Collection[str]) -> list[Step]:
+    """Return `steps` with those of the packed matching files at or below `keys`. Blocks."""
+    taken = seen.matching.take(lambda key: is_at_or_below(key, keys))
+    return list(heapq.merge(steps, (Step(pair, SyncAction.AGREE, base) for pair, base in taken), key=_position))
+
+
 def next_batch(seen: Observation, files: PackedFiles) -> list[Step]:
     """Remove the first batch from `files`, and return its steps, or [] if no file is left. Blocks."""
     steps = map(_step_of, files.next_batch())

@@ -7,16 +7,19 @@ without an entry in the sync base never counts as removed, so losing the sync ba
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import asyncio
+import heapq
+from collections.abc import Collection, Iterable, Sequence
 
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.attribute_merge import outdated_sides
 from dfs_core.client.folders.comparison_policy import Direction, FolderPolicy
 from dfs_core.client.folders.content_comparison import Contents
 from dfs_core.client.folders.merge_join import Pair
-from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.observe.observation import Difference, Observation
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
+from dfs_core.client.local_files.sqlite_files import database_key
 
 _SAME = (SyncAction.NONE, SyncAction.AGREE)
 
@@ -24,9 +27,40 @@ _SAME = (SyncAction.NONE, SyncAction.AGREE)
 async def draft_steps(
     seen: Observation, only: Collection[str] = (), changed: Collection[str] | None = None
 ) -> list[Step]:
-    """Compare both sides, and return a step for each file that needs one. See `Observation.compare`."""
+    """Compare both sides, and return a step for each file that needs one. See `Observation.compare`.
+
+    If many files only need to be recorded, they are added to `seen.matching` instead of getting an AGREE step.
+    """
+    steps = _steps_for(seen, await seen.compare(only, changed))
+    needed: set[str] | None = None
+    unpacked: list[Step] = []
+    async for differences in seen.compare_packed():
+        if needed is None:
+            needed = await asyncio.to_thread(_keys_that_need_steps, seen, steps)
+        unpacked += await asyncio.to_thread(_set_matching_aside, seen, differences, needed)
+    return list(heapq.merge(steps, unpacked, key=lambda step: step.pair.key))
+
+
+def _keys_that_need_steps(seen: Observation, steps: Sequence[Step]) -> set[str]:
+    """Return the keys for which even an AGREE matters: databases with side files, and what the guard holds. Blocks."""
+    databases = (database_key(step.pair.key) for step in steps)
+    return {*filter(None, databases), *seen.base.guard_records()}
+
+
+def _set_matching_aside(seen: Observation, differences: Iterable[Difference], needed: Collection[str]) -> list[Step]:
+    """Add the files that match to `seen.matching`, unless they are `needed`, and return the other steps. Blocks."""
+    others = []
+    for step in _steps_for(seen, differences):
+        if step.action is SyncAction.AGREE and step.pair.key not in needed:
+            seen.matching.add(step.pair, step.base)
+        else:
+            others.append(step)
+    return others
+
+
+def _steps_for(seen: Observation, differences: Iterable[Difference]) -> list[Step]:
     steps, same = [], 0
-    for pair, base, contents in await seen.compare(only, changed):
+    for pair, base, contents in differences:
         action = decide(pair, seen.options.policy, base, contents)
         if action in _SAME and pair.key in seen.unreadable_keys:
             action = SyncAction.STORE

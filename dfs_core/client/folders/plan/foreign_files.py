@@ -58,6 +58,7 @@ def _is_from_directory(step: Step) -> bool:
 def _has_lost_its_base(seen: Observation, steps: Sequence[Step]) -> bool:
     """Return whether these files were stored from a directory before, and not by a program such as rclone."""
     was_stored = any(step.pair.found and not step.is_folder and _is_from_directory(step) for step in steps)
+    was_stored = was_stored or any(pair.entry and pair.entry.mode for pair in seen.matching)
     return was_stored and not seen.base.has(seen.root.key, or_below=True)
 
 

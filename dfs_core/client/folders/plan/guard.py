@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 
 from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
@@ -241,8 +242,9 @@ class _Guard:
         """Return the keys of the folder entries that must wait with the `held` files and symlinks."""
         above = {folder_key(folder) for key in held for folder in folders_above(key)}
         active = (step.pair.key for step in self._steps if step.pair.key not in held and not step.is_folder)
-        needed = {folder_key(folder) for key in active for folder in folders_above(key)} - above
         is_wiped = bool(self._findings.deleted)
+        matching = (pair.key for pair in (self._seen.matching if is_wiped else ()))
+        needed = {folder_key(folder) for key in chain(active, matching) for folder in folders_above(key)} - above
         replaced = {*links, self._findings.restored_folder} - {""}
 
         def waits(step: Step) -> bool:

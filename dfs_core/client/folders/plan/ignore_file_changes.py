@@ -168,8 +168,8 @@ def _was_replaced(seen: Observation, folder: str, steps: Sequence[Step]) -> bool
     }
     if not any(action in REMOVALS for action in changed.values()):
         return False
-    rows = seen.base.below(folder).finish()
-    return all(key in changed for key, row in rows.items() if _is_content(key) and not row.was_excluded)
+    rows = seen.base.below(folder)
+    return all(key in changed for key, row in rows if _is_content(key) and not row.was_excluded)
 
 
 async def excluded_in_cluster(seen: Observation, steps: Sequence[Step], keys: Collection[str]) -> set[str]:

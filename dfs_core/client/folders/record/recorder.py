@@ -195,3 +195,20 @@ class Recorder:
             sync_base.write_guard_records(
                 {key: one for key, one in sync_base.guard_records().items() if key not in ended}
             )
+        if plan is not None:
+            self._save_matching(plan)
+
+    def _save_matching(self, plan: Plan) -> None:
+        """Record the packed files that match on both sides, except those whose AGREE steps the plan would hold.
+
+        They come last. Without the entries of their directories, theirs would make permissions look changed by a user.
+        """
+        seen = self._seen
+        while files := seen.matching.next_batch():
+            if seen.summary.stale:
+                continue
+            batch = Recorder(self._sync_base, seen, may_be_wrong_disk=self._may_be_wrong_disk)
+            for pair, base in files:
+                if pair.key not in self._synced and not is_at_or_below(pair.key, plan.missing_disks):
+                    batch.agreed(Step(pair, SyncAction.AGREE, base))
+            batch.save()

@@ -267,10 +267,10 @@ class SyncBase:
             self._state_file.write((add, [(os.urandom(BASE_ID_BYTES),)]))
         return b"".join(one for (one,) in self._state_file.read("SELECT id FROM identity"))
 
-    def entries_after(self, number: int) -> dict[str, SyncBaseEntry]:
-        """Return the entries with a version above `number`, except those that are known to be lost."""
-        rows = self._state_file.read(f"{_ROWS} WHERE abs(version) > ?", number)
-        return {key: row for key, row in SyncBaseCursor(rows, self.lost).finish().items() if row.version > 0}
+    def entries_after(self, number: int) -> Iterator[tuple[str, SyncBaseEntry]]:
+        """Yield in key order the entries with a version above `number`, except those that are known to be lost."""
+        rows = self._state_file.read(f"{_ROWS} WHERE abs(version) > ? ORDER BY key", number)
+        yield from ((key, row) for key, row in SyncBaseCursor(rows, self.lost) if row.version > 0)
 
     def forget_versions(self, versions: Mapping[str, int]) -> None:
         """Clear these versions, which the cluster may have lost, so that their files count as new and are kept."""
@@ -433,6 +433,12 @@ class SyncBaseCursor:
         self._skipped: dict[str, SyncBaseEntry] = {}  # rows that were skipped because `at` was not called for them
         self._advance()
 
+    def __iter__(self) -> Iterator[tuple[str, SyncBaseEntry]]:
+        """Yield the remaining keys with their entries. Unlike `finish`, this keeps none in memory."""
+        while self._next is not None:
+            yield self._next
+            self._advance()
+
     def _advance(self) -> None:
         row = next(self._rows, None)
         if row is None:
@@ -461,9 +467,7 @@ class SyncBaseCursor:
 
         Their files are gone on both sides, or were not compared.
         """
-        while self._next is not None:
-            self._skipped[self._next[0]] = self._next[1]
-            self._advance()
+        self._skipped.update(self)
         return self._skipped
 
 
