@@ -2,11 +2,14 @@
 
 import asyncio
 import re
+import shutil
 import tracemalloc
 from random import Random
+from unittest.mock import ANY
 
 import pytest
 
+from dfs_core.client.folders import merge_join
 from dfs_core.client.folders.observe import new_files
 from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.sync import Synchroniser
@@ -191,3 +194,60 @@ async def test_a_synced_folder_counts_its_batches_as_pending(world, folder, tmp_
         state = await advance_until(machine.state, lambda state: state.state == "same")
     assert (state.files, state.pending_files) == (len(NAMES), 0)
     assert await in_store(world) == on_disk(folder)
+
+
+async def sync_peak(world, folder, key, direction) -> tuple[int, int]:
+    """Sync, and return the number of files that matched and the most memory that the client has needed."""
+    sync = Synchroniser(world.client, folder, key, sync_options(direction), Watcher())
+    tracemalloc.start()
+    try:
+        return (await sync.run()).same, tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.slow
+async def test_an_unchanged_file_takes_little_memory(world, tmp_path, monkeypatch):
+    """In the first sync of a stored folder, and in the next, to which the files are too young."""
+    monkeypatch.setattr(new_files, "BATCH_FILES", 100)
+    monkeypatch.setattr(merge_join, "LIST_PAGE_MAX", 100)
+    peaks = []
+    for count in (200, 1000):
+        folder, key = tmp_path / f"{count}", world.key(f"{count}")
+        fill(folder, *(f"{number // 100}/{number}" for number in range(count)))
+        await Synchroniser(world.client, folder, key, sync_options(UP), Watcher()).run()
+        copy = shutil.copytree(folder, tmp_path / f"copy of {count}")
+        results = [await sync_peak(world, copy, key, direction) for direction in (BOTH, UP)]
+        assert [same for same, _ in results] == [count, count]
+        peaks.append([peak for _, peak in results])
+    per_file = [(large - small) // 800 for small, large in zip(*peaks, strict=True)]
+    assert max(per_file) < 700, per_file  # the node in this process counts too; a step takes 2,000 bytes
+
+
+async def test_packed_matching_files_are_recorded_and_edited_ones_are_found(world, folder, tmp_path):
+    fill(folder, *NAMES)
+    await synchronise(world, folder)
+    copy = shutil.copytree(folder, tmp_path / "copy")
+    (copy / "d/04").write_bytes(b"edit")
+    shutil.copystat(folder / "d/04", copy / "d/04")
+    assert (await synchronise(world, copy, BOTH, delete=True)).acts == ["conflict d/04", "retrieve d/04", ANY]
+    for name in ("d/00", "d/11"):  # of the first and the last batch
+        (copy / name).unlink()
+    assert (await synchronise(world, copy, BOTH, delete=True)).acts == ["remove d/00", "remove d/11"]
+
+
+async def test_packed_matching_files_are_not_recorded_for_a_disk_that_may_be_another(world, folder, tmp_path):
+    """Otherwise the files that only this disk has would look deleted when the right one is back."""
+    fill(folder, *(f"{number:02}" for number in range(50)))
+    await synchronise(world, folder, BOTH, delete=True)
+    fill(tmp_path / "other", *NAMES)
+    await synchronise(world, tmp_path / "other")
+    files = await in_store(world)
+    folder.rename(tmp_path / "right")
+    (tmp_path / "other").rename(folder)
+    with pytest.raises(Unconfirmed):
+        await synchronise(world, folder, BOTH, delete=True)
+    folder.rename(tmp_path / "other")
+    (tmp_path / "right").rename(folder)
+    await synchronise(world, folder, BOTH, delete=True)
+    assert on_disk(folder) == await in_store(world) == files
