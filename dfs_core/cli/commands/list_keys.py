@@ -144,7 +144,9 @@ async def _list(client: Client, prefix: str, options: ListOptions) -> None:
         await _list_names(client, prefix, options)
         return
     if options.order != "name" or options.reverse:
-        pages = _sorted(pages, options)
+        from dfs_core.cli.sorted_listing import sorted_pages  # it loads the messages, which --help does not need
+
+        pages = sorted_pages(pages, options.order, reverse=options.reverse)
     is_first = True
     async for page in pages:
         if page:
@@ -228,20 +230,6 @@ async def _with_details(client: Client, items: list[Item], options: ListOptions)
             detailed |= found
             useful = len(found)
     return [Item(item.key, detailed.get(item.key, item.entry)) for item in items]
-
-
-async def _sorted(pages: AsyncIterator[list[Item]], options: ListOptions) -> AsyncIterator[list[Item]]:
-    """Yield all items as one sorted page. Folders have no time or size, so they precede the files."""
-
-    def rank(item: Item) -> tuple[int, ...]:
-        if item.entry is None:
-            return (0,)
-        return (1, -item.entry.size) if options.order == "size" else (1, -item.entry.stored_ms, -item.entry.version)
-
-    items = [item async for page in pages for item in page]
-    if options.order != "name":
-        items.sort(key=rank)
-    yield items[::-1] if options.reverse else items
 
 
 def _print(items: Sequence[Item], options: ListOptions, *, titles: bool) -> None:

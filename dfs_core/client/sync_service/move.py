@@ -27,11 +27,10 @@ from dfs_core.util.format import shell_word
 
 def _compare(folder: SyncedFolder, path: Path) -> tuple[int, dict[str, SyncBaseEntry]]:
     """Return how many files of the folder's last sync are in the directory `path`, and the entries that are not."""
-    with contextlib.closing(SyncBase(folder.cluster, Path(folder.path), folder.key)) as sync_base:
-        rows = sync_base.below(folder.key).finish()
     present, missing = 0, {}
-    with disk.confined_to(path), disk.batch():
-        for key, row in rows.items():
+    sync_base = SyncBase(folder.cluster, Path(folder.path), folder.key)
+    with contextlib.closing(sync_base), disk.confined_to(path), disk.batch():
+        for key, row in sync_base.below(folder.key):
             parts = key.removeprefix(f"{folder.key}/").split("/")
             if not disk.lexists(path.joinpath(*map(file_name, parts[:-1] if is_folder_key(key) else parts))):
                 missing[key] = row
