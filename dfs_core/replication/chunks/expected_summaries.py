@@ -30,7 +30,9 @@ from dfs_core.replication.chunks.expected_summary_file import SavedSummaries, Su
 from dfs_core.util.task_record import TaskRecord
 
 STEP_CHUNKS = 4096  # chunks that one call places: about 50 ms
-STEP_GROUPS = 4096  # groups that one call decodes
+# Groups that one call decodes: about 50 ms with their comparison. On a busy node, a step of the audit waits much longer
+# than that for threads and peers, so the number of steps decides how long a pass takes.
+STEP_GROUPS = 16_384
 UNPLACED_FACTOR = 8  # so many more chunks take as long if none has to be placed
 SAVED_FROM = 4096  # chunks; the summaries of fewer are rebuilt in a single step, and so are not saved
 UPDATE_S = 2.0  # the delay before changes are saved; after a crash, their partitions are read again

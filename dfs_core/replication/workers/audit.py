@@ -40,6 +40,7 @@ from dfs_core.model.audit.count_basis import CountBasis
 from dfs_core.model.audit.expected_summary import NOTHING_EXPECTED, ExpectedSummary, audit_summary
 from dfs_core.model.audit.health import (
     NO_EXPECTED_COPIES,
+    OUTDATED_S,
     ExpectedCopies,
     Finding,
     RepairAdvice,
@@ -81,6 +82,8 @@ PULL_S = 1.0
 IDLE_PULL_S = 15.0  # while nothing is left to audit, and the nodes' reports show no change in their chunks
 
 SETTLE_S = 2.0  # the delay before a changed partition is checked: an upload's last copies may follow its commit
+
+LATE_S = OUTDATED_S / 3  # an audit that is so far behind stops throttling itself, before its counts are outdated
 
 AWAIT_S = 10.0  # how long to wait for the inventory of a node that came up, before checking without it
 
@@ -268,6 +271,7 @@ class Audit:
         await self._backlog.announce(self._counting, self._term, self._layout.revision, self)
         now = self._clock.now()
         self.stats.waiting = sum(due <= now for due in self._due.values())
+        self.stats.is_late = bool(self._unchecked) or now - self._first_due() >= LATE_S
         self.stats.detail = f"{len(self._unchecked):,} partitions of chunks not audited yet" if self._unchecked else ""
         if self._term == self._consensus.term:  # a report with the next leader's term would hide that leader's reports
             self._step_by = self._audited(self)

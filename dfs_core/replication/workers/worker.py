@@ -1,8 +1,8 @@
 """Background workers: their interface, the loop that runs each one, and the pool of all workers of a node.
 
 A worker does a small step of work and returns. After a step that did something, it is throttled: it sleeps `pace` times
-as long as the step took, so its share of the machine is limited however slow the machine is. After a step without work,
-it waits until there may be some.
+as long as the step took, so its share of the machine is limited however slow the machine is. A worker that is late does
+not sleep, unless its pace was raised. After a step without work, a worker waits until there may be some.
 
 A DfsError is shown in the worker's status, and the step is retried with exponential backoff. If that lasts, it becomes
 a problem, and so does a step that never ends, or an obstacle without any progress (`util/task_record.py`). Any other
@@ -93,6 +93,7 @@ class WorkerStats:
     done_bytes: int = 0
     detail: str = ""  # text for users: the worker's progress, or what it is waiting for
     obstacle: str = ""  # why due work stays undone although the steps succeed
+    is_late: bool = False  # users wait for its results, so it is throttled only if its pace is above the default
 
 
 class Worker(Protocol):
@@ -250,7 +251,8 @@ class WorkerRunner:
             return
         if worked:
             self._state = "resting"
-            sleep_s = min(self.pace * (self._clock.now() - started), REST_S_MAX)
+            pace = 0.0 if stats.is_late and self.pace <= PACE_DEFAULT else self.pace
+            sleep_s = min(pace * (self._clock.now() - started), REST_S_MAX)
             await self._unless_interrupted(self._clock.sleep(sleep_s))
         else:
             self._state, self._ignore_hours = "idle", self._wake_requested

@@ -5,6 +5,7 @@ import pytest
 from dfs_core.encoding.admin_messages import Repair
 from dfs_core.encoding.peer_messages import AskBucket, AskInventory, RepairsDue
 from dfs_core.errors import PeerUnreachable, Refused
+from dfs_core.model.audit.health import OUTDATED_S
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.replication.workers import audit
 from dfs_core.replication.workers.audit import AWAIT_S, COUNTING_S, SETTLE_S, RepairProgress
@@ -408,6 +409,22 @@ async def test_every_partition_gets_its_turn_while_changes_arrive_faster_than_th
         world.clock.advance(1.0)
         await world.audit.step()
     assert len(world.audit.orphans(100)) == 20
+
+
+async def test_the_audit_is_late_during_its_first_count_and_long_before_its_counts_are_outdated(world, monkeypatch):
+    page = world.catalog.page
+    monkeypatch.setattr(world.catalog, "page", lambda partitions, layout: page(partitions[:2000], layout))
+    await world.audit.step()
+    assert world.audit.stats.is_late and not world.audit.has_results
+    await world.rest()
+    world.audit.recheck_all()
+    await world.audit.step()
+    assert world.audit.stats.waiting and not world.audit.stats.is_late
+    world.clock.advance(OUTDATED_S / 2)
+    await world.audit.step()
+    assert world.audit.stats.is_late and world.audit.totals().behind_s == OUTDATED_S / 2
+    await world.rest()
+    assert not world.audit.stats.is_late
 
 
 def test_progress_is_computed_from_the_remaining_missing_copies():

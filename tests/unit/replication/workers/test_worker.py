@@ -9,6 +9,7 @@ import pytest
 from dfs_core.errors import InvalidInput, NoMajority, StoreFull
 from dfs_core.replication.workers.worker import (
     ERROR_BACKOFF_S_MAX,
+    PACE_DEFAULT,
     PACE_MAX,
     REST_S_MAX,
     Hours,
@@ -98,6 +99,19 @@ async def test_a_worker_sleeps_after_a_step_in_proportion_to_its_pace_up_to_a_li
     assert bench.state == "resting"
     await pass_time(bench.clock, REST_S_MAX)
     assert bench.state == "busy"
+
+
+@pytest.mark.parametrize(
+    ("is_late", "pace", "state"),
+    [(False, PACE_DEFAULT, "resting"), (True, PACE_DEFAULT, "busy"), (True, 2.0, "resting")],
+)
+async def test_a_late_worker_sleeps_only_if_its_pace_was_raised(bench, is_late, pace, state):
+    bench.runner.set_pace(pace)
+    bench.worker.stats.is_late = is_late
+    bench.worker.give(3.0, 3.0)
+    await settle()
+    await pass_time(bench.clock, 3.0)
+    assert (bench.state, bench.worker.stats.done) == (state, 1)
 
 
 async def test_a_worker_with_pace_zero_never_sleeps_but_lets_others_run(bench):
