@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from dfs_core.catalog import size_index
 from dfs_core.catalog.listing import key_range, select_versions
+from dfs_core.catalog.running_sum import RunningSum
 from dfs_core.catalog.schema import IS_FOLDER, SELECT_WITH_HEAD
 from dfs_core.db.connection import SqliteConnection
 from dfs_core.model.ids import UPLOADS
@@ -55,13 +56,25 @@ def sum_folders(
     return list(found.values()), after
 
 
-def count_hidden(connection: SqliteConnection) -> tuple[int, int]:
-    """Return the number and size of current keys that are not user files: folder entries and multipart upload parts."""
-    (folders,) = connection.execute(f"SELECT count(*) FROM current WHERE {IS_FOLDER}").fetchone()
+def folder_entry_count() -> RunningSum:
+    """Return a running count of the current folder entries."""
+    was_current = (
+        "SELECT NOT removed FROM version AS older WHERE key = version.key AND number < version.number"
+        " ORDER BY number DESC LIMIT 1"
+    )
+    change = f"(NOT removed) - coalesce(({was_current}), 0)"
+    return RunningSum(
+        f"SELECT count(*) FROM current WHERE {IS_FOLDER}",
+        f"SELECT coalesce(sum({change}), 0) FROM version WHERE log_index > ? AND {IS_FOLDER}",
+    )
+
+
+def count_upload_parts(connection: SqliteConnection) -> tuple[int, int]:
+    """Return the number and size of the parts of multipart uploads, without their folder entries."""
     where, values = key_range(UPLOADS, "")
     query = f"SELECT count(*), coalesce(sum(size), 0) FROM current JOIN version USING (key, number) WHERE {where}"
     parts, size = connection.execute(f"{query} AND NOT {IS_FOLDER}", values).fetchone()
-    return folders + parts, size
+    return parts, size
 
 
 def changes(

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from dfs_core.catalog import size_index
 from dfs_core.catalog.listing import key_range, prefix_upper_bound, select_versions
+from dfs_core.catalog.running_sum import RunningSum
 from dfs_core.catalog.size_index import ADDRESS_START_BYTES
 from dfs_core.db.connection import SqliteConnection
 from dfs_core.encoding.commands import ManifestPage
@@ -33,18 +34,29 @@ class PhysicalSize(NamedTuple):
     inline_bytes: int
 
 
-def of_all_versions(connection: SqliteConnection) -> tuple[int, int]:
-    """Return the logical and the physical size of all retained versions."""
+def repeated_by_renames() -> RunningSum:
+    """Return a running sum of the sizes of the versions that repeat a retained one under a new name."""
+    query = (
+        "SELECT coalesce(sum(new.size), 0) FROM {tables} CROSS JOIN version AS old"
+        " WHERE old.key = move.key AND old.number = move.source"
+        " AND new.key = move.target AND new.number = move.arrival AND new.page_count > 0"
+    )
+    return RunningSum(
+        query.format(tables="move CROSS JOIN version AS new"),
+        query.format(tables="version AS new CROSS JOIN move") + " AND new.log_index > ?",
+    )
+
+
+def of_all_versions(connection: SqliteConnection, repeated: RunningSum, deleted: int) -> tuple[int, int]:
+    """Return the logical and the physical size of all retained versions.
+
+    `repeated` is from `repeated_by_renames`, and `deleted` is passed to it.
+    """
     counters = dict(connection.execute("SELECT name, value FROM counter"))
     inline = size_index.inline_bytes(connection)
     logical = counters.get("history_bytes", 0)
     if counters.get("move"):  # a rename repeats a version, which is no saving
-        query = (
-            "SELECT coalesce(sum(new.size), 0) FROM move"
-            " JOIN version AS old ON old.key = move.key AND old.number = move.source"
-            " JOIN version AS new ON new.key = move.target AND new.number = move.arrival WHERE new.page_count > 0"
-        )
-        logical -= connection.execute(query).fetchone()[0]
+        logical -= repeated.of(connection, deleted)
     return logical, counters.get("chunk_bytes", 0) - _bytes_outside_versions(connection) + inline
 
 

@@ -45,6 +45,7 @@ _SCHEMA = (
     "CREATE TABLE root (address BLOB PRIMARY KEY, size INTEGER NOT NULL, up_s REAL NOT NULL, wall_s REAL NOT NULL)"
     " STRICT, WITHOUT ROWID",
 )
+OPEN = 1 << 62  # the value of `needed.until` while the newest list has the chunk
 # Created whenever they are missing, so that the file keeps its version and older releases can still open it.
 _RESTORE_POINTS = (
     "CREATE TABLE IF NOT EXISTS point (serial INTEGER PRIMARY KEY, is_complete INTEGER NOT NULL,"
@@ -53,6 +54,7 @@ _RESTORE_POINTS = (
     "CREATE TABLE IF NOT EXISTS needed (address BLOB PRIMARY KEY, since INTEGER NOT NULL, until INTEGER NOT NULL,"
     " found INTEGER NOT NULL) STRICT, WITHOUT ROWID",
     "CREATE INDEX IF NOT EXISTS needed_not_found ON needed (since) WHERE found = 0",
+    f"CREATE INDEX IF NOT EXISTS needed_ended ON needed (until) WHERE until < {OPEN}",
     # partitions in which each chunk that counts as found was there while the partition had this checksum
     "CREATE TABLE IF NOT EXISTS searched (partition INTEGER PRIMARY KEY, checksum TEXT NOT NULL) STRICT",
     # held chunks whose last restore point was superseded, and when

@@ -20,17 +20,17 @@ from dfs_core.db.connection import SqliteConnection, open_readonly, translate_er
 from dfs_core.model.audit.address_prefixes import bounds, with_prefix
 from dfs_core.model.ids import partition_bounds, runs_of
 from dfs_core.model.receipt import Receipt
-from dfs_core.store.hold.deletion_hold_index import MARKER, NEWEST_COMPLETE, SCHEMA_VERSION, DeletionHoldIndex
+from dfs_core.store.hold.deletion_hold_index import MARKER, NEWEST_COMPLETE, OPEN, SCHEMA_VERSION, DeletionHoldIndex
 
 RECEIPTS_MAX = 256  # in one listing; there are more only while a partner vault is far behind
 PENDING_MAX = 4096  # a full vault completes nothing, so its offers are discarded when there are this many
 PAGE_ROWS = 4096
-_OPEN = 1 << 62
 _IN_POINT = "since <= ?1 AND until > ?1"
 _NEXT_SERIAL = "SELECT ifnull(max(serial), 0) + 1 FROM point"
+_ENDED = f"until <= ?1 AND until < {OPEN}"  # the second term lets SQLite use the index `needed_ended`
 # A chunk that is not held yet gets its whole hold when the cluster deletes it.
 RESTART_HOLD = (
-    "INSERT OR REPLACE INTO superseded SELECT address, ?2 FROM needed JOIN held USING (address) WHERE until <= ?1"
+    f"INSERT OR REPLACE INTO superseded SELECT address, ?2 FROM needed CROSS JOIN held USING (address) WHERE {_ENDED}"
 )
 
 
@@ -39,6 +39,7 @@ class RestorePointIndex:
 
     def __init__(self, index: DeletionHoldIndex) -> None:
         self._index = index
+        self._searched: dict[int, str] | None = None  # the table `searched`, once it was read
 
     def receipts(self) -> list[Receipt]:
         """Return the receipts of the complete restore points that are not superseded, newest first."""
@@ -71,7 +72,7 @@ class RestorePointIndex:
         query = f"SELECT address FROM needed WHERE address BETWEEN ?2 AND ?3 AND {_IN_POINT} ORDER BY address LIMIT ?4"
         while True:
             with self._index.reading() as connection:
-                page = [address for (address,) in connection.execute(query, (_OPEN - 1, first, last, PAGE_ROWS))]
+                page = [address for (address,) in connection.execute(query, (OPEN - 1, first, last, PAGE_ROWS))]
             yield page
             if len(page) < PAGE_ROWS:
                 return
@@ -89,7 +90,7 @@ class RestorePointIndex:
                     connection.executemany("UPDATE needed SET until = ?2 WHERE address = ?1", removed)
                     added.difference_update(page)
                 connection.executemany(
-                    f"INSERT INTO needed VALUES (?, ?, {_OPEN}, 0) ON CONFLICT DO UPDATE SET until = {_OPEN}",
+                    f"INSERT INTO needed VALUES (?, ?, {OPEN}, 0) ON CONFLICT DO UPDATE SET until = {OPEN}",
                     [(address, serial) for address in sorted(added)],
                 )
 
@@ -107,11 +108,11 @@ class RestorePointIndex:
         with self._index.writing() as connection:
             connection.execute("DELETE FROM point WHERE NOT is_complete")
             connection.execute(f"DELETE FROM needed WHERE since > {NEWEST_COMPLETE}")
-            connection.execute(f"UPDATE needed SET until = {_OPEN} WHERE until > {NEWEST_COMPLETE} AND until < {_OPEN}")
+            connection.execute(f"UPDATE needed SET until = {OPEN} WHERE until > {NEWEST_COMPLETE} AND until < {OPEN}")
 
     # -- completing and superseding
 
-    def newest_pending(self, below: int = _OPEN) -> int:
+    def newest_pending(self, below: int = OPEN) -> int:
         """Return the highest serial number of a pending restore point that is less than `below`, or 0."""
         query = "SELECT ifnull(max(serial), 0) FROM point WHERE NOT is_complete AND serial < ?"
         with self._index.reading() as connection:
@@ -130,12 +131,15 @@ class RestorePointIndex:
 
     def searched(self) -> dict[int, str]:
         """Return the checksums that partitions had when all their found chunks were last looked for."""
-        with self._index.reading() as connection:
-            return dict(connection.execute("SELECT partition, checksum FROM searched").fetchall())
+        if self._searched is None:
+            with self._index.reading() as connection:
+                self._searched = dict(connection.execute("SELECT partition, checksum FROM searched").fetchall())
+        return self._searched
 
     def set_searched(self, checksums: Mapping[int, str]) -> None:
         with self._index.writing() as connection:
             connection.executemany("REPLACE INTO searched VALUES (?, ?)", checksums.items())
+        self._searched = self.searched() | dict(checksums)
 
     def found_in(self, partitions: Sequence[int]) -> Iterator[list[bytes]]:
         """Yield the addresses in `partitions` that count as found, in pages."""
@@ -170,7 +174,7 @@ class RestorePointIndex:
             serial = next((serial for serial, receipt in points if receipt.offer == offer), 0)
             if serial and serial > points[-1][0]:
                 connection.execute(RESTART_HOLD, (serial, up_s))
-                connection.execute("DELETE FROM needed WHERE until <= ?", (serial,))
+                connection.execute(f"DELETE FROM needed WHERE {_ENDED}", (serial,))
                 connection.execute("DELETE FROM point WHERE serial < ?", (serial,))
 
 
