@@ -527,7 +527,7 @@ class Audit:
             sums = {node: sum_of(lists[node]) if node in lists else each.sum_of(node) for node in counting}
             total = sum_of(address for address, _ in each.chunks)
             self._listed[partition] = _PartitionComparison(total, sums, min(finding.by_copies, default=0))
-            self._store_finding(partition, finding)
+            self._store_finding(partition, finding, of_snapshots)
         self._record(advice, under)
         return advice
 
@@ -694,7 +694,7 @@ class Audit:
         self._failing_since.pop(node, None)
         return listed
 
-    def _store_finding(self, partition: int, finding: Finding) -> None:
+    def _store_finding(self, partition: int, finding: Finding, of_snapshots: Collection[bytes] = ()) -> None:
         """Replace the stored result for `partition` with `finding`."""
         before = self._findings.pop(partition, None)
         if finding.orphans or (before is not None and before.orphans):
@@ -705,7 +705,7 @@ class Audit:
         self._summarized.discard(partition)
         if finding.is_empty:
             return
-        if self._truncate_lists(finding):
+        if self._truncate_lists(finding, of_snapshots):
             self._truncated.add(partition)
         self._count_items(finding, 1)
         self._findings[partition] = finding
@@ -715,15 +715,17 @@ class Audit:
         self._copyless += sign * copyless
         self._items += sign * (len(finding.under_replicated) - copyless + len(finding.orphans))
 
-    def _truncate_lists(self, finding: Finding) -> bool:
+    def _truncate_lists(self, finding: Finding, of_snapshots: Collection[bytes]) -> bool:
         """Truncate the chunk lists of `finding` to fit the memory limits. Return whether anything was dropped.
 
         Chunks without any copy have a separate limit, because they matter most when all chunks are under-replicated.
+        Those in `of_snapshots` are exempt from it, because a damaged snapshot is replaced only if they are listed.
         """
         copyless = [address for address, copies in finding.under_replicated.items() if not copies]
         short = {address: copies for address, copies in finding.under_replicated.items() if copies}
         before = len(copyless) + len(short) + len(finding.orphans)
-        del copyless[max(0, ITEMS_MAX - self._copyless) :]
+        room = max(0, ITEMS_MAX - self._copyless)
+        copyless[room:] = [address for address in copyless[room:] if address in of_snapshots]
         for items in (short, finding.orphans):
             while items and self._items + len(short) + len(finding.orphans) > 2 * ITEMS_MAX:
                 items.popitem()

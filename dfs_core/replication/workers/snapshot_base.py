@@ -40,6 +40,7 @@ from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.snapshot_content import FORMAT_DELTA, RootChunk, StoredContent, open_snapshot_root
 from dfs_core.replication.snapshot_segments import decode_entries, encode_entries
+from dfs_core.util.format import format_size
 
 _log = logging.getLogger(__name__)
 
@@ -188,7 +189,13 @@ class SegmentMaker:
         is_outdated = state.size_bytes < base.size * 3 // 4 or has_old_purged_rows(
             note, state.deleted, self._context.clock.wall()
         )
-        if is_outdated or root.format == FORMAT_DELTA or not base.spares or len(base.pages) > BASE_PAGES_MAX:
+        if is_outdated or root.format == FORMAT_DELTA or not base.spares:
+            return None
+        if len(base.pages) > BASE_PAGES_MAX:
+            _log.warning(
+                "the catalog snapshot is stored whole, because a catalog of %s is too large to be extended",
+                format_size(base.size),
+            )
             return None
         return root, note
 

@@ -20,7 +20,7 @@ from dfs_core.model.ids import Address
 from dfs_core.replication.snapshot_content import open_snapshot_root
 from dfs_core.replication.snapshot_delta import decode_delta
 from dfs_core.replication.snapshot_segments import decode_entries, encode_entries
-from dfs_core.replication.workers import snapshot_base
+from dfs_core.replication.workers import audit, snapshot_base
 from dfs_core.server.recovery.restore import drill
 from dfs_core.util.zstd import zstd
 from tests.released.program import FIFTEENTH_COMMIT, program
@@ -211,3 +211,27 @@ async def test_only_a_change_causes_a_snapshot(cluster):
     assert catalog.snapshots()[-1].number == 3
     assert (await cluster.run("access", "create", "web"))[0] == 0
     await advance_until(lambda: catalog.snapshots()[-1].number == 4)
+
+
+@pytest.mark.slow
+async def test_a_base_with_too_many_chunks_is_not_extended_and_the_log_says_so(cluster, monkeypatch, caplog):
+    monkeypatch.setattr(snapshot_base, "BASE_PAGES_MAX", 0)
+    assert (await next_root(cluster)).base is None
+    assert "is too large to be extended" in caplog.text
+
+
+@pytest.mark.slow
+async def test_a_damaged_snapshot_is_replaced_although_too_many_chunks_are_lost_to_list_them(cluster, monkeypatch):
+    monkeypatch.setattr(audit, "ITEMS_MAX", 1)
+    catalog = cluster.full.full.catalog
+    assert (await cluster.run("settings", "snapshot_ms", "60000"))[0] == 0
+    root = await next_root(cluster)
+    of_file = [Address(address) for address, _ in catalog.chunks_of(catalog.current("file").version_id)]
+    for lost in (of_file, addresses(root)):
+        for node, chunks in ((cluster.full, cluster.chunks_of_full), (cluster.vault, cluster.vault_chunks)):
+            for address in lost:
+                del chunks[address]
+            await node.chunk_service.store.recount_after_loss()
+        await advance(20)
+    cluster.resume("snapshot")
+    await advance_until(lambda: catalog.snapshots()[-1].number == 4, within_s=150, pause_s=5)
