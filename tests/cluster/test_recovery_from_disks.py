@@ -10,12 +10,15 @@ from random import Random
 import pytest
 
 from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.encoding.peer_messages import SupersedeRestorePoints
 from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.limits import MIB
 from dfs_core.model.ids import Address
 from dfs_core.server import Node
 from dfs_core.server.recovery.restore import SnapshotSummary, restore
+from dfs_core.store.disks import snapshot_copies
 from dfs_core.store.disks.disk_reader import SNAPSHOT_COPY_NAME
+from dfs_core.store.disks.multi_disk_store import MultiDiskStore
 from dfs_core.store.vault_reader import open_vault_reader
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World
@@ -111,6 +114,24 @@ async def test_a_missing_disk_is_named_and_costs_only_its_own_files(backup):
     await backup.unplug(sound)
     with pytest.raises(NotFound, match=f"the disk {missing} of the vault"):
         await backup.restore("from nothing", backup.address)
+
+
+async def test_a_snapshot_that_does_not_fit_on_the_disks_is_not_read_again_for_each_attempt(backup, monkeypatch):
+    world, read, get = backup.world, [], MultiDiskStore.get
+    catalog = world.node.full.catalog
+    wanted = [address for key in KEYS for address, _ in catalog.chunks_of(catalog.current(key).version_id)]
+    request = SupersedeRestorePoints(*backup.vault.hold.points.receipts[0].offer, False, b"".join(wanted))
+
+    async def copies_after_request() -> int:
+        await world.node.context.peers.call(backup.vault.node_id, request, timeout_s=10)
+        return sum(any(disk.glob(f"*/{SNAPSHOT_COPY_NAME}/{wanted[0].hex()}")) for disk in backup.disks)
+
+    monkeypatch.setattr(MultiDiskStore, "get", lambda store, address: read.append(address) or get(store, address))
+    with monkeypatch.context() as patched:
+        patched.setattr(snapshot_copies, "CAPACITY_PART_MAX", 8 * CHUNK / (150 * MIB))
+        assert [await copies_after_request() for _ in range(2)] == [0, 0]
+    assert len(read) == len(set(read))
+    assert await copies_after_request() == 3
 
 
 async def test_a_new_vault_takes_over_the_disks_and_the_snapshots_of_a_removed_one(backup):

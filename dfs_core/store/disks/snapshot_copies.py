@@ -39,6 +39,7 @@ class SnapshotCopies:
         self._store = store
         self._data_dir = data_dir
         self._copied: dict[NodeDisk, frozenset[Address]] = {}  # so that an unchanged snapshot wakes no disk
+        self._sizes: dict[Address, int] = {}  # of wanted chunks, so that a snapshot that does not fit is read only once
         self.task = TaskRecord("snapshot_copies", "copy the newest catalog snapshot to each disk", is_essential=False)
 
     async def get(self, address: Address) -> bytes | None:
@@ -57,6 +58,7 @@ class SnapshotCopies:
         disks = self._store.disks
         wanted = frozenset(addresses if len(disks) > 1 else ())
         self._copied = {disk: wanted for disk in disks if self._copied.get(disk) == wanted}
+        self._sizes = {address: size for address, size in self._sizes.items() if address in wanted}
         unreadable: set[Address] = set()
         failure: Exception | None = None
         for disk in disks:
@@ -80,19 +82,24 @@ class SnapshotCopies:
         directory = disk.directory / SNAPSHOT_COPY_NAME
         present = await _on_disk(disk, partial(_sizes_in, directory))
         room = CAPACITY_PART_MAX * sum(each.limit_bytes for each in self._store.disks) - sum(present.values())
+        missing = [address for address in sorted(wanted) if str(address) not in present]
+        size_bytes = sum([await self._size_of(address) for address in missing])
+        if missing and size_bytes > room:
+            raise StoreFull("it is too large for the capacity of this vault")
         try:
-            for address in sorted(wanted):
-                if str(address) in present:
-                    continue
+            for address in missing:
                 data = await self._store.get(address)
-                room -= len(data)
-                if room < 0:
-                    raise StoreFull("it is too large for the capacity of this vault")
-                await _on_disk(disk, partial(_write, directory / str(address), data))
+                await _on_disk(disk, partial(_write, directory / str(address), data, size_bytes))
+                size_bytes -= len(data)
         except (StoreFull, ChunkNotFound, ChunkCorrupt):
             await _on_disk(disk, partial(_keep_only, directory, present))
             raise
         await _on_disk(disk, partial(_keep_only, directory, set(map(str, wanted))))
+
+    async def _size_of(self, address: Address) -> int:
+        if address not in self._sizes:
+            self._sizes[address] = len(await self._store.get(address))
+        return self._sizes[address]
 
 
 async def _on_disk(disk: NodeDisk, work: Callable[[], T]) -> T:
@@ -105,11 +112,12 @@ def _sizes_in(directory: Path) -> dict[str, int]:
     return {path.name: path.stat().st_size for path in presence.matching(directory, "*")}
 
 
-def _write(path: Path, data: bytes) -> None:
+def _write(path: Path, data: bytes, remaining_bytes: int) -> None:
+    """Write one chunk of a copy. Raises StoreFull unless the disk has room for the rest, which includes `data`."""
     disk = Disk()
     disk.ensure_directory(str(path.parent))
     # A full chunk store leaves only its reserve, and a full vault needs the copy no less.
-    if shutil.disk_usage(path.parent).free - len(data) < RESERVE_BYTES_MIN // 2:
+    if shutil.disk_usage(path.parent).free - remaining_bytes < RESERVE_BYTES_MIN // 2:
         raise StoreFull("the disk is full")
     temporary = path.with_name("unfinished")
     temporary.unlink(missing_ok=True)
