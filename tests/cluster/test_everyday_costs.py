@@ -7,14 +7,17 @@ for a job is compared, so that a scan cannot hide in a job's other work. To cove
 from contextlib import AsyncExitStack, asynccontextmanager
 from random import Random
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import aiohttp
 from multidict import CIMultiDict
 
 from dfs_core.catalog import trash
+from dfs_core.client.connections import connection
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.encoding.control_messages import SmallFile
+from dfs_core.encoding.delta_messages import FindBases
 from dfs_core.gateway.s3.server import S3Gateway
 from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from tests.support.drive import Visitor, serving
@@ -103,6 +106,12 @@ class Household:
         (path := self.world.place / "upload").write_bytes(data)
         await self.run("put", path, "--key", key)
 
+    async def put_as_if_remote(self, key, data):
+        """Store a file as a client on another machine does, which first asks for a version with that content."""
+        with patch.object(connection, "PLAIN_ROLES", ()):
+            await self.put(key, data)
+        assert self.world.asked(FindBases)
+
     async def sync_one_edit(self, folder):
         (folder / "0").write_bytes(self.random.randbytes(800))
         await self.run("sync", folder, f"box/{folder.name}")
@@ -145,6 +154,7 @@ JOBS = {
     "a new version": lambda home: home.put("box/work/0", home.random.randbytes(5000)),
     "history": lambda home: home.run("history", "box/work/0"),
     "a put of equal content": lambda home: home.put("box/work/equal", EQUAL),
+    "a remote put of equal content": lambda home: home.put_as_if_remote("box/work/remote", EQUAL),
     "cp": lambda home: home.run("cp", "box/work/1", "box/work/copy"),
     "mv": lambda home: home.run("mv", "box/work/2", "box/work/moved"),
     "mkdir": lambda home: home.run("mkdir", "box/work/new"),
