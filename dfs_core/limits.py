@@ -55,6 +55,7 @@ PEER_WINDOW_BYTES = 4 * SEALED_BYTES_DEFAULT  # the same for one peer, so that a
 ASSUMED_CHUNK_BYTES = SEALED_BYTES_DEFAULT  # assumed size of a requested chunk until it is read
 REPAIR_WINDOW_BYTES = 4 * SEALED_BYTES_DEFAULT  # chunks in flight for repair: enough to hide latency
 ASK_CHUNKS_MAX = 1024  # addresses in one AskChunks
+AUDITED_CHUNKS_MAX = 65_536  # chunks of each kind that the leader knows by address; it only counts further ones
 LIST_PREFIXES_MAX = 4096  # parts of a restore point's list of chunks in one AskListSums or ReplaceListed
 CONFIRM_CHUNKS_MAX = 64  # addresses in one ConfirmChunks: each is re-read from disk before the response
 REPAIRS_LISTED_MAX = 4096  # addresses in one RepairsListed

@@ -21,7 +21,7 @@ from dfs_core.cli.run import OK, PARTIAL, USAGE, NodeSelector, exit_code_of, wit
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.client.texts.change_preview_text import verification_summary
 from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, NotFound, PeerTooOld
-from dfs_core.limits import CHUNKS_LISTED_MAX
+from dfs_core.limits import AUDITED_CHUNKS_MAX, CHUNKS_LISTED_MAX
 from dfs_core.model.audit.health_finding import findings_of
 from dfs_core.model.ids import to_nfc
 from dfs_core.problems.advice import IMPORT_CHUNKS, RESTORE_LOST
@@ -79,6 +79,8 @@ async def health(client: Client, items: bool, as_json: bool) -> int:
         out_table(_HEALTH_TITLES, [_health_row(item) for item in under_replicated], right=_HEALTH_NUMERIC_COLUMNS)
     else:
         out("no file is under-replicated")
+    if found.report.under_chunks > AUDITED_CHUNKS_MAX:
+        say(_incomplete_list_text(found.report.under_chunks, "are under-replicated"))
     return OK if found.state == HEALTHY and not under_replicated else PARTIAL
 
 
@@ -179,12 +181,14 @@ def lost(
         found = [item async for item in client.short_files() if item.lost]
         if keys:
             found = await _filter_by_keys(client, found, keys)
+        report = (await client.health()).report
+        copyless = report.lost_chunks + report.absent_chunks
+        is_incomplete = bool(report.lost_chunks) and copyless > AUDITED_CHUNKS_MAX
         if as_json:
             out_json(*found)
         elif found:
             out_table(_LOST_TITLES, [_lost_row(item) for item in found], right=_LOST_NUMERIC_COLUMNS)
-        else:
-            report = (await client.health()).report
+        elif not is_incomplete:
             out(_no_lost_files_text(0 if keys else report.lost_chunks))
             if report.absent_chunks:
                 say(
@@ -192,14 +196,24 @@ def lost(
                     " offline or rejected: 'dfs-core health' says how to bring them back"
                 )
                 say(IMPORT_CHUNKS())
+        if is_incomplete:
+            say(_incomplete_list_text(copyless, "have no copy"))
         if give_up and found:
-            return await _abandon_versions(client, found, yes=yes)
+            code = await _abandon_versions(client, found, yes=yes)
+            return PARTIAL if is_incomplete else code
         if found:
             say(IMPORT_CHUNKS())
             say(RESTORE_LOST())
-        return PARTIAL if found else OK
+        return PARTIAL if found or is_incomplete else OK
 
     return with_client(where, run)
+
+
+def _incomplete_list_text(chunks: int, fact: str) -> str:
+    return (
+        f"warning: more files may be affected. {chunks:,} chunks {fact}, and the cluster names the files of only"
+        f" {AUDITED_CHUNKS_MAX:,} at a time: run this again when the listed ones are repaired"
+    )
 
 
 async def _filter_by_keys(client: Client, found: Sequence[HealthItem], keys: Sequence[str]) -> list[HealthItem]:

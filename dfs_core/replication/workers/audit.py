@@ -36,6 +36,7 @@ from dfs_core.encoding.admin_messages import SEARCHING
 from dfs_core.encoding.control_messages import Repair
 from dfs_core.encoding.peer_messages import AskRepairs, RepairsListed
 from dfs_core.errors import DfsError, NotLeader, Refused
+from dfs_core.limits import AUDITED_CHUNKS_MAX
 from dfs_core.model.audit.count_basis import CountBasis
 from dfs_core.model.audit.expected_summary import NOTHING_EXPECTED, ExpectedSummary, audit_summary
 from dfs_core.model.audit.health import (
@@ -106,7 +107,7 @@ STEP_RUNS = 512  # catalog queries in one step; the partitions that a repair has
 STEP_LISTS = 64  # partitions whose chunk lists are requested in one step
 
 # The limit for each kind of chunk that is remembered by address: under-replicated, orphaned, and without any copy.
-ITEMS_MAX = 65_536
+ITEMS_MAX = AUDITED_CHUNKS_MAX
 
 
 class _PartitionComparison(NamedTuple):
@@ -331,6 +332,8 @@ class Audit:
         if not (self._backlog.has_folder_copies() and await asyncio.to_thread(self._catalog.is_recounting)):
             self._add_basis(basis.without_losses_of(self._reports.recounting(counting)), now)
         if counting != self._counting or layout.revision != self._layout.revision or self._unchecked == _ALL:
+            if self._unchecked and set(counting).difference(self._counting):
+                self._forget_absent()
             self._counting, self._layout = counting, layout
             self.recheck_all()
             return
@@ -340,6 +343,15 @@ class Audit:
             self._schedule_unadvised(node, changed[node], now)
         for partition in self._advised.due(now):
             self._schedule(partition, now)
+
+    def _forget_absent(self) -> None:
+        """Treat the partitions with chunks without a copy as not counted, because another node may have these.
+
+        A new leader begins before all nodes have connected, and returns to its first partitions only after all others.
+        """
+        for partition in [each for each, finding in self._findings.items() if finding.absent]:
+            self._store_finding(partition, Finding())
+            self._unchecked.add(partition)
 
     def _schedule_touched(self, now: float) -> None:
         for partition in self._touched | self._summaries.take_touched():

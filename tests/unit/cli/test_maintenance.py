@@ -5,10 +5,14 @@ import unicodedata
 
 import pytest
 
+from dfs_core.cli.commands import maintenance
 from dfs_core.cli.commands.maintenance import format_repair
 from dfs_core.client import FileMended, HealthItem, KeyVerified, Repair
 from dfs_core.encoding.admin_messages import GiveUpVersions, ItemsListed, ListItems, MendFile, SetWorker, VerifyKey
 from dfs_core.encoding.control_messages import StatKey
+from dfs_core.model.ids import Address
+from dfs_core.replication.workers import audit
+from tests.support.virtual_time import advance_until
 
 from .states import losses
 
@@ -43,6 +47,22 @@ async def test_lost_finds_what_is_below_a_folder_and_refuses_unknown_keys(at, wo
         ended = await at("lost", *wrong, "--give-up", "--yes")
         assert (ended.code, ended.out) == (3, "")
     assert world.asked(GiveUpVersions) == []
+
+
+@pytest.mark.slow
+async def test_a_list_of_files_that_the_leader_has_cut_short_says_so(own_at, own_world, monkeypatch):
+    monkeypatch.setattr(audit, "ITEMS_MAX", 2)
+    monkeypatch.setattr(maintenance, "AUDITED_CHUNKS_MAX", 2)
+    own_world.resume("audit")
+    for key in "abc":
+        await own_world.client.store(key, key.encode() * 5000)
+        (chunk,) = (await own_world.client.stat(key, chunk_list=True)).chunks
+        await own_world.node.chunk_service.store.delete(Address.parse(chunk.address))
+    await advance_until(own_world.client.health, lambda it: it.report.lost_chunks == 3)
+    for words in (["lost"], ["health", "--items"]):
+        ended = await own_at(*words, "--json")
+        assert (ended.code, "more files may be affected. 3 chunks" in ended.err) == (1, True)
+    assert [(await own_at("lost", key)).code for key in "abc"] == [1, 1, 1]
 
 
 @pytest.mark.parametrize(("missing", "code"), [(0, 0), (2, 1)])

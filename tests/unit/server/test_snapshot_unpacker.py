@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from dfs_core.autolock.disk_key import using_key
 from dfs_core.catalog.untrusted_snapshot import totals
 from dfs_core.client import Client
 from dfs_core.errors import DfsError
@@ -176,6 +177,23 @@ async def test_the_kept_files_are_bounded_and_give_way_on_a_short_disk(cluster, 
         await unpacker.unpack_validated(roots[0], fetch, work / "catalog")
         assert not list(work.glob("*/*"))
         assert totals(work / "catalog").files == 72
+
+
+async def test_the_kept_files_are_encrypted_with_autolock_and_deleted_at_an_interruption(cluster, tmp_path):
+    *_, first, second = [await next_root(cluster, f"letter {number}") for number in range(3)]
+    (work := tmp_path / "work").mkdir()
+
+    async def interrupted(address):
+        raise asyncio.CancelledError
+
+    with using_key(work, bytes(32)), pytest.raises(asyncio.CancelledError):
+        async with SnapshotUnpacker(cluster.sheet.cluster, work) as unpacker:
+            await unpacker.unpack(first, cluster.vault.chunk_service.store.get, work / "catalog")
+            assert totals(work / "catalog").files == 73
+            stored = [path.read_bytes() for path in work.rglob("*") if path.is_file()]
+            assert len(stored) > 2 and not any(b"notes/1" in data for data in stored)
+            await unpacker.unpack(second, interrupted, work / "catalog")
+    assert not list(work.glob("*/*"))
 
 
 async def test_a_part_that_only_claims_the_hash_of_another_is_not_taken_for_it(cluster, tmp_path):

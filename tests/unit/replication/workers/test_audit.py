@@ -366,6 +366,22 @@ async def test_a_step_checks_a_limited_number_of_chunks_and_at_least_one_partiti
     assert world.audit.totals().chunks == 100 + 19
 
 
+async def test_a_first_count_that_began_without_a_node_reports_no_chunk_of_it_as_unreachable(world, monkeypatch):
+    """As after a restore. In a large cluster, the count takes minutes to come back to its first partitions."""
+    page = world.catalog.page
+    monkeypatch.setattr(world.catalog, "page", lambda due, layout: page(due[: PARTITION_COUNT // 4], layout))
+    world.down = set(world.nodes) - {ME}
+    while not world.audit.totals().absent:
+        assert await world.audit.step()
+    world.down = set()
+    world.clock.advance(1.0)
+    await world.audit.step()
+    totals = world.audit.totals()
+    assert (totals.absent, totals.uncounted_partitions > 0) == (0, True)
+    await world.rest(5)
+    assert world.audit.has_results and world.audit.totals().by_copies == {3: 50}
+
+
 async def test_details_are_limited_in_number_but_counts_are_complete(world, monkeypatch):
     monkeypatch.setattr(audit, "ITEMS_MAX", 10)
     for node in world.nodes[1:]:
