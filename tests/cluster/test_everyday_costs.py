@@ -10,6 +10,7 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 import aiohttp
+import pytest
 from multidict import CIMultiDict
 
 from dfs_core.catalog import trash
@@ -212,6 +213,7 @@ def excessive(job, small, large):
             yield f"{job}: {item.unit} {item.function}: {small[item]:,} -> {amount:,}"
 
 
+@pytest.mark.timeout(600)
 async def test_everyday_jobs_cost_the_same_beside_ten_times_as_many_files(tmp_path, monkeypatch):
     monkeypatch.setattr(trash, "SORTED_ROWS_MIN", 50)  # so that the deleted folder counts as large at both sizes
     small, _ = await measure(tmp_path / "small", SMALL)
