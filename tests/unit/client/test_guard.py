@@ -8,7 +8,7 @@ import pytest
 
 from dfs_core.client.folders.comparison_policy import sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.plan import SyncOptions
+from dfs_core.client.folders.plan import SyncOptions, guard_rules
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.errors import Unconfirmed
 from tests.support.programs import found
@@ -99,6 +99,20 @@ async def test_only_the_spoiled_files_wait_for_the_answer(world, folder, sync, a
     assert [(folder / name).read_bytes() for name in PAGES] == [stored[name] for name in PAGES]
     assert any("conflict" in name for name in stored) == (accident == "became symlinks"), "a symlink is new content"
     assert await sync() == []
+
+
+@pytest.mark.slow
+async def test_files_that_went_back_do_not_hide_among_many_edited_ones(world, folder, sync, monkeypatch):
+    monkeypatch.setattr(guard_rules, "LARGE_NUMBER", 3)
+    names = [f"page{number:03}" for number in range(110)]
+    for edition in ("first", "the second"):
+        edit(folder, edition, names)
+        await sync()
+    edit(folder, "third", names)
+    edit(folder, "first", ["page001", "page051", "page109"])
+    await asks(sync, r"3 files \(page001, page051, page109\) went back")
+    stored = await in_store(world)
+    assert (stored["page050"], stored["page051"]) == (b"third page050", b"the second page051")
 
 
 async def test_a_deletion_outside_a_restored_directory_does_not_wait(world, folder, sync):

@@ -407,6 +407,22 @@ async def test_an_ignore_file_in_a_small_restore_exposes_nothing_on_any_machine(
     assert "p/.dfsignore.kept" in a.files() & b.files()
 
 
+@pytest.mark.slow
+async def test_a_restore_is_recognised_among_many_new_files(world, a):
+    fill(a.path, *"1234", "p/main", "p/zebra")
+    await a.sync()
+    shutil.copytree(a / "p", backup := a.path.with_name("backup"))
+    write(a / "p/.dfsignore", ".env\n")
+    (a / "p/zebra").unlink()
+    await settle(world, a)
+    write(a / "p/.env", "secret")
+    (a / "p/.dfsignore").unlink()
+    shutil.copytree(backup, a / "p", dirs_exist_ok=True, copy_function=shutil.copy)
+    fill(a.path, *(f"p/new/{number}" for number in range(110)))
+    await settle(world, a)
+    assert {"p/zebra", "p/.env"} & (await in_store(world)).keys() == {"p/zebra"}
+
+
 async def test_a_restored_ignore_file_is_not_called_gone(world, a, b):
     os.utime(write(a / ".dfsignore", "*.tmp"), (1000, 1000))
     await settle(world, a, b)

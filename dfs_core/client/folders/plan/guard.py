@@ -39,7 +39,7 @@ from dfs_core.client.folders.state.sync_base_rows import GuardRecord
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.tree import Problem
 
-_PROBED_FILES = 100
+_LOOKUPS_AT_ONCE = 100  # the search for a restored file ends with the first group that has one
 
 
 @dataclass
@@ -81,6 +81,15 @@ async def judge(seen: Observation, steps: Sequence[Step], spoiled_files: Spoiled
     await foreign.recall_questions(seen)
     evidence = await changes.evidence(spoiled_files, foreign.unconfirmed)
     return await _Guard(changes, evidence, foreign).verdict()
+
+
+async def _any_in_history(seen: Observation, uploads: Sequence[Step]) -> bool:
+    """Return whether one of these files has the content of an earlier version of its key."""
+    steps = sorted(uploads, key=lambda one: one.pair.entry is None)  # a new file rarely has a history
+    for start in range(0, len(steps), _LOOKUPS_AT_ONCE):
+        if await in_history(seen, steps[start : start + _LOOKUPS_AT_ONCE]):
+            return True
+    return False
 
 
 class _Guard:
@@ -216,7 +225,7 @@ class _Guard:
             if below and (step.intended is SyncAction.REMOVE or await in_history(seen, [step])):
                 exposed = await excluded_in_cluster(seen, [step], [one.pair.key for one in below])
                 others = [one for one in below if one.pair.key not in exposed]
-                if await in_history(seen, sorted(others, key=lambda one: one.pair.entry is None)[:_PROBED_FILES]):
+                if await _any_in_history(seen, others):
                     restored.add(step.pair.key)
         return restored
 

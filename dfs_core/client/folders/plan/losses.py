@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import stat
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Collection, Sequence
 from enum import IntEnum
 
@@ -22,10 +22,9 @@ from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.units.git.names import GitFileRole, name_in, role_of
 from dfs_core.client.units.sqlite.snapshot import snapshot_hash
-from dfs_core.limits import METADATA_OPS_IN_FLIGHT, MIB
+from dfs_core.limits import KIB, METADATA_OPS_IN_FLIGHT
 
-_PROBED_FILES = 100  # of more uploads, only a sample is looked up in the history, unless it shows a loss
-_CHEAP_FILES, _CHEAP_BYTES = 5000, 256 * MIB  # reading this much is faster than looking it up
+_CHEAP_BYTES = 64 * KIB  # reading such a file is faster than looking up its history
 
 
 class Loss(IntEnum):
@@ -113,8 +112,7 @@ class SpoiledFiles:
     async def find(self, seen: Observation, uploads: Sequence[Step], suspects: Collection[str]) -> dict[str, Loss]:
         """Return the losses among `uploads`, which replace synced versions. `suspects` are keys to examine anyway."""
         found: dict[str, Loss] = {}
-        groups: defaultdict[object, list[Step]] = defaultdict(list)
-        databases, certain = list[Step](), list[Step]()
+        databases, certain, others = list[Step](), list[Step](), list[Step]()
         for step in uploads:
             (key, local, entry), base = step.pair, step.base
             assert local is not None and entry is not None and base is not None
@@ -128,11 +126,9 @@ class SpoiledFiles:
                 certain.append(step)
             elif step.database is not None and step.database.journals:
                 databases.append(step)
-            else:  # these traits decide nothing, but keep a few restored files from hiding among many touched ones
-                groups[step.size == base.size, local.facts.st_mtime_ns < base.mtime_ns].append(step)
-        back = await in_history(seen, certain)
-        for steps in groups.values():
-            back += await _sampled_in_history(seen, steps)
+            else:
+                others.append(step)
+        back = await in_history(seen, [*certain, *await _without_touched(others)])
         if found or back or suspects:  # a snapshot after each commit would be too expensive
             back += await in_history(seen, databases)
         found |= dict.fromkeys(back, Loss.SET_BACK)
@@ -141,16 +137,13 @@ class SpoiledFiles:
         return found
 
 
-async def _sampled_in_history(seen: Observation, steps: list[Step]) -> list[str]:
-    touched = [one.pair.found for one in steps if one.pair.found and one.base and one.base.size == one.size]
-    if _PROBED_FILES < len(touched) <= _CHEAP_FILES and sum(one.facts.st_size for one in touched) <= _CHEAP_BYTES:
-        hashes = await _hashes(touched)
-        steps = [
-            one for one in steps if one.pair.found and one.base and hashes.get(one.pair.found.path) != one.base.hash
-        ]
-    if len(steps) > _PROBED_FILES and not await in_history(seen, steps[:: len(steps) // _PROBED_FILES + 1]):
-        return []
-    return await in_history(seen, steps)
+async def _without_touched(steps: Sequence[Step]) -> list[Step]:
+    """Return `steps` without the small files that still have their synced content."""
+    small = [
+        one.pair.found for one in steps if one.pair.found and one.base and one.base.size == one.size <= _CHEAP_BYTES
+    ]
+    hashes = await _hashes(small)
+    return [one for one in steps if one.pair.found and one.base and hashes.get(one.pair.found.path) != one.base.hash]
 
 
 async def in_history(seen: Observation, steps: Sequence[Step]) -> list[str]:
