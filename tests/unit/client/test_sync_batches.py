@@ -1,6 +1,7 @@
 """A sync transfers many new files in batches, which saves memory and changes nothing else."""
 
 import asyncio
+import gc
 import re
 import shutil
 import tracemalloc
@@ -9,7 +10,6 @@ from unittest.mock import ANY
 
 import pytest
 
-from dfs_core.client.folders import merge_join
 from dfs_core.client.folders.observe import new_files
 from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.sync import Synchroniser
@@ -196,12 +196,21 @@ async def test_a_synced_folder_counts_its_batches_as_pending(world, folder, tmp_
     assert await in_store(world) == on_disk(folder)
 
 
-async def sync_peak(world, folder, key, direction) -> tuple[int, int]:
-    """Sync, and return the number of files that matched and the most memory that the client has needed."""
-    sync = Synchroniser(world.client, folder, key, sync_options(direction), Watcher())
+async def held_with_plan(world, folder, key, direction):
+    """Sync, and return the number of files that matched and the memory that the sync held when its plan was ready."""
+    sync, held = Synchroniser(world.client, folder, key, sync_options(direction), Watcher()), []
+    own = [tracemalloc.Filter(inclusive=True, filename_pattern="*/client/folders/*")]
+
+    def measure(_):
+        gc.collect()
+        snapshot = tracemalloc.take_snapshot()
+        tracemalloc.stop()
+        held.append(sum(trace.size for trace in snapshot.filter_traces(own).traces))
+
+    sync.on_plan = measure
     tracemalloc.start()
     try:
-        return (await sync.run()).same, tracemalloc.get_traced_memory()[1]
+        return (await sync.run()).same, held[0]
     finally:
         tracemalloc.stop()
 
@@ -209,19 +218,18 @@ async def sync_peak(world, folder, key, direction) -> tuple[int, int]:
 @pytest.mark.slow
 async def test_an_unchanged_file_takes_little_memory(world, tmp_path, monkeypatch):
     """In the first sync of a stored folder, and in the next, to which the files are too young."""
-    monkeypatch.setattr(new_files, "BATCH_FILES", 100)
-    monkeypatch.setattr(merge_join, "LIST_PAGE_MAX", 100)
-    peaks = []
-    for count in (200, 1000):
+    monkeypatch.setattr(new_files, "BATCH_FILES", 50)
+    held = []
+    for count in (100, 400):
         folder, key = tmp_path / f"{count}", world.key(f"{count}")
-        fill(folder, *(f"{number // 100}/{number}" for number in range(count)))
+        fill(folder, *(f"{number:04}" for number in range(count)))
         await Synchroniser(world.client, folder, key, sync_options(UP), Watcher()).run()
         copy = shutil.copytree(folder, tmp_path / f"copy of {count}")
-        results = [await sync_peak(world, copy, key, direction) for direction in (BOTH, UP)]
+        results = [await held_with_plan(world, copy, key, direction) for direction in (BOTH, UP)]
         assert [same for same, _ in results] == [count, count]
-        peaks.append([peak for _, peak in results])
-    per_file = [(large - small) // 800 for small, large in zip(*peaks, strict=True)]
-    assert max(per_file) < 700, per_file  # the node in this process counts too; a step takes 2,000 bytes
+        held.append([size for _, size in results])
+    per_file = [(large - small) // 300 for small, large in zip(*held, strict=True)]
+    assert max(per_file) < 200, per_file
 
 
 async def test_packed_matching_files_are_recorded_and_edited_ones_are_found(world, folder, tmp_path):
