@@ -22,7 +22,7 @@ LOST_RANGES_MAX = (
     100  # every status lists them; a sync looks further versions up, and keeps its file as a conflict copy
 )
 RANGES_MAX = 1000  # all counters are read often, so the last range also covers the versions between any further ones
-_STEP = 2000  # versions in one transaction, which keeps all its changed pages in memory
+STEP_VERSIONS = 2000  # in one transaction, which keeps all its changed pages in memory
 
 
 def drop_missing_versions(
@@ -35,14 +35,14 @@ def drop_missing_versions(
     partly changed, and must be discarded.
     """
     with closing(open_catalog_for_writing(catalog, durable=True)) as connection, translate_errors(catalog):
-        for start in range(0, len(copies), _STEP):
+        for start in range(0, len(copies), STEP_VERSIONS):
             with _changing(connection) as context:
-                for command in copies[start : start + _STEP]:
+                for command in copies[start : start + STEP_VERSIONS]:
                     commit(context, replace(command, as_of=context.rows.applied_index))
         in_order = sorted(missing)
-        for start in range(0, len(in_order), _STEP):
+        for start in range(0, len(in_order), STEP_VERSIONS):
             with _changing(connection) as context:
-                for key, number in in_order[start : start + _STEP]:
+                for key, number in in_order[start : start + STEP_VERSIONS]:
                     version = context.rows.get(VERSION, key, number)
                     assert version is not None, "internal error: a missing version is not in the catalog"
                     end_version_of_key(context, version)

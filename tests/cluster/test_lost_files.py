@@ -285,7 +285,7 @@ async def test_a_restore_names_the_newer_files_of_a_vault_that_was_off(world, is
 async def test_all_files_that_a_restore_has_dropped_are_counted_when_a_vault_returns_with_them(world, monkeypatch):
     monkeypatch.setattr(missing_versions, "LOST_RANGES_MAX", 1)
     monkeypatch.setattr(missing_versions, "RANGES_MAX", 3)
-    monkeypatch.setattr(missing_versions, "_STEP", 2)
+    monkeypatch.setattr(missing_versions, "STEP_VERSIONS", 2)
     partial, whole = await with_vault(world), await with_vault(world)
     await snapshot(world)
     world.pause()
