@@ -24,6 +24,7 @@ from dfs_core.client.units.git.names import GitFileRole, name_in, role_of
 from dfs_core.client.units.sqlite.snapshot import snapshot_hash
 from dfs_core.limits import KIB, METADATA_OPS_IN_FLIGHT
 
+_FEW_LOOKUPS = 100  # they are not worth reading files once more
 _CHEAP_BYTES = 64 * KIB  # reading such a file is faster than looking up its history
 
 
@@ -138,10 +139,12 @@ class SpoiledFiles:
 
 
 async def _without_touched(steps: Sequence[Step]) -> list[Step]:
-    """Return `steps` without the small files that still have their synced content."""
+    """Return `steps` without the small files that still have their synced content, if those are many."""
     small = [
         one.pair.found for one in steps if one.pair.found and one.base and one.base.size == one.size <= _CHEAP_BYTES
     ]
+    if len(small) <= _FEW_LOOKUPS:
+        return list(steps)
     hashes = await _hashes(small)
     return [one for one in steps if one.pair.found and one.base and hashes.get(one.pair.found.path) != one.base.hash]
 
