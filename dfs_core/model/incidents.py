@@ -141,8 +141,8 @@ class IncidentTimer:
         needed_s = max(min(condition.delay_s, condition.confirmed_after_s), RESOLVE_AFTER_S)
         step_s = max(SAVE_AFTER_S, min(count.here_s / 2, needed_s / 10))  # a node in a crash loop saves sooner
         has_progress = not was_due and saved_s < needed_s and count.observed_s - saved_s >= step_s
-        if condition.is_dated:
-            has_progress = known is None and count.here_s >= SAVE_AFTER_S
+        if condition.is_dated:  # after a power cut, all clocks may agree on an old date until a time server responds
+            has_progress = known is None and count.here_s >= condition.confirmed_after_s
         has_changed = known is not None and (known.kind, known.level) != (condition.kind, condition.level)
         if is_due == was_due and not has_progress and not has_changed:
             return None

@@ -18,6 +18,7 @@ AWAY = condition("nas is away", is_absence=True)
 PAUSED = condition("paused")
 RISK = condition("AT RISK", 120.0, is_absence=True)
 SLOW = condition("slow", DAY_S, level=WARNING_LEVEL, confirmed_after_s=600.0)
+TRIP = condition("laptop is overdue", 3 * DAY_S, confirmed_after_s=600.0, is_dated=True)
 
 
 class Watch:
@@ -94,6 +95,13 @@ def test_neither_a_night_nor_a_clock_step_makes_a_brief_problem_due(watch):
     assert watch.see(100, health=RISK, disk=SLOW, worker=PAUSED) == []
     watch.restart(after_s=14 * DAY_S)
     assert watch.see(100, health=RISK, disk=SLOW, worker=PAUSED) + watch.see(600) == []
+
+
+@pytest.mark.parametrize(("seen_s", "is_overdue"), [(590, False), (610, True)])
+def test_the_start_of_an_absence_counts_once_it_has_lasted_the_usual_delay(watch, seen_s, is_overdue):
+    assert watch.see(seen_s, laptop=TRIP) == []
+    watch.restart(after_s=10 * DAY_S)  # the machines were off, or an old date was corrected
+    assert watch.see(3600, laptop=TRIP) == [[TRIP.text]] * is_overdue
 
 
 @pytest.mark.parametrize("years", [1, -1])
