@@ -7,12 +7,15 @@ second and must outlast an upgrade of dfs. Starting curl or Python takes five ti
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import shutil
 import socket
+from collections.abc import Callable
 from contextlib import suppress
 from ipaddress import IPv4Address
+from itertools import count
 from pathlib import Path
 from typing import NamedTuple
 
@@ -25,6 +28,12 @@ from dfs_core.model.address_holding import CONFIG_FILE, INTERFACE_HEADER, PREFER
 SERVICE = "dfs-address"
 # Identifies the files as ours, so it must not be reworded.
 MADE_BY = "Written by 'dfs-core shared-address install'; 'dfs-core shared-address uninstall' deletes it."
+# The `_fingerprint` of each configuration that an earlier release has written. It is no edit of the owner's.
+_RELEASED_CONFIGS = {
+    "dbd0db09e4f15d4b",  # 0.15.0
+    "9b7c17102fa1fbde",  # 0.16.0 with Perl
+    "be2332482b33252f",  # 0.16.0 with curl
+}
 _PROGRAM_DIRECTORIES = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _CHECK_TIMEOUT_S = 3
 # An HTTP request whose arguments are the socket, the path and one header. It loads no module, which would cost more
@@ -69,12 +78,10 @@ def config_text(plan: AddressPlan) -> str:
     if not re.fullmatch(r"[\w.-]+", plan.interface, re.ASCII):
         raise InvalidInput(f"keepalived cannot use an interface with the name {plan.interface!r}")
     serves, preferred = (" ".join(check_command(plan, each)) for each in (SERVES, PREFERRED))
-    # All machines of a cluster must derive the same two values, also with different releases. Two addresses of one
-    # network never get the same pair, unless it has over 16,000 addresses. Switches pass 224.0.0.x to all ports.
-    *_, third, fourth = IPv4Address(plan.address).packed
-    group, router_id = f"224.0.0.{160 + third % 64}", fourth or 255
+    group, router_id = _group_and_router_id(plan.address)
     return f"""\
 # {MADE_BY}
+# Upgrades of dfs replace this file. If you have edited it, they keep your version as keepalived.conf.old.
 global_defs {{
     enable_script_security
     script_user nobody
@@ -125,6 +132,13 @@ vrrp_instance dfs {{
 """
 
 
+def _group_and_router_id(address: str) -> tuple[str, int]:
+    # All machines of a cluster must derive the same two values, also with different releases. Two addresses of one
+    # network never get the same pair, unless it has over 16,000 addresses. Switches pass 224.0.0.x to all ports.
+    *_, third, fourth = IPv4Address(address).packed
+    return f"224.0.0.{160 + third % 64}", fourth or 255
+
+
 def is_installed() -> bool:
     return unit_path().exists()
 
@@ -146,27 +160,78 @@ def check_installable(cluster: str) -> None:
         )
 
 
-def install(plan: AddressPlan) -> None:
-    """Write the files, and start the service now and at boot. Raises NodeFailed if systemd refuses that."""
-    _write_files(plan)
+def install(plan: AddressPlan, report: Callable[[str], None] = print) -> None:
+    """Write the files, and start the service now and at boot. Raises NodeFailed if systemd refuses that.
+
+    `report` gets one line if an edited configuration is replaced.
+    """
+    _write_files(plan, report)
     _control("enable", "--now", SERVICE)
 
 
-def renew() -> None:
+def renew(report: Callable[[str], None] = print) -> None:
     """Write the installed files again, as this release would. A service that is stopped or disabled stays so."""
     text = _our_text(config_path()) if is_installed() else ""
-    if found := re.search(r"dfs-address-(\w+).* ([\d.]+)/32 dev (\S+)", text, re.DOTALL):  # in all releases' files
+    if plan := _plan_in(text):
         was_running = is_running()
-        _write_files(AddressPlan(*found.groups()))
+        _write_files(plan, report)
         if was_running:
             _control("start", SERVICE)
 
 
-def _write_files(plan: AddressPlan) -> None:
+def _plan_in(text: str) -> AddressPlan | None:
+    """Return the plan of any release's configuration, or None if an edit has made it unrecognizable."""
+    # The owner may have added other addresses. The shared one is that in the check's question.
+    found = re.search(r"dfs-address-(\w+).*?/([\d.]+)/serves.*?\s\2/32 dev ([\w.-]+)", text, re.DOTALL | re.ASCII)
+    if not found:
+        return None
+    try:
+        IPv4Address(found[2])
+    except ValueError:
+        return None
+    return AddressPlan(*found.groups())
+
+
+def _fingerprint(text: str, plan: AddressPlan) -> str:
+    """Return a hash of a configuration that is the same for all plans and machines."""
+    group, router_id = _group_and_router_id(plan.address)
+    own_parts = [
+        check_socket(plan.cluster),
+        f"vrrp_mcast_group4 {group}",
+        f"virtual_router_id {router_id}",
+        f"{plan.address}/32 dev {plan.interface}",
+        f"/{plan.address}/",
+        f"    interface {plan.interface}",
+        INTERFACE_HEADER + plan.interface,
+        *(f'script "{directory}/' for directory in _PROGRAM_DIRECTORIES.split(":")),
+    ]
+    for part in own_parts:
+        text = text.replace(part, "*")
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def _is_edited(text: str) -> bool:
+    """Return whether no release writes the configuration `text`."""
+    plan = _plan_in(text)
+    return plan is None or (text != config_text(plan) and _fingerprint(text, plan) not in _RELEASED_CONFIGS)
+
+
+def _keep_as_old(path: Path) -> Path:
+    """Give a file the second name NAME.old, or the first free one of NAME.old.1, NAME.old.2 and so on."""
+    kept, numbers = Path(f"{path}.old"), count(1)
+    while os.path.lexists(kept):
+        kept = Path(f"{path}.old.{next(numbers)}")
+    kept.hardlink_to(path)  # unlike a copy, this keeps the owner and cannot be left half written
+    return kept
+
+
+def _write_files(plan: AddressPlan, report: Callable[[str], None]) -> None:
     """Write the files. If they change, the service is stopped."""
     unit = address_unit_text(_program("keepalived"), config_path(), plan.address, plan.interface)
     files = {config_path(): config_text(plan), unit_path(): f"# {MADE_BY}\n{unit}"}
     has_changed = any(_our_text(path) != text for path, text in files.items())
+    if (former := _our_text(config_path())) and _is_edited(former):
+        report(f"replacing {config_path()}; your edited version is kept as {_keep_as_old(config_path())}")
     if has_changed and is_installed():
         _control("stop", SERVICE)  # with the old files, so that it gives up the old address
     for path, text in files.items():

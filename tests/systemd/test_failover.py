@@ -201,6 +201,7 @@ async def test_clients_go_on_during_a_rolling_upgrade_which_renews_the_service(i
     assert "dfs:shared" not in home.holder().run(show)
     for machine in home.machines:
         machine.run(f"! grep dfs:shared {CONFIGURATION}")
+        machine.run(f"test ! -e {CONFIGURATION}.old")  # nobody has edited it
         machine.login("sudo apt remove curl")  # the guide does not install it
     assert "outdated_authority" in home.problems()
 

@@ -330,7 +330,7 @@ def _restart_all() -> int:
         time.sleep(0.5)
     for found in pending:
         say(f"{found} has not started yet; see its journal")
-    keepalived.renew()  # after the node, which responds to its checks
+    keepalived.renew(say)  # after the node, which responds to its checks
     return NOT_RUNNING if pending else 0
 
 

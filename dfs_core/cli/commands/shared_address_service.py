@@ -83,7 +83,7 @@ async def _install(client: Client) -> None:
     plan = keepalived.AddressPlan(str(ClusterId.parse(status.cluster)), address, interface)
     keepalived.check_installable(plan.cluster)
     await _check_unused(client, plan, subnet)
-    await asyncio.to_thread(keepalived.install, plan)
+    await asyncio.to_thread(keepalived.install, plan, say)
     status = await _status_when(client, _is_settled, _START_S)
     if not await asyncio.to_thread(keepalived.is_running):
         raise NodeFailed("keepalived", f"it does not run; 'sudo journalctl -u {keepalived.SERVICE}' shows why")

@@ -6,6 +6,7 @@ import runpy
 import subprocess
 import sys
 from pathlib import Path
+from functools import partial
 
 import pytest
 
@@ -58,6 +59,31 @@ def test_an_upgrade_renews_the_files_of_the_shared_address_and_starts_no_stopped
     keepalived.renew()
     assert {path: path.read_text() for path in current} == current
     assert (tmp_path / "calls").read_text().split() == ["is-active", "stop", "daemon-reload", *["start"] * runs]
+
+
+@pytest.mark.needs("keepalived", "curl")
+def test_each_edit_of_keepaliveds_configuration_is_kept_and_named_when_the_file_is_replaced(install):
+    install("bin/systemctl")
+    plan, config, lines = keepalived.AddressPlan("5e" * 16, "192.0.2.100", "eth0"), keepalived.config_path(), []
+    keepalived.install(plan._replace(address="192.0.2.99", interface="eth1"), lines.append)
+    keepalived.install(plan, lines.append)
+    keepalived.renew(lines.append)
+    assert lines == [] and list(config.parent.iterdir()) == [config]
+
+    written = config.read_bytes()
+    reinstall = partial(keepalived.install, plan)
+    edits = [
+        (".old", keepalived.renew, b"priority 100", b"priority 120  # f\xfcr das NAS"),
+        (".old.1", keepalived.renew, b"dev eth0\n", b"dev eth0\n        192.0.2.7/32 dev eth1\n"),
+        (".old.2", reinstall, b"192.0.2.100", b"192.0.2.1000"),
+    ]
+    for suffix, replace_file, before, after in edits:
+        config.write_bytes(written.replace(before, after))
+        replace_file(lines.append)
+        assert lines.pop().endswith(f"kept as {config}{suffix}") and not lines
+        assert config.read_bytes() == written
+    for suffix, _, before, after in edits:
+        assert config.with_name(config.name + suffix).read_bytes() == written.replace(before, after)
 
 
 def test_the_build_needs_only_strip_for_its_own_architecture(install, tmp_path, monkeypatch):
