@@ -66,6 +66,7 @@ class ReportGateway(Message, frozen=True, tag="report_gateway"):
     problems: list[Problem] = []
     tasks: list[TaskOutcome] = []
     has_stopped: bool = False
+    is_refused: bool = False  # devices at the shared address refuse its certificate because of the dates
     reply = Done
     senders = LOCAL
     protocol = 18

@@ -680,7 +680,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     choices: str = ""  # checksum of its `Choice` records; empty if it has none; never sent to vaults
     records: str = ""  # the same for each `Record`
     address_state: str = ""  # holder | standby (`model/address_holding.py`); empty if it is neither
-    follows_log: bool = True  # only matters with `address_state`: if False, no machine yields the address to it
+    follows_log: bool = True  # `AddressCheck.is_fit`; if False, no machine yields the shared address to it
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -104,6 +104,11 @@ class ClockTrust:
         right = right_clocks(self.readings())
         return bool(right) and self._node not in right
 
+    def error_s(self) -> float:
+        """Return how far this clock is from the nearest right one, or 0 if it is not known to be wrong."""
+        readings = self.readings()
+        return min((abs(readings[node].ahead_s) for node in right_clocks(readings)), default=0.0)
+
     def readings(self) -> dict[NodeId, Reading]:
         """Return the readings of this node and of the connected ones with which it has compared its clock."""
         self.notice_jump()

@@ -19,6 +19,7 @@ from contextlib import suppress
 from ipaddress import IPv4Address
 
 from dfs_core.encoding.peer_messages import NodeReport
+from dfs_core.limits import SIGNATURE_SKEW_S_MAX
 from dfs_core.machine.node_record import system_path
 from dfs_core.model.address_holding import (
     CONFIG_FILE,
@@ -32,7 +33,7 @@ from dfs_core.model.address_holding import (
 from dfs_core.model.shared_address import SharedAddress
 from dfs_core.problems.advice import CONNECT_INTERFACE, REINSTALL_ADDRESS
 from dfs_core.problems.node_kinds import ADDRESS_UNUSABLE
-from dfs_core.problems.problem import Problem
+from dfs_core.problems.problem import ERROR, Problem
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import lacks_log_room
 from dfs_core.server.client_registry import ClientRegistry
@@ -56,15 +57,23 @@ class AddressCheck:
         *,
         shared: Callable[[], SharedAddress],
         has_failed_gateway: Callable[[], bool],
+        has_refused_gateway: Callable[[], bool],
         is_stalled: Callable[[], bool],
+        fetch_problems: Callable[[], Collection[Problem]],
         own_addresses: Callable[[], Collection[str]],
     ) -> None:
-        """`is_stalled()` returns whether this node cannot follow the log for lack of disk space."""
+        """`is_stalled()` returns whether this node cannot follow the log for lack of disk space.
+
+        `has_refused_gateway()` returns whether devices refuse a certificate at the shared address, and
+        `fetch_problems()` the problems of fetching a catalog or a secret that this node lacks.
+        """
         self._context = context
         self._clients = clients
         self._shared = shared
         self._has_failed_gateway = has_failed_gateway
+        self._has_refused_gateway = has_refused_gateway
         self._is_stalled = is_stalled
+        self._fetch_problems = fetch_problems
         self._own_addresses = own_addresses
         self._server: asyncio.Server | None = None
         self._connections = 0
@@ -77,10 +86,9 @@ class AddressCheck:
         """`NodeReport.address_state`. Having a former shared address must not pass for having the current one."""
         return self._states.get(self._shared().address, "")
 
-    def follows_log(self) -> bool:
-        """Return whether this node gets the cluster's changes, as far as a move of the address could mend that."""
-        context = self._context
-        return context.has_majority() and not context.consensus.has_other_history and not self._has_unfit_disk()
+    def is_fit(self) -> bool:
+        """Return whether devices can use this node's gateways, as far as a move of the address could mend that."""
+        return self._context.has_majority() and not self._has_own_fault()
 
     def problems(self) -> Iterator[Problem]:
         if self._unusable and self._is_asked():
@@ -110,7 +118,7 @@ class AddressCheck:
             return ""
         if address in self._own_addresses():
             return HOLDER
-        return STANDBY if self._is_asked() and self._serves() and not self._has_unfit_disk() else ""
+        return STANDBY if self._is_asked() and self._serves() and not self._has_own_fault() else ""
 
     def _is_asked(self) -> bool:
         return self._context.clock.now() - self._asked_at < _ASKED_WITHIN_S
@@ -120,6 +128,21 @@ class AddressCheck:
 
     def _serves(self) -> bool:
         return bool(self._own_urls()) and not self._has_failed_gateway()
+
+    def _has_own_fault(self) -> bool:
+        """Return whether the page, WebDAV or S3 would fail on this machine although the cluster works."""
+        context = self._context
+        return (
+            self._is_cut_off_from_log()
+            or self._has_unfit_disk()
+            or any(each.severity == ERROR for each in self._fetch_problems())
+            or self._has_refused_gateway()
+            or context.clock_trust.error_s() > SIGNATURE_SKEW_S_MAX
+        )
+
+    def _is_cut_off_from_log(self) -> bool:
+        consensus = self._context.consensus
+        return consensus.has_other_history or (consensus.is_election_overdue and consensus.majority_alive())
 
     def _has_unfit_disk(self) -> bool:
         """Return whether the log's disk hangs for longer than any takes to wake, or is full while another is not."""
@@ -134,13 +157,13 @@ class AddressCheck:
         return [context.reports[node] for node in nodes if node in context.reports]
 
     def _is_preferred(self) -> bool:
-        """Return whether this node follows the log, and no other candidate that does so offers more."""
+        """Return whether this node is fit, and no other candidate that is fit offers more."""
         reports = self._other_reports()
         usual = self._usual_urls(reports)
         own = self._own_urls() & usual
         rivals = (each for each in reports if each.address_state and each.follows_log)
         offers = (usual & {*each.gateways, *(drive.url for drive in each.drives)} for each in rivals)
-        return self.follows_log() and not any(urls > own for urls in offers)
+        return self.is_fit() and not any(urls > own for urls in offers)
 
     def _usual_urls(self, reports: list[NodeReport]) -> set[str]:
         """Return the URLs of S3 and of the drive that the most machines serve. Devices would not use another port."""

@@ -135,6 +135,7 @@ class Node:
         self._gateway_tasks = [watch.run]
         if parts.full is not None:
             context, shared_address = parts.full.context, parts.full.shared_address
+            replica, rotation = parts.full.replica, parts.full.recovery.rotation
             reach = GatewayReach(context, parts.local.info, parts.local.state, lambda: shared_address.current)
             parts.problems.check_catalog(reach.problems)
             self._address_check = AddressCheck(
@@ -142,7 +143,9 @@ class Node:
                 parts.clients,
                 shared=lambda: shared_address.current,
                 has_failed_gateway=lambda: self._has_only_failed_gateways() or watch.has_frozen(),
-                is_stalled=parts.full.replica.is_stalled,
+                has_refused_gateway=watch.has_refused,
+                is_stalled=replica.is_stalled,
+                fetch_problems=lambda: [*replica.fetcher.problems(), *rotation.problems()],
                 own_addresses=self._environment.own_addresses,
             )
             parts.problems.check_node(self._address_check.problems)
@@ -163,7 +166,7 @@ class Node:
             control=self._control,
             load=self._load_meter.load if self._load_meter else Load(),
             address_state=self._address_check.state if self._address_check else "",
-            follows_log=self._address_check.follows_log() if self._address_check else True,
+            follows_log=self._address_check.is_fit() if self._address_check else True,
         )
 
     async def _go_online(self, parts: NodeParts, dispatcher: Dispatcher, host: str, port: int) -> None:

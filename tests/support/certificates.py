@@ -15,7 +15,7 @@ from cryptography.x509.oid import NameOID
 from tests.support.programs import found
 
 
-def _general_name(host: str) -> x509.GeneralName:
+def general_name(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ip_address(host))
     except ValueError:
@@ -30,7 +30,7 @@ def self_signed(folder: Path, hosts: Sequence[str] = ("127.0.0.1",)) -> Path:
     serial = x509.random_serial_number()
     builder = x509.CertificateBuilder(name, name, key.public_key(), serial, now, now + timedelta(days=1))
     if hosts:
-        builder = builder.add_extension(x509.SubjectAlternativeName(map(_general_name, hosts)), critical=False)
+        builder = builder.add_extension(x509.SubjectAlternativeName(map(general_name, hosts)), critical=False)
     made = builder.sign(key, hashes.SHA256())
     pem = serialization.Encoding.PEM
     private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())

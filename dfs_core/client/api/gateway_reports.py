@@ -61,6 +61,7 @@ class GatewayReporter:
         self._service, self._by_node = service, by_node
         self._tasks: list[GatewayTask] = []
         self._problems: list[Problem] = []
+        self._is_refused = False
         self._changed = asyncio.Event()
 
     def add(self, task: GatewayTask) -> None:
@@ -68,10 +69,13 @@ class GatewayReporter:
         task.on_change = self._changed.set
         self._tasks.append(task)
 
-    def set_problems(self, problems: list[Problem]) -> None:
-        """Replace the current problems. The node puts the name of the gateway before their texts."""
-        if problems != self._problems:
-            self._problems = problems
+    def set_problems(self, problems: list[Problem], *, is_refused: bool = False) -> None:
+        """Replace the current problems. The node puts the name of the gateway before their texts.
+
+        `is_refused` is true if devices at the shared address refuse the gateway's certificate.
+        """
+        if (problems, is_refused) != (self._problems, self._is_refused):
+            self._problems, self._is_refused = problems, is_refused
             self._changed.set()
 
     async def run(self, client: Client, address: str) -> NoReturn:
@@ -102,4 +106,6 @@ class GatewayReporter:
 
     def _report(self, address: str, *, has_stopped: bool = False) -> ReportGateway:
         outcomes = [task.take_outcome() for task in self._tasks]
-        return ReportGateway(self._service, address, self._by_node, os.getpid(), self._problems, outcomes, has_stopped)
+        return ReportGateway(
+            self._service, address, self._by_node, os.getpid(), self._problems, outcomes, has_stopped, self._is_refused
+        )

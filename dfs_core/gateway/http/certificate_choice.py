@@ -33,6 +33,9 @@ class CertificateChoice(ServedCertificates):
                 with suppress(OSError):  # the previous one stays for now, and is reported if it expires
                     shared.select(self._now())
                 self.validities += shared.validities
+        hosts = self._port.shared.hosts if self._port.is_served else ()
+        presented = [self._shared_for(host) or self._own for host in hosts]
+        self.at_shared_address = [each for certificate in presented for each in certificate.validities]
 
     def context_at(self, address: str) -> ssl.SSLContext:
         """Return the context for a connection to the local `address`. It changes if the client names a host."""

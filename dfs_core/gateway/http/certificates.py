@@ -79,6 +79,7 @@ class ServedCertificates(ABC):
     def __init__(self, reporter: GatewayReporter, wall: Callable[[], float]) -> None:
         self.reporter, self.wall = reporter, wall
         self.validities: list[Validity] = []  # of the certificates in use
+        self.at_shared_address: list[Validity] = []  # those of them that devices get at the shared address
 
     @abstractmethod
     async def select(self) -> None:
@@ -87,7 +88,9 @@ class ServedCertificates(ABC):
     async def check(self) -> None:
         """Select the certificates, and report if clients refuse one of them, or soon will."""
         await self.select()
-        self.reporter.set_problems(expiry_problems(self.validities, self._now()))
+        now = self._now()
+        is_refused = not all(each.start <= now < each.end for each in self.at_shared_address)
+        self.reporter.set_problems(expiry_problems(self.validities, now), is_refused=is_refused)
 
     async def keep_current(self, changed: Callable[[], None] = lambda: None) -> NoReturn:
         """Repeat `check` until cancelled. `changed` is called after each."""

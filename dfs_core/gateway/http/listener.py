@@ -210,6 +210,7 @@ class _HttpsPort(_HttpPort):
 
     async def start(self, bound_address: tuple[str, int], listener: Listener) -> list[Coroutine[Any, Any, object]]:
         await self._shared_port.start(bound_address, lambda shared_socket: self._listen(sock=shared_socket))
+        await self._choice.check()  # only now is it known whether the port serves the shared address
         on_refresh = listener.refreshed.set
         return [self._choice.keep_current(on_refresh), self._shared_port.keep_current(on_refresh)]
 

@@ -359,6 +359,11 @@ class Consensus:
         """Whether the leader's log contradicts an entry that this node has committed, so that it cannot follow."""
         return self._raft.has_other_history
 
+    @property
+    def is_election_overdue(self) -> bool:
+        """Whether this node has known no leader for longer than an election takes, although it reaches most voters."""
+        return self.leader is None and self._clock.now() - self._electable_since > ELECTION_S_MAX
+
     def missing_voters(self) -> list[str]:
         """Return the hexadecimal ids of the voters that this node cannot reach."""
         reachable = self._peers.alive() | {self._node}
@@ -396,7 +401,7 @@ class Consensus:
             return why_waiting
         if not has_majority:  # no voter is known: this node has just joined and has not received the log yet
             return Explanation()
-        if self._clock.now() - self._electable_since > ELECTION_S_MAX:
+        if self.is_election_overdue:
             fact = "no leader is known although most voters are reachable, so nothing can be stored or changed"
             summary = "no leader is known although enough nodes are reachable, so nothing can be stored or changed"
             return explained(fact, CHECK_VOTERS(), kind="unreachable", summary=summary)

@@ -163,6 +163,10 @@ class GatewayWatch:
     def has_frozen(self) -> bool:
         return any(each.is_frozen and each.link is not None for each in self._wanted())
 
+    def has_refused(self) -> bool:
+        """Return whether devices at the shared address refuse the certificate of a running gateway."""
+        return any(each.report.is_refused and each.link is not None for each in self._wanted())
+
     def tasks(self) -> Iterator[TaskRecord]:
         for gateway in self._wanted():
             yield from gateway.records.values()

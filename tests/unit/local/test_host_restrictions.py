@@ -5,8 +5,8 @@ import resource
 import runpy
 import subprocess
 import sys
-from pathlib import Path
 from functools import partial
+from pathlib import Path
 
 import pytest
 
