@@ -445,7 +445,7 @@ class AlertSimulation:
         self._note("the laptop overstays")
         await self._allow_absence(DAY_S)
         await self._lose_node(laptop)
-        await self._wait(int(NOTICE_S + SHARE_S))
+        await self._wait(int(DUE_S))  # until the start of its absence is saved
         await self._all_off(2 * DAY_S)
         self._is_laptop_overdue = True
         await self._settle()
