@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import accumulate
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, TypeVar, cast
 
 import msgspec
 from blake3 import blake3
@@ -18,7 +18,7 @@ from blake3 import blake3
 from dfs_core.client.connections.connection import is_node_unreachable, label_link_errors, uses_deltas, while_busy
 from dfs_core.client.transfers.batch_stream import send_batch
 from dfs_core.client.transfers.download import open_stream
-from dfs_core.client.transfers.upload import OutcomeQueries, retry_until_reply, settle_upload
+from dfs_core.client.transfers.upload import OutcomeQueries, new_upload_id, retry_until_reply, settle_upload
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles, FoundFile
 from dfs_core.encoding.control_messages import (
     FilesRetrieved,
@@ -38,12 +38,14 @@ from dfs_core.errors import (
     NodeBusy,
     NodeNotRunning,
     NoMajority,
+    NotAllowed,
+    NotEnoughCopies,
     NotFound,
     OutcomeUnknown,
     PeerError,
     PeerTimeout,
     PeerUnreachable,
-    QuotaExceeded,
+    Refused,
     RemoteProtocolError,
     from_wire,
 )
@@ -71,12 +73,20 @@ Dial = Callable[[], Awaitable["Link"]]
 
 EntryAndContent = tuple[KeyEntry, bytes]
 _CONCURRENCY = 2  # requests of each kind in flight; with only one, two alternating callers would wait for each other
+# One file can cause these errors for others of its request, which are then unchanged. An upload may lack room, exceed
+# a quota, need more copies than the others, or go into a bucket with damaged settings. A removal may end a bucket with
+# locked versions. Both may need a right that the other files do not need.
+_UPLOAD_REFUSALS = (NotEnoughCopies, IntegrityError, NotAllowed)
+_REMOVAL_REFUSALS = (Refused, NotAllowed)
+Request = TypeVar("Request")
+Response = TypeVar("Response")
 
 
 class RequestBatchers:
     """Batchers that coalesce concurrent lookups, small uploads and removals into one request of each kind.
 
-    A request for many keys costs little more than a request for one.
+    A request for many keys costs little more than a request for one. The files belong to unrelated callers, so each is
+    sent again alone if the node refuses their batch for a reason that may concern only one of them.
     """
 
     def __init__(
@@ -86,15 +96,22 @@ class RequestBatchers:
         remove: Callable[[Sequence[str]], Awaitable[Sequence[bool]]],
     ) -> None:
         self._store = store
+        self._remove = remove
+        store_together = partial(_send_together, store, _UPLOAD_REFUSALS)
+        remove_together = partial(_send_together, remove, _REMOVAL_REFUSALS)
         self.finds: Batcher[str, FilesFound] = Batcher(find, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX)
         self.reads: Batcher[str, FilesFound] = Batcher(
             partial(find, small=True), concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
         )
-        self._inline_uploads: Batcher[SmallFile, FileStored] = Batcher(
-            store, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX, holds_smaller=True
+        self._inline_uploads: Batcher[SmallFile, FileStored | None] = Batcher(
+            store_together, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX, holds_smaller=True
         )
-        self._chunked_uploads: Batcher[SmallFile, FileStored] = Batcher(store, batch_size_max=LOOKUP_KEYS_MAX)
-        self.removals: Batcher[str, bool] = Batcher(remove, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX)
+        self._chunked_uploads: Batcher[SmallFile, FileStored | None] = Batcher(
+            store_together, batch_size_max=LOOKUP_KEYS_MAX
+        )
+        self._removals: Batcher[str, bool | None] = Batcher(
+            remove_together, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
+        )
 
     async def store(self, file: SmallFile) -> FileStored:
         """Upload one small file as part of a batch.
@@ -105,13 +122,35 @@ class RequestBatchers:
         batcher that sends one request at a time.
         """
         batcher = self._inline_uploads if len(file.content) <= INLINE_BYTES_MAX else self._chunked_uploads
-        try:
-            return await batcher.submit(file)
-        except QuotaExceeded:  # it may concern the file of another caller
-            (stored,) = await self._store([file])
+        if (in_batch := await batcher.submit(file)) is not None:
+            return in_batch
+        renewed = msgspec.structs.replace(file, id=new_upload_id())  # a lost connection may have barred the first id
+        (stored,) = await self._store([renewed])
         if isinstance(stored, DfsError):
             raise stored
         return stored
+
+    async def remove(self, key: str) -> bool:
+        """Remove one key as part of a batch, and return whether it existed."""
+        existed = await self._removals.submit(key)
+        if existed is None:
+            (existed,) = await self._remove([key])
+        return existed
+
+
+async def _send_together(
+    send: Callable[[Sequence[Request]], Awaitable[Sequence[Response]]],
+    refusals: tuple[type[DfsError], ...],
+    requests: Sequence[Request],
+) -> Sequence[Response | None]:
+    """Return the responses to `requests`. If there are several, None takes the place of each of `refusals`."""
+    if len(requests) == 1:
+        return await send(requests)
+    try:
+        responses = await send(requests)
+    except refusals:
+        return [None] * len(requests)
+    return [None if isinstance(response, refusals) else response for response in responses]
 
 
 async def find_files(link: Link, keys: Sequence[str], *, small: bool) -> FilesFound:

@@ -455,6 +455,8 @@ class _Replication:
         self._size_bytes = sum(len(chunk.data) for chunk in outgoing)
         self._is_chained = manager.routes.is_worthwhile(self._size_bytes)
         self._is_aborted = False
+        self._sends_singly = False  # see `_retry_singly`
+        self._refused_together: list[tuple[NodeId, ChunkTransfer]] = []  # the node had no room for the whole request
         self._transfers: list[ChunkTransfer] = []
         self._sends: Sends = {}  # the running requests, each with its node and its chunks
         # `SlowHolders` keeps both containers, and so sees what is added to them later.
@@ -514,6 +516,8 @@ class _Replication:
                 await self._process_responses()
             elif not below_quorum:
                 return
+            elif self._refused_together:
+                self._retry_singly()
             elif await reconnect.wait_for_any(self._retry_candidates(below_quorum)):
                 self._retry(below_quorum)
             else:
@@ -529,6 +533,17 @@ class _Replication:
         for transfer in transfers:
             order = self._manager.candidates_by_chunk([transfer.address], self._requested_copies)[transfer.address]
             transfer.quorum.retry([node for node in order if _may_receive(transfer.quorum, node)])
+
+    def _retry_singly(self) -> None:
+        """Offer each chunk that lacks its quorum by itself to the nodes that had no room for it together with others.
+
+        The chunks may belong to different files, and a small one may fit.
+        """
+        self._sends_singly = True
+        for node, transfer in self._refused_together:
+            if not transfer.has_quorum:
+                transfer.quorum.retry([node])
+        self._refused_together.clear()
 
     def _finish(self, transfer: ChunkTransfer) -> None:
         """Fail the chunk if it lacks its write quorum, and report the missing copies that are not on their way."""
@@ -641,6 +656,8 @@ class _Replication:
 
     def _batches_for(self, node: NodeId, transfers: Sequence[ChunkTransfer]) -> Iterable[Sequence[ChunkTransfer]]:
         """Split the chunks for `node` into batches, each of which is one message or one write to the local store."""
+        if self._sends_singly:
+            return [[transfer] for transfer in sorted(transfers, key=lambda transfer: len(transfer.data))]
         if node == self._manager.node:
             return [transfers]
         if not self._manager.peers.supports(node, StoreChunks):
@@ -659,6 +676,8 @@ class _Replication:
             error = task.exception()
             if error is not None and not isinstance(error, DfsError):
                 raise error
+            if isinstance(error, StoreFull) and len(transfers) > 1:
+                self._refused_together += [(node, transfer) for transfer in transfers]
             for transfer in transfers:
                 began = transfer.receiving_since.pop(node, None)
                 if isinstance(error, DfsError):

@@ -23,7 +23,7 @@ from blake3 import blake3
 from dfs_core.catalog.apply import CONDEMNED_REASONS
 from dfs_core.encoding.commands import Commit, Outcome
 from dfs_core.encoding.control_messages import FileStored
-from dfs_core.errors import DfsError, OutcomeUnknown, QuotaExceeded
+from dfs_core.errors import DfsError, IntegrityError, OutcomeUnknown, QuotaExceeded, Refused
 from dfs_core.limits import BATCH_BYTES_MAX, INLINE_BYTES_MAX, MIB, SMALL_FILES_MAX
 from dfs_core.model.content.chunking import chunk_count, chunk_length
 from dfs_core.model.content.manifest import ChunkRef, Head
@@ -83,10 +83,13 @@ async def write_batch(writer: FileWriter, files: Sequence[NewFile]) -> list[File
 
 
 async def _write_unrelated(writer: FileWriter, files: Sequence[NewFile]) -> Sequence[FileStored | DfsError]:
-    """Store the files of different requests, and return the result or error of each. A quota fails only its own."""
+    """Store the files of different requests, and return the result or error of each.
+
+    If the batch is not admitted, each file is stored alone, so that only the files at fault are refused.
+    """
     try:
         return await write_batch(writer, files)
-    except QuotaExceeded as error:
+    except (QuotaExceeded, IntegrityError, Refused) as error:  # a quota, damaged settings, or the date of a lock
         if len(files) == 1:
             return [error]
     except OutcomeUnknown:  # the error names only one version id, so each upload gets its own

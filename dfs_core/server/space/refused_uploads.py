@@ -66,8 +66,8 @@ class RefusedUploads:
         try:
             yield
         except NotEnoughCopies as error:
-            # Clients repeat the files of a batch one by one after a quota has refused it, and some of them fit.
-            if error.lacks_room and not (isinstance(error, QuotaExceeded) and len(keys) > 1):
+            # Clients repeat the files of a batch one by one after it was refused, and some of them fit.
+            if error.lacks_room and len(keys) <= 1:
                 with suppress(StoreError):  # the client must get the refusal
                     self._record(error, await asyncio.to_thread(self._last_contents, keys))
             raise

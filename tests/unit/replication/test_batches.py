@@ -128,7 +128,6 @@ def leave_room_for_small_chunks(files):
     """Limit the capacity of the two other nodes so that only small chunks fit."""
     for node in OTHERS:
         files.world.stores[node].set_capacity(60_000)
-    files.world.protocols = dict.fromkeys(OTHERS, StoreChunks.protocol - 1)
 
 
 async def test_a_file_that_does_not_fit_anywhere_does_not_keep_the_others_from_being_stored(files):
