@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
+import errno
 import fcntl
 import os
 import threading
@@ -85,18 +86,28 @@ class PartialFile:
     def open(cls, target: Path, content_hash: str) -> PartialFile:
         """Open or create the temporary file for `target` and the hexadecimal `content_hash`.
 
-        Data from an interrupted download is kept, and `size` is its length.
+        Data from an interrupted download is kept, and `size` is its length. If it cannot be read, it is discarded.
         """
         with translate_write_errors(target):
             path = target.with_name(partial_name(target.name, content_hash))
-            opened = _open_locked(path)
-            if opened is None:  # another download is using the file, or it is read-only
-                return cls.create(target)
-            descriptor, has_file_lock = opened
-            partial = cls(target, path, descriptor)
-            partial._has_file_lock = has_file_lock
+            # The second attempt takes the name of a discarded file, so that this download can be resumed too.
+            return cls._resume(target, path) or cls._resume(target, path) or cls.create(target)
+
+    @classmethod
+    def _resume(cls, target: Path, path: Path) -> PartialFile | None:
+        """Open or create the file at `path`, and read its data. Returns None if it is in use or unusable."""
+        opened = _open_locked(path)
+        if opened is None:
+            return None
+        descriptor, has_file_lock = opened
+        partial = cls(target, path, descriptor)
+        partial._has_file_lock = has_file_lock
+        try:
             partial._hash_existing_data()
-            return partial
+        except OSError:  # such as a bad sector, at which every later download would fail too
+            partial.discard()
+            return None
+        return partial
 
     @classmethod
     def create(cls, target: Path) -> PartialFile:
@@ -272,13 +283,17 @@ def _open_locked(path: Path) -> tuple[int, bool] | None:
     """Open and lock `path`, creating it if necessary. Return the descriptor and whether it is locked.
 
     The file is left unlocked if the file system does not support locks. Returns None if another process holds the
-    lock, or if the file cannot be written.
+    lock, or if the file is read-only or too damaged to be opened.
     """
     while True:
         try:
             descriptor = disk.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         except PermissionError:
             return None  # the file may have its final, read-only mode already; `Afterwards` deletes it if unused
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            return None
         try:
             locked = _lock(descriptor)
         except BlockingIOError:

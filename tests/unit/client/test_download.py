@@ -1,6 +1,7 @@
 """Downloading files and symlinks: verified content, resumed downloads, and symlinks that escape the directory."""
 
 import asyncio
+import errno
 import os
 import stat
 import tempfile
@@ -24,6 +25,7 @@ from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.fd_passing import PassedFile
+from tests.support.full_paths import open_paths
 from tests.support.virtual_time import settle
 
 from .conftest import at_second, both_ways, damage
@@ -115,6 +117,26 @@ async def test_a_partial_file_is_used_only_if_the_content_begins_so(client, put,
     done = await client.retrieve_path("k", tmp_path / "out", progress=seen.append)
     assert (tmp_path / "out").read_bytes() == data
     assert (done.resumed, seen[-1], leftovers(tmp_path)) == (resumed, 2 * MIB, [])
+
+
+@pytest.mark.parametrize("call", ["read", "open"])
+async def test_an_unreadable_partial_file_is_replaced(client, put, tmp_path, call):
+    data = os.urandom(2 * MIB)
+    entry = await put("k", data)
+    (damaged := tmp_path / partial_name("out", entry.hash)).write_bytes(data[:MIB])
+    works = getattr(os, call)
+
+    def failing(file, *given, **named):
+        is_damaged = os.fstat(file).st_size == MIB if call == "read" else str(file).endswith(damaged.name)
+        if is_damaged:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return works(file, *given, **named)
+
+    with patch.object(os, call, failing):
+        await client.retrieve_path("k", tmp_path / "out")
+    assert (tmp_path / "out").read_bytes() == data
+    assert not [path for path in open_paths() if damaged.name in path]
+    assert call == "open" or leftovers(tmp_path) == []
 
 
 async def test_a_resumed_download_keeps_its_version(client, world, put, tmp_path):
