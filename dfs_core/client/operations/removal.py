@@ -51,6 +51,11 @@ class RemovalPlan:
     folders: dict[str, list[str]] = field(default_factory=dict)
     is_conditional: bool = False
 
+    @classmethod
+    def of_file(cls, key: str, version: int) -> RemovalPlan:
+        """Return the plan for a file whose current `version` the caller has just read, without asking the node."""
+        return cls(entries={key: PlannedRemoval(key, version)})
+
     async def execute(self, call: Caller, outcome: Outcome) -> None:
         """Remove the keys in batches. A key that another client has changed does not stop the others."""
         folders = self.folders if self.purge and not self.up_to else {}

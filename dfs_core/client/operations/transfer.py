@@ -76,6 +76,7 @@ class TransferPlan:
     is_pinned: bool = False
     is_conditional: bool = False
     warnings: list[OperationWarning] = field(default_factory=list)
+    queries_warnings: bool = True  # see `plan_transfer`
 
     @property
     def files(self) -> int:
@@ -127,7 +128,7 @@ class TransferPlan:
         if replaced := sorted(effect.key for effect in done if effect.replaced):
             outcome.warnings.append(Overwrite(replaced))
         outcome.warnings += [one for one in of_type(self.warnings, SettingsEnd) if one.bucket in outcome.completed]
-        if not done or isinstance(outcome.stopped_by, UNANSWERED):
+        if not (done and self.queries_warnings) or isinstance(outcome.stopped_by, UNANSWERED):
             return
         keys = {effect.source: effect.key for effect in done}
         with contextlib.suppress(DfsError):  # the files have arrived, even if these queries fail
@@ -157,16 +158,27 @@ class TransferPlan:
 
 
 async def plan_transfer(
-    client: Client, pairs: Sequence[Pair], *, move: bool, version: int = 0, may_replace: Container[str] | None = None
+    client: Client,
+    pairs: Sequence[Pair],
+    *,
+    move: bool,
+    version: int = 0,
+    may_replace: Container[str] | None = None,
+    queries_warnings: bool = True,
 ) -> TransferPlan:
     """Plan the move or copy of `pairs`. `version` selects an older version of a single file to copy.
 
     With `may_replace`, only those keys are overwritten, and only in the version that they have now. Raises KeyNotFound
     if a source is missing, InvalidInput if the pairs conflict, and Refused if another file would be overwritten.
+
+    A caller that shows no warnings saves two requests with `queries_warnings=False`.
     """
     with confirmed_reads():
         transfers = await gather_each(pairs, partial(_plan_pair, client, move=move, version=version))
-        plan = TransferPlan(transfers, move, await numbers_of_copies(client), bool(version), may_replace is not None)
+        numbers = await numbers_of_copies(client) if queries_warnings else {}
+    plan = TransferPlan(
+        transfers, move, numbers, bool(version), may_replace is not None, queries_warnings=queries_warnings
+    )
     _check_conflicts(transfers, move=move)
     steps = (step for one in transfers for step in one.keys.values())
     if replaced := sorted(step.target for step in steps if step.replaces and not is_folder_key(step.target)):

@@ -69,7 +69,7 @@ class FileChanges:
             elif is_conditional:
                 await Remover(self._client).remove(item.path, item.entry.version)
             else:
-                await self._execute(await plan_removal(self._client, [item.path]))
+                await self._execute(RemovalPlan.of_file(item.path, item.entry.version))
 
     async def transfer(self, item: Item, target: str, replaced: Item | None, *, move: bool, overwrite: bool) -> None:
         """Move or copy a file or folder to `target`, where the key sees `replaced`.
@@ -94,7 +94,9 @@ class FileChanges:
         async with self._keeping_parent(item, is_needed=move and parent_of(item.path) != parent_of(target)):
             if item.entry:
                 pairs, version, may_replace = [Pair(item.path, target)], item.entry.version, [target] * overwrite
-                plan = await plan_transfer(self._client, pairs, move=move, version=version, may_replace=may_replace)
+                plan = await plan_transfer(
+                    self._client, pairs, move=move, version=version, may_replace=may_replace, queries_warnings=False
+                )
                 if is_atomic:
                     await self._check()  # the plan may have found a newer version than a condition on the target names
                 await self._execute(plan)

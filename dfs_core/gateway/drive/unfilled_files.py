@@ -96,11 +96,11 @@ class UnfilledFiles:
                 await self.keep(user, _item_of(record, "/".join([target, *subfolders])))
         await self._delete(records)
 
-    async def end(self, user: str, path: str) -> None:
-        """End the key's unfilled file at `path`, if it has one."""
+    async def end(self, user: str, *paths: str) -> None:
+        """End the key's unfilled files at `paths`, if it has any."""
         with suppress(DfsError):  # as in `_delete`
-            if record := await self._record(user, path):
-                await self._delete([record])
+            found = await self._client.find_files([_key(user, path) for path in paths])
+            await self._delete(each[0] for each in found if not isinstance(each, DfsError))
 
     async def end_below(self, folder: str) -> None:
         await self._delete(await self._below(folder))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
@@ -25,7 +26,8 @@ async def upload_target(request: DriveRequest) -> UploadTarget:
     """Authorize an upload, and check its folder, its conditions and the locks. Raises DriveError or S3Error."""
     headers = upload_headers(request)
     await request.permissions.require("PUT", request.path, headers | (unchanged(None) if request.tests_etag else {}))
-    item = await request.files.find(request.path) or await request.unfilled_file()
+    stored, unfilled = await asyncio.gather(request.files.find(request.path), request.unfilled_file())  # one request
+    item = stored or unfilled
     try:
         if item and not item.entry:
             raise DriveError(405, "A folder has this name.", ALLOW)

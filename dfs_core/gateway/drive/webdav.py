@@ -122,11 +122,12 @@ async def transfer(request: DriveRequest, failed_uploads: FailedUploads, *, move
         if replaced and not replaced.entry:
             await request.unfilled.end_below(target)
         request.locks.mark_filled(target)
-        await request.unfilled.end(request.user, target)
+    ended = [] if item.is_unfilled else [target]
+    if move and item.entry:
+        ended.append(item.path)
+    await request.unfilled.end(request.user, *ended)
     if move:
-        if item.entry:
-            await request.unfilled.end(request.user, item.path)
-        else:
+        if not item.entry:
             await request.unfilled.move_folder(request.user, item.path, target)
         request.locks.end_within(item.path)
     return reply(204 if replaced else 201)
