@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
+from itertools import takewhile
 
 from dfs_core.client import Client, DfsError, VersionChanged
+from dfs_core.client.connections.connection import is_node_unreachable
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.gateway.s3.acls import PUBLIC_READ
 from dfs_core.gateway.s3.errors import S3Error
@@ -327,6 +329,7 @@ class BucketImport:
             stats,
             permission=permission,
         )
+        node_errors: list[DfsError] = []
 
         async def apply(diff: KeyDiff) -> None:
             if _keeps_deleted(declined):
@@ -342,10 +345,18 @@ class BucketImport:
                 if rules.every_version or diff.local.shown or await self._source.exists(diff.source[-1].listed.key):
                     raise
                 self._report(f"{found.name_of(diff)}: was deleted at the source during the import")
+            except DfsError as error:
+                if is_node_unreachable(error):
+                    node_errors.append(error)
+                raise
             self._name_kept(found, diff)
             self._progress(f"{self._folder}: {stats.import_summary()}")
 
-        await for_each(found.spool.diffs(), lambda diff: found.guarded(found.name_of(diff), apply(diff)))
+        # Once the node has stayed away, each further object would wait for it. Those in flight must still be reported.
+        diffs = takewhile(lambda _: not node_errors, found.spool.diffs())
+        await for_each(diffs, lambda diff: found.guarded(found.name_of(diff), apply(diff)))
+        if node_errors:
+            raise node_errors[0]
         if stats.etag_changed:
             what = counted(stats.etag_changed, "object")
             self._note(f"{what} got a new ETag: the ETag at the source is not the MD5 of the content")

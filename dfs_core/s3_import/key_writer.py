@@ -7,8 +7,10 @@ import hashlib
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 
 from dfs_core.client import Client, DfsError, FileStored, FileVersion, NotFound, VersionChanged, VersionLock
+from dfs_core.client.connections.connection import with_reconnect
 from dfs_core.gateway.s3.acls import PUBLIC_READ
 from dfs_core.gateway.s3.buckets import NULL
 from dfs_core.gateway.s3.metadata import imported_attributes, mtime_of
@@ -138,9 +140,11 @@ class KeyWriter:
                 if step.version.listed.version_id == NULL:
                     await NullMarkers(self._client).write(diff.key, follows)
                 self._stats.copied += bool(step.version.listed.key)
+            elif step.content is None:  # the client cannot repeat a stream, so the download begins again
+                stored = await with_reconnect(partial(self._download, diff.key, step, follows, current))
+                follows = current = stored.version
             else:
-                store = self._download if step.content is None else self._rewrite
-                follows = current = (await store(diff.key, step, follows, current)).version
+                follows = current = (await self._rewrite(diff.key, step, follows, current)).version
 
     def _attributes(self, step: Append, follows: int) -> dict[str, str]:
         wanted = step.version.described

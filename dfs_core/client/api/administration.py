@@ -768,7 +768,10 @@ class AdministrationCalls(Calls):
         or VersionNotFound if the version does not exist, FileUnusable if the file cannot be read, and FileChanged if it
         changes while it is read.
         """
-        source = await open_file(Path(path))
+        return await self._repeat_if_allowed(partial(self._mend_once, key, Path(path), version))
+
+    async def _mend_once(self, key: str, path: Path, version: int) -> FileMended:
+        source = await open_file(path)
         try:
             link = await self._open_link()
             with label_link_errors(link):

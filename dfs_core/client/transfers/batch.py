@@ -18,7 +18,13 @@ from blake3 import blake3
 from dfs_core.client.connections.connection import is_node_unreachable, label_link_errors, uses_deltas, while_busy
 from dfs_core.client.transfers.batch_stream import send_batch
 from dfs_core.client.transfers.download import open_stream
-from dfs_core.client.transfers.upload import OutcomeQueries, new_upload_id, retry_until_reply, settle_upload
+from dfs_core.client.transfers.upload import (
+    OutcomeQueries,
+    new_upload_id,
+    outcome_unknown,
+    retry_until_reply,
+    settle_upload,
+)
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles, FoundFile
 from dfs_core.encoding.control_messages import (
     FilesRetrieved,
@@ -41,7 +47,6 @@ from dfs_core.errors import (
     NotAllowed,
     NotEnoughCopies,
     NotFound,
-    OutcomeUnknown,
     PeerError,
     PeerTimeout,
     PeerUnreachable,
@@ -202,7 +207,7 @@ async def store_batch(
         if isinstance(error, NodeBusy) or (isinstance(error, PeerTimeout) and not is_node_unreachable(error)):
             raise
         lost = error
-    unknown, now = OutcomeUnknown(files[0].id.hex()), asyncio.get_running_loop().time
+    unknown, now = outcome_unknown(files[0].id, lost), asyncio.get_running_loop().time
     end = now() + SETTLE_TIMEOUT_S
     while True:
         await retry_until_reply(dial, unknown, lost)

@@ -43,6 +43,7 @@ from dfs_core.errors import (
     RemoteProtocolError,
 )
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S, SETTLE_TIMEOUT_S
+from dfs_core.problems.released_texts import reworded
 from dfs_core.transport.fd_passing import pass_file
 
 if TYPE_CHECKING:
@@ -205,6 +206,12 @@ async def _read_reply(exchange: Exchange, *, timeout_s: float) -> FileStored:
     return reply
 
 
+def outcome_unknown(upload_id: bytes, lost: PeerError) -> OutcomeUnknown:
+    """Return the error for a change whose connection was `lost`, and about which no node has replied since."""
+    error = OutcomeUnknown(upload_id.hex())
+    return error.reword(error.explanation.within(f"{THE_NODE}: {reworded(lost.reason)}; "))
+
+
 async def retry_until_reply(call: Callable[[], Awaitable[Result]], unknown: OutcomeUnknown, lost: PeerError) -> Result:
     """Retry `call` until a node replies, and raise the error `unknown` if none does within SETTLE_TIMEOUT_S.
 
@@ -260,7 +267,7 @@ async def settle_upload(key: str, upload_id: bytes, lost: PeerError, client: Out
 
     Raises OutcomeUnknown if no node replies in time.
     """
-    unknown = OutcomeUnknown(upload_id.hex())
+    unknown = outcome_unknown(upload_id, lost)
     settled = await retry_until_reply(lambda: client.settle(upload_id), unknown, lost)
     if not settled.stored:
         return None

@@ -1,16 +1,20 @@
 """After a lost connection, the client repeats what is safe to repeat, if its caller wants that."""
 
+import asyncio
+
 import pytest
 
 from dfs_core.client import (
     FileVersion,
     PeerUnreachable,
+    SmallFile,
     removed_below,
     repeated_requests,
     restore_all,
     transfer_folder,
 )
 from dfs_core.client.connections import connection
+from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.encoding.admin_messages import VerifyKey
 from dfs_core.encoding.batch_lookup_messages import FindFiles
 from dfs_core.encoding.control_messages import (
@@ -29,6 +33,7 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.folder_move_messages import EndFolderMove, PrepareFolderCopy
 from dfs_core.encoding.link_messages import ListLinks
+from tests.support.virtual_time import advance, settle
 
 
 async def _streamed(client, entry):
@@ -131,3 +136,26 @@ async def test_commands_repeat_a_read_unless_they_report_on_the_node(world, comm
     world.answers[ListPeers if command == "peers" else GetStatus] = world.lose_link
     assert (await world.run(command))[0] == code
     assert not world.answers
+
+
+LONG = b"tea" * 30_000  # too long to travel with its request
+UPLOADS = {
+    "short data": lambda client, path: client.store("k", b"tea"),
+    "long data": lambda client, path: client.store("k", LONG),
+    "file": lambda client, path: client.store_path(path, "k"),
+    "batch": lambda client, path: client.store_files([SmallFile("k", new_upload_id(), 0, 0, b"tea")]),
+}
+
+
+@pytest.mark.slow
+async def test_uploads_that_begin_during_a_restart_wait_for_the_node(own_world, tmp_path):
+    client = own_world.client
+    (path := tmp_path / "file").write_bytes(LONG)
+    await client.store_path(path, "intact")
+    async with own_world.stopped():
+        await settle()
+        with repeated_requests():
+            uploads = asyncio.gather(client.mend("intact", path), *(each(client, path) for each in UPLOADS.values()))
+        await advance(5)
+    await uploads
+    assert len([version async for version in client.history("k")]) == len(UPLOADS)
