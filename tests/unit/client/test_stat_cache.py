@@ -1,15 +1,20 @@
 """A row of the stat cache is trusted only if it proves that the file is unchanged."""
 
 import os
+import re
 import sqlite3
 import time
 from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from blake3 import blake3
 
 from dfs_core.client.folders.change_detection import SETTLE_S
+from dfs_core.client.folders.state import state_file
 from dfs_core.client.folders.state.stat_cache import StatCache
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.disk import mounts
 
 SECOND_NS = 10**9
@@ -87,3 +92,81 @@ def test_a_partly_damaged_cache_is_ignored_and_replaced(path):
     assert version(path, file) == 0
     remember(path, file)
     assert version(path, file) == 7
+
+
+def test_the_cache_has_no_names(path):
+    remember(path, facts(), key="holidays/diary.txt")
+    assert not re.search(b"holidays|diary", path.read_bytes())
+
+
+def write_old_rows(path, file, keys, *, version=7, settled=True):
+    """Write rows as release 0.16.0 does."""
+    stamp = (file.st_dev, file.st_ino, file.st_size, file.st_mtime_ns, file.st_ctime_ns)
+    rows = [(blake3(b"c\0" + key.encode()).digest(16), version, *stamp, time.time_ns(), settled) for key in keys]
+    with closing(sqlite3.connect(path)) as database, database:
+        database.execute(
+            "CREATE TABLE IF NOT EXISTS seen (name BLOB PRIMARY KEY, version INTEGER, device INTEGER, inode INTEGER,"
+            " size INTEGER, mtime_ns INTEGER, ctime_ns INTEGER, first_ns INTEGER, settled INTEGER) WITHOUT ROWID"
+        )
+        database.executemany("INSERT OR REPLACE INTO seen VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
+
+
+def old_rows(path):
+    with closing(sqlite3.connect(path)) as database:
+        return database.execute("SELECT * FROM seen").fetchall()
+
+
+def test_a_row_of_an_earlier_release_counts_on_the_same_terms_and_stays_for_a_downgrade(path):
+    file = facts()
+    write_old_rows(path, file, ["a/same", "a/changed"])
+    write_old_rows(path, file, ["a/unsettled"], settled=False)
+    before = old_rows(path)
+    for _ in ("the old rows", "their copies"):
+        assert version(path, file, "a/same") == 7
+        assert version(path, facts(st_ctime_ns=file.st_ctime_ns + 1), "a/changed") == 0
+        assert version(path, file, "a/unsettled") == 0
+    assert old_rows(path) == before
+
+
+@pytest.mark.parametrize(("settled_s", "known"), [(SETTLE_S, 8), (0, 0)])
+def test_a_row_of_an_earlier_release_never_outweighs_a_newer_one(path, settled_s, known):
+    file = facts()
+    write_old_rows(path, file, ["k"])
+    remember(path, file, version=8, began_ns=file.st_ctime_ns + settled_s * SECOND_NS)
+    assert version(path, file) == known
+
+
+def bytes_read_and_written():
+    return sum(map(int, re.findall(r"[rw]char: (\d+)", Path("/proc/thread-self/io").read_text())))
+
+
+@pytest.mark.needs("linux")
+@pytest.mark.slow
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_a_walk_does_not_read_or_write_a_page_for_each_file(path, monkeypatch, is_upgraded):
+    def with_small_cache(*arguments, open_database=state_file._open_database):
+        database = open_database(*arguments)
+        database.execute("PRAGMA cache_size = 30")  # pages, so that few files outgrow it
+        return database
+
+    monkeypatch.setattr(state_file, "_open_database", with_small_cache)
+    file = facts()
+    keys = [f"photos/{number // 500:02}/{number // 5:04}/{number}.jpg" for number in range(10_000)]
+
+    def look_up():
+        with closing(StatCache("c", path)) as seen:
+            for start in range(0, len(keys), 100):
+                assert len(seen.lookup_all(Found("/photos", key, file) for key in keys[start : start + 100])) == 100
+
+    def record():
+        with closing(StatCache("c", path)) as seen:
+            for key in keys:
+                seen.remember(key, 7, file, time.time_ns())
+
+    if is_upgraded:
+        write_old_rows(path, file, keys)
+        look_up()
+    for walk in (look_up, record) if is_upgraded else (record, look_up):
+        before = bytes_read_and_written()
+        walk()
+        assert (bytes_read_and_written() - before) / len(keys) < 1000, walk.__name__
