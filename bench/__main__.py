@@ -17,7 +17,7 @@ BENCHMARKS = (
     "endpoint",
     "drive",
     "mount",
-    "growth",
+    "household",
     "unchanged_sync",
     "dashboard",
     "placement",

@@ -1,7 +1,7 @@
 """Benchmark the real dashboard on a large cluster of real local nodes. `bench.dashboard` runs this with its options.
 
 Only the dashboard's process is measured. While the cluster is busy, a client stores ten files a second. The keys are
-written directly into the logs of the nodes, as in `bench.growth`, and applied once for all nodes.
+written directly into the logs of the nodes, and applied once for all nodes.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ import pyte
 from bench.dashboard import WATCH_S, cpu_s, drain, terminal, timed_start
 from bench.dashboard_budgets import BUSY_PERCENT, FIRST_DATA_MS, IDLE_PERCENT, MEMORY_MIB, VIEW_SWITCH_MS
 from bench.figure import Figure, resident_mib
-from bench.growth import fill_logs, wait_applied, wait_idle
+from bench.synthetic_keys import fill_logs, wait_applied, wait_idle
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.client import Client

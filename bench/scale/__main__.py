@@ -3,7 +3,7 @@
     python -m bench.scale [FILES] [--folder DIR] [--only STEP ...]
 
 FILES is 300,000 by default; three files have five chunks. With --folder, the cluster is kept there for further runs.
-The step "replace" runs only if it is named, and destroys a node. Needs Linux and a C compiler.
+Needs Linux and a C compiler.
 """
 
 from __future__ import annotations
@@ -16,13 +16,11 @@ import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import suppress
 from pathlib import Path
 
 from bench.scale.lab import Lab
 from dfs_core.client import Client
 from dfs_core.encoding.admin_messages import MemberChange
-from dfs_core.errors import NodeFailed
 
 AWAY_S, WAITING_S, IDLE_S = 30, 60, 120
 REMOTE_FILES, DELETED_FILES = 1000, 3000
@@ -138,20 +136,8 @@ async def waiting(lab: Lab) -> Rows:
     await lab.ask(lambda client: client.change_setting("repair_bytes_s", 0))
 
 
-async def replace(lab: Lab) -> Rows:
-    name = await lab.follower()
-    await lab.cluster.kill(name)
-    lab.disk.delay(on=False)  # a seek for each chunk would take hours, whatever dfs does
-    async with lab.meter() as used:
-        await lab.cluster.remove(name, force=True)
-        with suppress(NodeFailed):  # it may need longer for the catalog than `add` waits
-            await lab.cluster.add()
-        await lab.healthy()
-    yield "replacing a node, without delays", f"{used['seconds']:.0f} s; {used['cpu']:.0f} s of CPU time"
-
-
 STEPS: dict[str, Callable[[Lab], Rows]] = {
-    step.__name__: step for step in (idle, commands, crash, away, remove, remote, delete, waiting, replace)
+    step.__name__: step for step in (idle, commands, crash, away, remove, remote, delete, waiting)
 }
 
 
@@ -179,7 +165,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.scale")
     parser.add_argument("files", type=int, nargs="?", default=300_000)
     parser.add_argument("--folder", type=Path)
-    parser.add_argument("--only", nargs="*", choices=STEPS, default=[name for name in STEPS if name != "replace"])
+    parser.add_argument("--only", nargs="*", choices=STEPS, default=list(STEPS))
     given = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="dfs-bench-") as temporary:
         folder = (given.folder or Path(temporary)).absolute()

@@ -1,0 +1,72 @@
+"""The table of costs, the budgets, and the comparison of two sizes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from bench.figure import table
+from bench.household.household import Cost
+from bench.household.jobs import JOBS
+
+NODE_MIB_MAX = 400
+COMMAND_MIB_MAX = 300
+GROWTH_MAX = 1.5  # relative to the growth of the files: 15 times the CPU time for 10 times the files
+SMALL_GROWTH_MAX = 2.0
+NOISE_CPU_S = 0.5
+
+COLUMNS = (
+    "s",
+    "CPU s: command",
+    "nodes",
+    "MiB: command",
+    "a node",
+    "MB read: command",
+    "full nodes",
+    "vault",
+    "note",
+)
+
+
+class Results(msgspec.Struct):
+    """The costs of the finished jobs of a run, by title."""
+
+    files: int
+    costs: dict[str, Cost] = {}
+    unfinished: str = ""  # the job that is being measured
+
+
+def row(title: str, cost: Cost) -> str:
+    times = [f"{seconds:,.1f}" for seconds in (cost.seconds, cost.command_cpu_s, cost.nodes_cpu_s)]
+    memory = [f"{mib:.0f}" for mib in (cost.command_mib, cost.node_mib)]
+    reads = [f"{read / 1e6:,.0f}" for read in (cost.command_read, cost.full_nodes_read, cost.vault_read)]
+    return f"| {' | '.join([title, *times, *memory, *reads, cost.note])} |"
+
+
+def missed_budgets(results: Results) -> Iterator[str]:
+    for title, cost in results.costs.items():
+        if cost.node_mib > NODE_MIB_MAX:
+            yield f"{title}: a node needed {cost.node_mib:.0f} MiB, and may have {NODE_MIB_MAX}"
+        if cost.command_mib > COMMAND_MIB_MAX:
+            yield f"{title}: a command needed {cost.command_mib:.0f} MiB, and may have {COMMAND_MIB_MAX}"
+
+
+def growth_table(smaller: Results, larger: Results) -> str:
+    rows = {}
+    for title, cost in larger.costs.items():
+        before = smaller.costs[title]
+        rows[title] = [f"{cost.cpu_s / max(before.cpu_s, 0.01):.1f}", f"{cost.read / max(before.read, 1):.1f}"]
+    return table((f"{larger.files:,} to {smaller.files:,} files: CPU time", "bytes read"), rows)
+
+
+def excessive_growth(smaller: Results, larger: Results) -> Iterator[str]:
+    """Name the jobs whose CPU time has grown too much.
+
+    Bytes read are not judged: they leap once the catalog no longer fits into SQLite's cache.
+    """
+    for job in JOBS:
+        factor_max = SMALL_GROWTH_MAX if job.small else GROWTH_MAX * larger.files / smaller.files
+        before, after = smaller.costs[job.title].cpu_s, larger.costs[job.title].cpu_s
+        if after > before * factor_max + NOISE_CPU_S:
+            yield f"{job.title}: the CPU time grew from {before:.1f} s to {after:.1f} s, over {factor_max:.0f} times"
