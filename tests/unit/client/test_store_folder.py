@@ -381,6 +381,8 @@ async def test_all_keys_removed_below_a_folder_are_restored_and_failures_reporte
         waiting += 1
         most = max(most, waiting)
         try:
+            if key == "d/0007":  # after it was listed; a batch leaves it out, so the client reads its history
+                await client.remove(key, purge=True)
             return await client.restore(key)
         finally:
             waiting -= 1
