@@ -1,7 +1,7 @@
 """Live through the jobs of a household on three full nodes and a vault, from the first upload to a fire.
 
 The files are small, so the costs are those of files and chunks, and not of bytes. The exit code is 1 if a job fails,
-a file does not come back, a process exceeds its memory, or with --beside if a cost has grown too much. Linux only.
+a file does not come back, a budget is exceeded, or with --beside if a cost has grown too much. Linux only.
 """
 
 from __future__ import annotations

@@ -59,19 +59,19 @@ class HouseholdFiles:
             yield File(f"unwanted/{number // 100:04}/{number:07}.jpg", PHOTO_BYTES)
 
     @property
-    def _photo_count(self) -> int:
+    def photo_count(self) -> int:
         return self.count * 3 // 5
 
     def _photos(self) -> Iterator[File]:
-        for number in range(self._photo_count):
-            year = number * YEARS // self._photo_count
+        for number in range(self.photo_count):
+            year = number * YEARS // self.photo_count
             folder = f"photos/y{year}"
             if folder != ONE_YEAR:
                 folder += f"/album-{number // 100:04}"
             yield File(f"{folder}/IMG_{number:07}.jpg", PHOTO_BYTES)
 
     def _documents(self) -> Iterator[File]:
-        for number in range(self.count - self._photo_count):
+        for number in range(self.count - self.photo_count):
             name = f"docs/project-{number // 20:05}/note-{number:07}.txt"
             yield File(name, DOCUMENT_BYTES, is_edited=number % 8 == 0)
 

@@ -252,6 +252,8 @@ def read_without_dfs(home: Household) -> None:
 
 SETTLED = (Household.back_up, Household.wait_until_quiet)
 
+SAVE_WITH_SNAPSHOT = Job("one save and its snapshot", save_and_back_up, before=SETTLED)
+
 JOBS = (
     Job("first upload", upload, before=(write_originals, create_cluster)),
     Job("until the vault can restore it", first_restore_point),
@@ -260,7 +262,7 @@ JOBS = (
     Job("`ls -l` of all files", list_all),
     Job(f"idle for {IDLE_S} s", idle, before=(Household.wait_until_quiet,), small=True),
     Job("one save of 5 KB", save, before=(Household.wait_until_quiet,), small=True),
-    Job("one save and its snapshot", save_and_back_up, before=SETTLED),
+    SAVE_WITH_SNAPSHOT,
     Job("sync of 5 % edited files", sync, before=(edit_documents,)),
     Job("deleting 5 %", delete_year, before=(delete_source, *SETTLED)),
     Job("listing the deleted files", list_deleted),

@@ -7,11 +7,14 @@ from collections.abc import Iterator
 import msgspec
 
 from bench.figure import table
+from bench.household.files import HouseholdFiles
 from bench.household.household import Cost
-from bench.household.jobs import JOBS
+from bench.household.jobs import JOBS, SAVE_WITH_SNAPSHOT
 
 NODE_MIB_MAX = 400
 COMMAND_MIB_MAX = 300
+SAVE_READ_MAX = 20_000_000
+SCAN_READ_MAX = 200  # for each chunk: the leader and the vault also scan their lists of chunks for a restore point
 GROWTH_MAX = 1.5  # relative to the growth of the files: 15 times the CPU time for 10 times the files
 SMALL_GROWTH_MAX = 2.0
 NOISE_CPU_S = 0.5
@@ -50,6 +53,11 @@ def missed_budgets(results: Results) -> Iterator[str]:
             yield f"{title}: a node needed {cost.node_mib:.0f} MiB, and may have {NODE_MIB_MAX}"
         if cost.command_mib > COMMAND_MIB_MAX:
             yield f"{title}: a command needed {cost.command_mib:.0f} MiB, and may have {COMMAND_MIB_MAX}"
+    save = results.costs[SAVE_WITH_SNAPSHOT.title]
+    read = save.full_nodes_read + save.vault_read
+    read_max = SAVE_READ_MAX + SCAN_READ_MAX * HouseholdFiles(results.files).photo_count
+    if read > read_max:
+        yield f"{SAVE_WITH_SNAPSHOT.title}: the nodes read {read / 1e6:.0f} MB, and may read {read_max / 1e6:.0f}"
 
 
 def growth_table(smaller: Results, larger: Results) -> str:
