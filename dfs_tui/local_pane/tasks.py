@@ -313,15 +313,15 @@ async def preview_sync(bridge: Bridge, pair: FolderPair, request: SyncRequest) -
     watcher = _SyncWatcher(OwnJob("", RunningJob()), {})
     planned: list[Step] = []
 
-    async def run(client: Client) -> None:
+    async def run(client: Client) -> int:
         synchroniser = await asyncio.to_thread(_synchroniser, client, pair, request, watcher, dry_run=True)
         synchroniser.on_plan = planned.extend
         await synchroniser.run()
+        return synchroniser.kept_count
 
     async def ask() -> SyncPreview:
         await nearest_directory(pair.path)  # fails quickly if the disk does not respond
-        await bridge.source.call(run, wait_s=SYNC_TIMEOUT_S)
-        kept = sum(step.action == "keep" and not step.is_folder for step in planned)
+        kept = await bridge.source.call(run, wait_s=SYNC_TIMEOUT_S)
         both = [step.pair[1:] for step in planned if step.intended == "store"]
         newer = {entry.key for found, entry in both if found and entry and newer_side(found, entry) == "store"}
         # A sync in both directions keeps a changed local file as a conflict copy.

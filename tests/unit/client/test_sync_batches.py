@@ -5,14 +5,17 @@ import gc
 import re
 import shutil
 import tracemalloc
+from pathlib import Path
 from random import Random
 from unittest.mock import ANY
 
 import pytest
 
 from dfs_core.client.folders.observe import new_files
+from dfs_core.client.folders.plan import missing_disks
 from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.disk.mounts import Mount
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import QuotaExceeded, Unconfirmed
 from tests.support.file_histories import FileHistory, described
@@ -59,7 +62,7 @@ async def lived(world, place, seed):
             sync = Synchroniser(world.client, folder, key, options, watcher := TotalsWatcher())
             sync.on_batch = batches.append
             try:
-                end = (await sync.run()).same
+                end = (await sync.run()).same, sync.kept_count
             except Unconfirmed as question:
                 end = question.count, str(question)
             done = list(map(str, watcher.done))
@@ -259,3 +262,70 @@ async def test_packed_matching_files_are_not_recorded_for_a_disk_that_may_be_ano
     (tmp_path / "right").rename(folder)
     await synchronise(world, folder, BOTH, delete=True)
     assert on_disk(folder) == await in_store(world) == files
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("direction", [UP, DOWN])
+async def test_a_file_that_only_the_destination_has_takes_little_memory(world, tmp_path, monkeypatch, direction):
+    monkeypatch.setattr(new_files, "BATCH_FILES", 50)
+    held = []
+    for count in (100, 400):
+        folder, key = tmp_path / f"{count}", world.key(f"{count}")
+        fill(folder, *(f"{number:04}" for number in range(count)))
+        if direction is UP:
+            await Synchroniser(world.client, folder, key, sync_options(UP), Watcher()).run()
+            for path in folder.iterdir():
+                path.unlink()
+            fill(folder, "new")
+        else:
+            await world.client.store(f"{key}/new", b"new")
+        held.append((await held_with_plan(world, folder, key, direction))[1])
+    assert (held[1] - held[0]) // 300 < 200, held
+
+
+async def test_packed_kept_files_are_counted_and_one_of_them_saves_an_upload(world, folder):
+    fill(folder, *NAMES)
+    await synchronise(world, folder)
+    (folder / "d/07").rename(folder / "renamed")
+    shutil.rmtree(folder / "d")
+    sync, sources = Synchroniser(world.client, folder, world.key("k"), sync_options(), Watcher()), []
+    sync.on_plan = lambda steps: sources.extend(step.source.step.pair.key for step in steps if step.source)
+    await sync.run()
+    assert (sources, sync.kept_count) == ([world.key("k/d/07")], len(NAMES))
+    assert await in_store(world) == {name: name.encode() for name in NAMES} | {"renamed": b"d/07"}
+
+
+async def test_a_packed_kept_file_gives_way_to_a_directory_as_a_conflict_copy(world, folder):
+    fill(folder, *NAMES)
+    await world.client.store(world.key("k/d/07/inside"), b"inside")
+    assert (await synchronise(world, folder, DOWN)).acts == ["conflict d/07", "retrieve d/07/inside"]
+    assert sorted(on_disk(folder).values()) == [*map(str.encode, NAMES), b"inside"]
+
+
+async def test_a_quota_follows_a_renamed_directory_of_packed_kept_files(own_world, folder):
+    """Most files of a directory must reappear. A few do not suffice, even if the others are packed."""
+    world = own_world
+    for size, name in enumerate(NAMES, start=1):
+        write(folder / name, bytes(size))
+    await synchronise(world, folder)
+    await world.client.set_quota(world.key("k/d"), 1000)
+    moved = (folder / "d").rename(folder.with_name("moved"))
+    for target, names, follows in (("few", ("00", "01", "02"), False), ("most", [name[2:] for name in NAMES], True)):
+        (folder / target).mkdir()
+        for name in names:
+            shutil.copy2(moved / name, folder / target)
+        await synchronise(world, folder)
+        assert (world.key(f"k/{target}") in [quota.path for quota in await world.client.quotas()]) is follows
+
+
+async def test_packed_kept_files_show_that_a_disk_still_hides_them(world, folder, monkeypatch):
+    mounts = [Mount(Path("/"), "")]
+    monkeypatch.setattr(missing_disks, "mounts_of", lambda _: mounts)
+    fill(folder, *NAMES, "stays")
+    await synchronise(world, folder)
+    await world.client.store(world.key("k/d/0"), b"never synced, and the first of its directory")
+    mounts.append(Mount(folder / "d", ""))
+    shutil.rmtree(folder / "d")
+    assert (await synchronise(world, folder)).problems == []
+    assert "was mounted after" in (await synchronise(world, folder, delete=True)).problems[0].text
+    assert len(await in_store(world)) == len(NAMES) + 2

@@ -36,9 +36,9 @@ from dfs_core.client.folders.name_mapping import may_differ, substitutes_for
 from dfs_core.client.folders.observe.base_correction import BaseCorrector, normalize_key
 from dfs_core.client.folders.observe.directory_identities import DirectoryIdentities
 from dfs_core.client.folders.observe.directory_modes import DirectoryModes, needs_step
-from dfs_core.client.folders.observe.matching_files import MatchingFiles, may_match
 from dfs_core.client.folders.observe.name_clashes import clashing_names
 from dfs_core.client.folders.observe.new_files import NewFiles, may_be_packed
+from dfs_core.client.folders.observe.packed_pairs import PackedPairs, is_kept, may_match
 from dfs_core.client.folders.observe.readers import BaseReader, ClusterReader, disk
 from dfs_core.client.folders.observe.tree_overlap import Overlap
 from dfs_core.client.folders.omissions import Note, failures, special_file_notes
@@ -74,7 +74,7 @@ class _Part:
     rows: SyncBaseCursor
     base: BaseCorrector
     known: dict[str, SyncBaseEntry] = field(default_factory=dict)  # the base entries of the pairs that may need a step
-    unverified: MatchingFiles = field(default_factory=MatchingFiles)  # only their hashes can show whether they match
+    unverified: PackedPairs = field(default_factory=PackedPairs)  # only their hashes can show whether they match
     same: int = 0  # the number of files that the sync base shows to be unchanged on both sides
     conflicts: list[str] = field(default_factory=list)  # paths of conflict copies
     plain_folders: set[str] = field(default_factory=set)  # they need a step only if the cluster has a folder entry
@@ -105,7 +105,8 @@ class Observation:
         self.compared_keys: list[str] = []  # the keys that were compared, each with everything below it
         self.overlap = Overlap()
         self.new_files = NewFiles.empty()  # those that `compare` has not returned
-        self.matching = MatchingFiles()  # those of `compare_packed` that only need to be recorded
+        self.matching = PackedPairs()  # those of `compare_packed` that only need to be recorded
+        self.kept = PackedPairs()  # the files that `compare` has not returned because they stay at the destination
         self.stored_folders: set[str] = set()  # keys of the folder entries in the cluster
         self.unreadable_keys: frozenset[str] = frozenset()  # keys whose content no node can read now
         self.without_modes: frozenset[int] = frozenset()  # the devices that store no permissions
@@ -124,7 +125,7 @@ class Observation:
         self._how = Walked(options.policy.links is SymlinkPolicy.KEEP, folders=True, excluded=options.excluded)
         self._local_keys: dict[str, str] = {}  # stored key -> key derived from the local name, where they differ
         self._local_folders: dict[str, str] = {}  # the same for key prefixes, which a file's key may equal
-        self._unverified: list[MatchingFiles] = []  # for `compare_packed`
+        self._unverified: list[PackedPairs] = []  # for `compare_packed`
         self._changed: frozenset[str] | None = None
         self._page_retry = PageRetry()
 
@@ -132,8 +133,8 @@ class Observation:
         """Compare both sides, and return the files that may need a step. Call this once.
 
         If `only` is not empty, compare only those keys and everything below them. Otherwise, if there are many new
-        files, those whose names clash with no other stay in `new_files`. If many files may match on both sides, they
-        are left to `compare_packed`.
+        files, those whose names clash with no other stay in `new_files`, and likewise in `kept`. If many files may
+        match on both sides, they are left to `compare_packed`.
 
         `changed` matters only on file systems without a ctime, where attributes cannot prove a file unchanged. There,
         the files with the keys in `changed` are read even if they look unchanged; if `changed` is None, all files are
@@ -161,6 +162,11 @@ class Observation:
     def is_whole(self) -> bool:
         """Whether the whole folder was compared."""
         return self.compared_keys == [self.root.key]
+
+    @property
+    def has_packed_steps(self) -> bool:
+        """Whether the draft lacks the steps of some new or kept files."""
+        return bool(self.new_files.file_count or self.kept)
 
     @cached_property
     def real_folder(self) -> Path:
@@ -252,6 +258,9 @@ class Observation:
         if name not in part.base.sent and may_match(pair):
             part.unverified.add(_compact(pair), row)
             return None
+        if self.is_whole and name not in part.base.sent and is_kept(pair, row, self._policy):
+            self.kept.add(_compact(pair), row)
+            return None
         if row is not None:
             part.known[name] = row
         elif self.is_whole and name not in part.base.sent and may_be_packed(pair, self._policy.direction):
@@ -267,8 +276,8 @@ class Observation:
                 gone[name] = row
             elif not row.was_excluded and ignored.excludes(name):
                 self.excluded[name] = row._replace(shared=False, ctime_ns=EXCLUDED_NS)
-        if self.new_files.file_count:
-            pairs = await asyncio.to_thread(self._with_clashing_files, pairs, gone, ignored)
+        if self.has_packed_steps:
+            pairs = await asyncio.to_thread(self._with_clashing_files, part, pairs, gone, ignored)
         others = chain(gone, self.overlap.stored_folders())
         local_keys = [*(pair.key for pair in pairs if pair.entry is None), *ignored.unreadable]
         refused_names = cache(partial(self._refused_names, local_keys))
@@ -285,17 +294,21 @@ class Observation:
         """Return the synced names for which parts of `local_keys` are substitutes. Does blocking I/O."""
         return substitutes_for((key for key, _ in self.base.below(self.root.key)), local_keys)
 
-    def _with_clashing_files(self, pairs: list[Pair], gone: Collection[str], ignored: IgnoredKeys) -> list[Pair]:
-        """Return `pairs` with the new files whose names may stand for others, or with all if they are few. Blocks."""
-        taken = self.new_files.take_if_few()
-        if not taken:
-            files = {*gone, *(pair.key for pair in pairs)}
+    def _with_clashing_files(
+        self, part: _Part, pairs: list[Pair], gone: Collection[str], ignored: IgnoredKeys
+    ) -> list[Pair]:
+        """Return `pairs` with the new and kept files that are few, or whose names may stand for others. Blocks."""
+        new, kept = self.new_files.take_if_few(), self.kept.take_if_few()
+        if self.has_packed_steps:
+            files = {*gone, *(pair.key for pair in chain(pairs, new)), *(pair.key for pair, _ in kept)}
             unseen = map(self.disk_key, (*self.excluded_paths, *self.summary.left_out))
             folders = {*self.overlap.folders(), *unseen, *ignored.unreadable}
-            unverified = (pair.key for packed in self._unverified for pair in packed)
-            if clashing := clashing_names(files, folders, heapq.merge(self.new_files.keys(), unverified)):
-                taken = self.new_files.take(lambda pair: is_at_or_below(pair.key, clashing))
-        return list(heapq.merge(pairs, taken, key=lambda pair: pair.key))
+            others = ((pair.key for pair in packed) for packed in (*self._unverified, self.kept))
+            if clashing := clashing_names(files, folders, heapq.merge(self.new_files.keys(), *others)):
+                new += self.new_files.take(lambda pair: is_at_or_below(pair.key, clashing))
+                kept += self.kept.take(lambda pair, _: is_at_or_below(pair.key, clashing))
+        part.known.update((pair.key, row) for pair, row in kept if row is not None)
+        return list(heapq.merge(pairs, new, (pair for pair, _ in kept), key=lambda pair: pair.key))
 
     async def _with_upload_hashes(self, part: _Part, pairs: list[Pair]) -> list[Pair]:
         """Add the hashes of the versions that may be uploads whose outcome was never recorded."""

@@ -50,6 +50,10 @@ class Overlap:
         """Return whether the cluster has any key below the key prefix `folder`."""
         return folder in self._folders[1]
 
+    def has_directory(self, folder: str) -> bool:
+        """Return whether the comparison has found a local directory for the key prefix `folder`."""
+        return folder in self._folders[0]
+
     def stored_folders(self) -> Collection[str]:
         """Return all key prefixes below which the cluster has at least one key."""
         return self._folders[1]

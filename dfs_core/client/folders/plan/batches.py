@@ -7,6 +7,9 @@ together with those of the plan.
 
 The guard does not see the batches. New files only ever make a change look more harmless, so it can miss nothing. If it
 finds anything, the planner unpacks all files and starts again, so that the question is the same as without batches.
+
+The *kept* files of a sync without `--delete` are packed too (`observe.packed_pairs`). Nothing happens to them, so only
+those that another step may depend on join the draft.
 """
 
 from __future__ import annotations
@@ -15,9 +18,12 @@ import asyncio
 import heapq
 import stat
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, starmap
+
+import msgspec
 
 from dfs_core.client.exclusions.excludes import is_ignore_file
+from dfs_core.client.filename_key_mapping import is_below
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.new_files import PackedFiles
 from dfs_core.client.folders.observe.observation import Observation
@@ -28,6 +34,7 @@ from dfs_core.client.folders.plan.returned_files import may_have_returned
 from dfs_core.client.folders.plan.similar_files import SourceSearchBudget
 from dfs_core.client.folders.plan.steps import Step, StepTest, SyncAction
 from dfs_core.client.folders.plan.transfer_modes import with_upload_mode
+from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
 
 
@@ -38,7 +45,10 @@ async def with_concerned_files(seen: Observation, draft: list[Step], changed_rul
     """
     new = seen.new_files
     if seen.summary.stale or seen.options.brings_back or seen.options.confirmation.is_given:
-        return await asyncio.to_thread(with_packed_files, seen, draft)
+        return await asyncio.to_thread(with_all_files, seen, draft)
+    if seen.kept:  # first, since they may make new files concerned
+        folders = await _folders_that_may_move(seen, draft)
+        draft = await asyncio.to_thread(_with_concerned_kept_files, seen, draft, folders)
     # Only the files of the smaller side are indexed. Their lookalikes are in the draft when that side follows.
     smaller, larger = sorted(new, key=len)
     for side, opposite in ((larger, smaller), (smaller, PackedFiles())):
@@ -53,14 +63,19 @@ async def with_concerned_files(seen: Observation, draft: list[Step], changed_rul
     return draft
 
 
+def with_all_files(seen: Observation, steps: list[Step]) -> list[Step]:
+    """Return `steps` with those of all packed new and kept files. Blocks."""
+    return _with_kept_files(seen, with_packed_files(seen, steps), lambda step: True)
+
+
 def with_packed_files(seen: Observation, steps: list[Step], is_wanted: StepTest = lambda step: True) -> list[Step]:
-    """Return `steps` with those of the packed files for which `is_wanted` holds, by default of all. Blocks."""
+    """Return `steps` with those of the packed new files for which `is_wanted` holds, by default of all. Blocks."""
     return list(merged_steps(steps, seen.new_files.take(lambda pair: is_wanted(_step_of(pair)))))
 
 
 def with_matching_files(seen: Observation, steps: list[Step], keys: Collection[str]) -> list[Step]:
     """Return `steps` with those of the packed matching files at or below `keys`. Blocks."""
-    taken = seen.matching.take(lambda key: is_at_or_below(key, keys))
+    taken = seen.matching.take(lambda pair, _: is_at_or_below(pair.key, keys))
     return list(heapq.merge(steps, (Step(pair, SyncAction.AGREE, base) for pair, base in taken), key=_position))
 
 
@@ -101,6 +116,46 @@ def _with_files_that_pass(
         return any(test(step) for test in tests)
 
     return list(merged_steps(draft, files.take(is_concerned)))
+
+
+def _with_kept_files(seen: Observation, steps: list[Step], is_wanted: StepTest) -> list[Step]:
+    taken = seen.kept.take(lambda pair, base: is_wanted(Step(pair, SyncAction.KEEP, base)))
+    return list(heapq.merge(steps, starmap(_kept_step, taken), key=_position))
+
+
+def _kept_step(pair: Pair, base: SyncBaseEntry | None) -> Step:
+    """Return the step with the stored hash, which the comparison of other files takes from the sync base too."""
+    if pair.entry is not None and base is not None:
+        pair = pair._replace(entry=msgspec.structs.replace(pair.entry, hash=base.hash))
+    return Step(pair, SyncAction.KEEP, base)
+
+
+def _with_concerned_kept_files(seen: Observation, draft: list[Step], folders: Collection[str]) -> list[Step]:
+    """Move to `draft` the kept files below `folders`, and the others that a rule may look at. Does blocking I/O."""
+    changes = [step for step in draft if step.action not in (SyncAction.AGREE, SyncAction.KEEP)]
+    arriving = (step.pair.key for step in changes if step.action is SyncAction.RETRIEVE)
+    tests = [
+        _below(folders),
+        _below({_folder(key) for key in arriving if is_ignore_file(key)}),  # for `ignore_file_changes`
+        has_lookalike_among(chain(changes, map(_step_of, chain(*seen.new_files)))),
+        may_join_unit(seen, draft),
+    ]
+    # To `missing_disks`, only a file that was synced can stand for others that were.
+    is_first_synced, is_first_unsynced = _first_of_its_directory(), _first_of_its_directory()
+
+    def is_concerned(step: Step) -> bool:
+        is_first = is_first_unsynced if step.base is None else is_first_synced
+        return any(test(step) for test in tests) or is_first(step)
+
+    return _with_kept_files(seen, draft, is_concerned)
+
+
+async def _folders_that_may_move(seen: Observation, draft: Sequence[Step]) -> set[str]:
+    """Return the vanished directories whose settings may follow their files (`execute.renamed_folder_copies`)."""
+    if not seen.new_files.local and not any(step.action is SyncAction.STORE for step in draft):
+        return set()
+    folders = {*await seen.cluster.folders_with_own_copies(), *await seen.cluster.quota_folders()}
+    return {folder for folder in folders if is_below(folder, seen.root.key) and not seen.overlap.has_directory(folder)}
 
 
 def _first_of_its_directory() -> StepTest:

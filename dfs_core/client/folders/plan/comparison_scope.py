@@ -59,7 +59,7 @@ class ComparisonScope:
             compared = self.keys | await widener.stored_ignore_files(self.keys)
             seen = observe()
             steps = await draft_steps(seen, compared, changed)
-            if seen.new_files.file_count:
+            if seen.has_packed_steps:
                 changed_rules = await asyncio.to_thread(self._saves.changed_without_step, seen)
                 steps = await with_concerned_files(seen, steps, changed_rules)
             needed = await asyncio.to_thread(self._needed_keys, seen, steps)

@@ -20,7 +20,7 @@ from dataclasses import replace
 
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.observe.observation import Observation
-from dfs_core.client.folders.plan.batches import with_packed_files
+from dfs_core.client.folders.plan.batches import with_all_files
 from dfs_core.client.folders.plan.database_units import hold_unusable_databases
 from dfs_core.client.folders.plan.guard import Verdict, hold_formerly_excluded, judge
 from dfs_core.client.folders.plan.ignore_file_changes import hold_exposed, protect_rules
@@ -56,9 +56,9 @@ class Planner:
         whose disk does not support symlinks.
         """
         plan = await self._plan(observation, draft, unsettled, without_symlinks)
-        # To save memory, the draft lacks most new files (see `batches`). A question to the user must count them too.
-        if plan.is_suspect and observation.new_files.file_count:
-            full_draft = await asyncio.to_thread(with_packed_files, observation, draft)
+        # To save memory, the draft lacks most new and kept files (see `batches`). A question must count them too.
+        if plan.is_suspect and observation.has_packed_steps:
+            full_draft = await asyncio.to_thread(with_all_files, observation, draft)
             plan = await self._plan(observation, full_draft, unsettled, without_symlinks)
         return plan
 
