@@ -12,7 +12,6 @@ import pytest
 from blake3 import blake3
 
 from dfs_core.client.folders.change_detection import SETTLE_S
-from dfs_core.client.folders.state import state_file
 from dfs_core.client.folders.state.stat_cache import StatCache
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.disk import mounts
@@ -144,12 +143,12 @@ def bytes_read_and_written():
 @pytest.mark.slow
 @pytest.mark.parametrize("is_upgraded", [False, True])
 def test_a_walk_does_not_read_or_write_a_page_for_each_file(path, monkeypatch, is_upgraded):
-    def with_small_cache(*arguments, open_database=state_file._open_database):
-        database = open_database(*arguments)
+    def with_small_cache(*arguments, connect=sqlite3.connect, **options):
+        database = connect(*arguments, **options)
         database.execute("PRAGMA cache_size = 30")  # pages, so that few files outgrow it
         return database
 
-    monkeypatch.setattr(state_file, "_open_database", with_small_cache)
+    monkeypatch.setattr(sqlite3, "connect", with_small_cache)
     file = facts()
     keys = [f"photos/{number // 500:02}/{number // 5:04}/{number}.jpg" for number in range(10_000)]
 
