@@ -25,7 +25,7 @@ from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.db import portable
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.commands import DropSnapshot, KeepSnapshot, ManifestPage
-from dfs_core.errors import StoreError, StoreFull
+from dfs_core.errors import Refused, StoreError, StoreFull
 from dfs_core.limits import (
     CHUNK_BYTES_MAX,
     KIB,
@@ -440,7 +440,14 @@ class SnapshotWorker:
     async def take(self) -> None:
         """Create a snapshot now and sign its pointer. This works on any full node, not only on the leader."""
         await self._drop_one(await asyncio.to_thread(self._catalog.snapshots))  # the worker may be resting
-        taken = await self.maker.take(self._highest_known())
+        try:
+            taken = await self.maker.take(self._highest_known())
+        except Refused as refused:
+            if refused.reason != "snapshot":
+                raise
+            # Another node has registered a snapshot meanwhile, which may lack the newest files. The larger the
+            # catalog, the likelier that is.
+            taken = await self.maker.take(self._highest_known())
         await self._sign([taken])
 
     def _highest_known(self) -> int:
