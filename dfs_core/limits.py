@@ -24,7 +24,6 @@ HEAD_BYTES_MAX = 16 * KIB  # a sealed manifest head: an inlined file and its met
 ATTRIBUTES_BYTES_MAX = 16 * KIB  # names and values of a version's attributes
 PARTS_MAX = 10_000  # parts of one version: the limit of an S3 multipart upload
 CLOCK_DIFFERENCE_S_MAX = 300.0  # between two wall clocks that agree
-SIGNATURE_SKEW_S_MAX = 15 * 60  # between the date of a signed S3 request and the gateway's clock
 PARTS_KEPT_MS = 7 * 86_400_000  # an unfinished multipart upload expires this long after its newest part
 LARGE_HEAD_BYTES_MAX = 256 * KIB  # a sealed head with attributes and PARTS_MAX different parts
 KEY_BYTES_MAX = 4096

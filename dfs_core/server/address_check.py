@@ -19,7 +19,6 @@ from contextlib import suppress
 from ipaddress import IPv4Address
 
 from dfs_core.encoding.peer_messages import NodeReport
-from dfs_core.limits import SIGNATURE_SKEW_S_MAX
 from dfs_core.machine.node_record import system_path
 from dfs_core.model.address_holding import (
     CONFIG_FILE,
@@ -45,6 +44,7 @@ _ASKED_WITHIN_S = 10.0  # or keepalived does not run
 _REQUEST_TIMEOUT_S = 5.0
 _REQUEST_BYTES_MAX = 1024
 _CONNECTIONS_MAX = 16  # other users must not be able to use up the node's file descriptors
+SIGNATURE_SKEW_S_MAX = 15 * 60  # S3 refuses a request whose date differs by more from the gateway's clock
 
 
 class AddressCheck:

@@ -19,9 +19,8 @@ from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 from dfs_core.gateway.s3.errors import S3Error
-from dfs_core.limits import SIGNATURE_SKEW_S_MAX
 
-SKEW_MAX_S = SIGNATURE_SKEW_S_MAX
+SKEW_MAX_S = 15 * 60
 EXPIRES_MAX_S = 7 * 86400
 ALGORITHM = "AWS4-HMAC-SHA256"
 UNSIGNED = "UNSIGNED-PAYLOAD"
