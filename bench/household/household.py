@@ -47,7 +47,7 @@ class Household:
         self.folder = folder
         self.files = HouseholdFiles(files)
         self.source = folder / "source"
-        self.output = folder / "output"
+        self.output = folder / "output"  # each download replaces it with a new folder
         self.sheet = folder / "sheet.txt"
         self._commands: list[CommandRun] = []
         self.machines = [

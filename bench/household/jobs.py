@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-import shutil
 import sys
+import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -124,10 +124,6 @@ def edit_documents(home: Household) -> None:
     write(home.source / "home", home.files.edited())
 
 
-def delete_source(home: Household) -> None:
-    shutil.rmtree(home.source / "home", ignore_errors=True)
-
-
 def delete_year(home: Household) -> None:
     home.desk.dfs("rm", "-r", "--force", "--yes", YEAR_KEY)
 
@@ -195,8 +191,9 @@ def list_snapshots(home: Household) -> None:
     home.desk.dfs("recovery", "files", home.sheet, "--from", home.vault.address)
 
 
-def delete_output(home: Household) -> None:
-    shutil.rmtree(home.output, ignore_errors=True)
+def new_output(home: Household) -> None:
+    """Choose an empty folder for a download. Emptying the last one could take longer than the job itself."""
+    home.output = Path(tempfile.mkdtemp(prefix="output-", dir=home.folder))
 
 
 def recover_year(home: Household) -> None:
@@ -264,7 +261,7 @@ JOBS = (
     Job("one save of 5 KB", save, before=(Household.wait_until_quiet,), small=True),
     SAVE_WITH_SNAPSHOT,
     Job("sync of 5 % edited files", sync, before=(edit_documents,)),
-    Job("deleting 5 %", delete_year, before=(delete_source, *SETTLED)),
+    Job("deleting 5 %", delete_year, before=SETTLED),
     Job("listing the deleted files", list_deleted),
     Job("undeleting them", undelete_year, before=(delete_year, *SETTLED)),
     Job("shortening the history", shorten_history, before=SETTLED),
@@ -274,9 +271,9 @@ JOBS = (
     Job("draining a node", drain, before=SETTLED),
     Job("drill", drill, before=SETTLED),
     Job("listing the snapshots", list_snapshots),
-    Job("`recovery files` of 5 %", recover_year, before=(delete_output,), after=(compare_year,)),
+    Job("`recovery files` of 5 %", recover_year, before=(new_output,), after=(compare_year,)),
     Job("`recovery restore` after a fire", restore, before=(fire,)),
     Job("refilling and checking the new node", refill),
-    Job("`get -r` of all files", download, before=(delete_output,), after=(compare_all,)),
-    Job("the reader, all files", read_without_dfs, before=(lose_all_nodes, delete_output), after=(compare_all,)),
+    Job("`get -r` of all files", download, before=(new_output,), after=(compare_all,)),
+    Job("the reader, all files", read_without_dfs, before=(lose_all_nodes, new_output), after=(compare_all,)),
 )
