@@ -18,7 +18,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Iterable
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -33,13 +33,12 @@ from dfs_core.disk.mounts import devices_without_ctime
 
 _UNWRITTEN_MAX = 1000  # rows buffered in memory; if a crash loses them, their files are read again
 _FOLDER_HASH_BYTES = 2  # folders with the same hash merely share pages
-_TABLE = """
-CREATE TABLE IF NOT EXISTS {} (
+_STAT_CACHE_SCHEMA = """
+CREATE TABLE IF NOT EXISTS files (
     name BLOB PRIMARY KEY, version INTEGER, device INTEGER, inode INTEGER, size INTEGER, mtime_ns INTEGER,
     ctime_ns INTEGER, first_ns INTEGER, settled INTEGER
-) WITHOUT ROWID;
+) WITHOUT ROWID
 """
-_STAT_CACHE_SCHEMA = _TABLE.format("files") + _TABLE.format("seen")
 _ROWS_AT_ONCE = 500  # a query for each file would take longer than its `stat`
 _ROWS = "SELECT * FROM {} WHERE name IN ({})"
 _COPY = "INSERT OR IGNORE INTO files VALUES (?)"
@@ -104,7 +103,8 @@ class StatCache:
         by_name = {self._name(found.key): found for found in files if self._has_ctime(found)}
         rows = self._rows("files", by_name)
         missing = by_name.keys() - {row[0] for row in rows}
-        rows += self._copy_old_rows(by_name[name].key for name in missing)
+        if missing and self._has_old_table:
+            rows += self._copy_old_rows(by_name[name].key for name in missing)
         known = {}
         for name, version, *stamp, _, settled in rows:
             _, key, file_stat = by_name[name]
@@ -136,6 +136,11 @@ class StatCache:
         if device not in self._keeps_ctime:
             self._keeps_ctime[device] = device not in devices_without_ctime(Path(found.path))
         return self._keeps_ctime[device]
+
+    @cached_property
+    def _has_old_table(self) -> bool:
+        with self._lock:
+            return bool(list(self._state_file.read("SELECT 1 FROM sqlite_master WHERE name = 'seen'")))
 
     def _copy_old_rows(self, keys: Iterable[str]) -> list[tuple[Any, ...]]:
         """Copy the rows of `keys` from `seen` to `files`, where the next walk reads them faster. Return the copies."""
