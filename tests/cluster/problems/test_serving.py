@@ -132,5 +132,6 @@ async def test_a_machine_is_preferred_only_while_it_serves(own_world, monkeypatc
         works = await device.working(*urls, node.context.clock.ahead_s) if urls else NOTHING
         assert works == case.serves
         assert preferred == (works == ALL)
-        is_cut_off = not urls or not node.full.context.has_majority()  # then the others do not name it
+        has_catalog = case.kind != "catalog_missing"  # without one, the gateways may or may not get to listen
+        is_cut_off = not (urls and has_catalog and node.full.context.has_majority())  # then the others do not name it
         assert stands_by == preferred or is_cut_off, "`status` must name exactly the machines that can take over"
