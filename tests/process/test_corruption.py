@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -149,8 +150,11 @@ async def test_damaged_packs_are_found_by_a_scrub_and_replaced(cluster, cli, dam
     files = {f"packed/{damage}/{size}": content((damage, size), size) for size in (5_000, 10_000, 100_000, 500_000)}
     addresses = {address for key, data in files.items() for address in await store(cluster, key, data)}
     damage(cluster, addresses)
-    found = await asyncio.to_thread(cli.run, "scrub", "--now", node="n2")
-    assert found.returncode == int(damage is not remove_packs), "missing chunks do not count as damage"
+    found = await asyncio.to_thread(cli.run, "scrub", "--now", "--json", node="n2")
+    scrub = json.loads(found.stdout)
+    assert bool(scrub["last_damaged"]) == (damage is not remove_packs), "missing chunks do not count as damage"
+    # Whether the scrub or another part of the node is the first to miss a chunk is a matter of chance.
+    assert found.returncode == int(bool(scrub["last_damaged"] or scrub["missing"]))
     for key, data in files.items():
         await everywhere(cluster, key, data)
 
