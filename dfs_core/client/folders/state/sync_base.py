@@ -95,7 +95,8 @@ SET number = excluded.number, hash = excluded.hash, stored_mtime_ns = excluded.s
     stored_mode = excluded.stored_mode
 WHERE number < excluded.number OR number = excluded.number AND stored_mode < 0
 """
-_BELOW = "WHERE key = ? OR key > ? AND key < ? ORDER BY key"
+_BELOW_UNORDERED = "WHERE key = ? OR key > ? AND key < ?"
+_BELOW = f"{_BELOW_UNORDERED} ORDER BY key"  # reads all these rows before it returns the first
 # By database and key, the entries that `SyncBase.write` could not save, or None for a deleted entry. They belong to the
 # process, because a sync starts afresh after an error.
 _unsaved: dict[Path | None, dict[str, SyncBaseEntry | None]] = {}
@@ -158,7 +159,7 @@ class SyncBase:
 
     def has(self, key: str, *, or_below: bool = False) -> bool:
         """Return whether there is an entry for `key`, or with `or_below` for `key` or any key below it."""
-        where, arguments = (_BELOW, _range(key)) if or_below else ("WHERE key = ?", (key.encode(),))
+        where, arguments = (_BELOW_UNORDERED, _range(key)) if or_below else ("WHERE key = ?", (key.encode(),))
         return bool(list(self._state_file.read(f"SELECT 1 FROM agreed {where} LIMIT 1", *arguments)))
 
     def has_files_below(self, folder: str) -> bool:
