@@ -4,17 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from functools import partial
-from itertools import chain, islice
+from itertools import chain
 from pathlib import Path
 
 PHOTO_BYTES = 4500  # just enough for a chunk
 DOCUMENT_BYTES = 700  # stored in the catalog
-COMPARING_THREADS = 8  # the files are no longer cached, so one thread would mostly wait for the disk
-FILES_PER_THREAD = 500
 YEARS = 12
 ONE_YEAR = "photos/y1"  # has no albums, so that one folder grows with the household
 
@@ -91,21 +87,11 @@ def write(folder: Path, files: Iterable[File]) -> None:
 def compare(folder: Path, files: Iterable[File]) -> None:
     """Raise RuntimeError unless `folder` has exactly these files, each with its content."""
     expected = 0
-    remaining = iter(files)
-    with ThreadPoolExecutor(COMPARING_THREADS) as pool:
-        while some := list(islice(remaining, COMPARING_THREADS * FILES_PER_THREAD)):
-            shares = [some[start : start + FILES_PER_THREAD] for start in range(0, len(some), FILES_PER_THREAD)]
-            expected += sum(pool.map(partial(_compare_each, folder), shares))
+    for file in files:
+        path = folder / file.name
+        if not path.is_file() or path.read_bytes() != file.content:
+            raise RuntimeError(f"{path} is missing or wrong")
+        expected += 1
     found = sum(len(names) for _, _, names in os.walk(folder))
     if found != expected:
         raise RuntimeError(f"{folder} has {found:,} files instead of {expected:,}")
-
-
-def _compare_each(folder: Path, files: Sequence[File]) -> int:
-    """Return the number of `files`. Raises RuntimeError if one differs, and OSError if one is missing."""
-    for file in files:
-        path = f"{folder}/{file.name}"
-        with open(path, "rb", buffering=0) as stored:  # noqa: PTH123 - a Path would double the time
-            if stored.read(file.size + 1) != file.content:
-                raise RuntimeError(f"{path} has a wrong content")
-    return len(files)
