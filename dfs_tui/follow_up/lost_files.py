@@ -1,28 +1,32 @@
-"""Get files back with `recovery files`: list the snapshots, write the chosen one to a folder, and store it again.
+"""Get files back with `recovery files`: list the snapshots, write the lost files of one, and store them again.
 
 The real commands run in the terminal, and ask for the recovery sheet there. Only the last one changes the cluster.
 """
 
 from __future__ import annotations
 
+import os
+import zlib
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
 import msgspec
 
+from dfs_core.client.texts.missing_files import TAKEN_DIRECTORY, LostFilesWritten
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.core_command import CoreCommand, Outcome
+from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.local_fs import list_directory
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.nodes.state import RESPONDING, NodeRow, node_rows
 from dfs_tui.own_node.recovered_files import PUT_RECOVERED
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
-from dfs_tui.widgets.cells import MenuItem
+from dfs_tui.widgets.cells import Cell, MenuItem, cell
 from dfs_tui.widgets.confirm_dialogs import MenuDialog, ask_text
 
 _TITLE = "Get files back"
+_COMMANDS_MAX = 5
 
 
 class _Snapshot(msgspec.Struct, frozen=True):
@@ -38,10 +42,9 @@ class _Snapshot(msgspec.Struct, frozen=True):
     def at(self) -> str:
         return fmt.exact_time(self.since_ms / 1000)
 
-    @property
-    def text(self) -> str:
-        change = f"{self.removed:,} removed, {self.changed:,} replaced" + " <- look here" * self.cliff
-        return f"{fmt.plural(self.files, 'file')}; {change}"
+    def text(self, *, is_marked: bool) -> str:
+        mark = " <- look here" if is_marked else ""
+        return f"{fmt.plural(self.files, 'file')}; {self.removed:,} removed, {self.changed:,} replaced{mark}"
 
 
 class LostFiles(Controller):
@@ -51,7 +54,7 @@ class LostFiles(Controller):
         vaults = [row for row in node_rows(self.bridge.view) if row.role == "vault" and row.capacity_bytes]
         if running := [row.address for row in vaults if row.state in RESPONDING]:
             text = "Vaults keep purged and replaced files for a while. This only lists their snapshots."
-            command = CoreCommand(_arguments(running), selects_node=False)
+            command = _lost_files_command(running)
             if self.app.terminal.can_hand_over:
                 self._begin(text, Answer("List them", lambda: self.run(self._list(command), "command"), harmless=True))
             else:
@@ -63,7 +66,7 @@ class LostFiles(Controller):
 
     def from_snapshot(self, vaults: Sequence[str], arrived_ms: int) -> None:
         """Get files from the snapshot that reached the vaults at these addresses at `arrived_ms`."""
-        self._ask_folder(CoreCommand(_arguments(vaults), selects_node=False), arrived_ms)
+        self._ask_folder(_lost_files_command(vaults), arrived_ms)
 
     def from_node(self, row: NodeRow) -> None:
         """Get the files that only an earlier catalog of the node of `row` lists."""
@@ -93,47 +96,87 @@ class LostFiles(Controller):
         if not found:
             self.show_message("The vaults have no complete snapshot.", Level.WARNING)
             return
-        items = [MenuItem(str(at), each.at[:-4], each.text) for at, each in enumerate(found)]
-        menu = MenuDialog("Take the files as they were at", items[::-1], self.glyphs, chosen=str(_likeliest(found)))
+        marked = _before_mass_changes(found)
+        items = [MenuItem(str(at), each.at[:-4], each.text(is_marked=at in marked)) for at, each in enumerate(found)]
+        likeliest = marked[-1] if marked else len(found) - 1
+        menu = MenuDialog("Take the files as they were at", items[::-1], self.glyphs, chosen=str(likeliest))
         self.renew_origin()
         self.ask(menu, lambda at: self._ask_folder(command, found[int(at)].since_ms))
 
     def _ask_folder(self, command: CoreCommand, since_ms: int) -> None:
         def ask_place(folder: str) -> None:
-            only = [f"--only={folder.strip()}"] if folder.strip(" /") else []
-            write = partial(self._write, _with(command, *only), since_ms)
+            only = folder.strip() if folder.strip(" /") else ""
+            write = partial(self._offer_to_write, command, since_ms, only)
             self.app.terminal.ask_path(_TITLE, "The files are written to a new folder in this one.", write, "~")
 
         self.ask(
             ask_text(_TITLE, "Which folder or file do you need? Leave this empty for all.", self.glyphs), ask_place
         )
 
-    def _write(self, command: CoreCommand, since_ms: int, parent: str) -> None:
-        # The name depends only on the snapshot, so that another attempt continues an interrupted one.
-        target = Path(parent) / f"recovered-{since_ms}"
+    def _offer_to_write(self, command: CoreCommand, since_ms: int, only: str, parent: str) -> None:
+        # The name depends only on the choices, so that another attempt continues an interrupted one.
+        target = Path(parent) / f"recovered-{since_ms}-{zlib.crc32(os.fsencode(only)):08x}"
+        selection = [f"--only={only}"] if only else []
+        command = _with(command, *selection, "--at", fmt.exact_time(since_ms / 1000), "--to", str(target))
+        text = "This writes the files that the cluster has lost to this machine, and stores nothing yet."
+        if self.app.terminal.can_hand_over:
+            self._begin(text, Answer("Write them", lambda: self.run(self._write(command, target), "command"), True))
+        else:
+            self.app.terminal.offer(_TITLE, [text], command)
 
-        def written(outcome: Outcome) -> None:
-            if not outcome.is_interrupted:  # one file that the vaults lack must not keep the others out
-                self.renew_origin()
-                self.run(self._offer_to_store(target, is_complete=outcome.code == 0), "store")
-
-        text = ["This writes the files to this machine, and changes nothing in the cluster. It asks for the sheet."]
-        at = fmt.exact_time(since_ms / 1000)
-        self.app.terminal.offer(_TITLE, text, _with(command, "--at", at, "--to", str(target)), written)
-
-    async def _offer_to_store(self, target: Path, *, is_complete: bool) -> None:
-        paths = [str(target / name) for name in sorted(await list_directory(str(target)))]
-        if not paths:
-            self.show_message("No file was written. Try another line of the list.", Level.WARNING)
+    async def _write(self, command: CoreCommand, target: Path) -> None:
+        outcome = await self.app.terminal.hand_over(_with(command, "--json"), capture=True)
+        if not outcome.output:  # it has ended early, and has said why
             return
-        text = [
-            f"The files are in {fmt.printable(str(target))}. Check them, and delete any that you do not want back.",
-            "Storing them replaces even newer versions, which stay in the history.",
+        result = msgspec.json.decode(outcome.output, type=LostFilesWritten)
+        remarks = _remarks(result, target)
+        self.renew_origin()
+        if result.to_store:
+            self._offer_to_store(target, result.to_store, remarks)
+        else:
+            is_intact = outcome.code == 0 and not result.name_taken
+            summary = "The cluster has lost no file of that snapshot." if is_intact else "No file can be stored."
+            self.confirm(_TITLE, [summary, *remarks], Answer("OK", lambda: None, harmless=True))
+
+    def _offer_to_store(self, target: Path, count: int, remarks: Sequence[str | Cell]) -> None:
+        async def store() -> None:
+            names = await list_directory(str(target))  # only now, because the user may have deleted some
+            paths = [str(target / name) for name in sorted(names) if name != f"{TAKEN_DIRECTORY}/"]
+            if paths:
+                await self.app.terminal.hand_over(CoreCommand((*PUT_RECOVERED, "--", *paths)))
+            else:
+                self.show_message(f"No file is left in {target}.", Level.WARNING)
+
+        text: list[str | Cell] = [
+            f"Found {fmt.plural(count, 'lost file')}. Delete any that you have purged on purpose, in:",
+            cell(fmt.printable(str(target)), "accent"),
+            *remarks,
         ]
-        if not is_complete:
-            text.append("Some files were not written. Repeat these steps to try them again.")
-        command = CoreCommand((*PUT_RECOVERED, "--", *paths))
-        self.app.terminal.offer("Store the files again?", text, command, harmless=False)
+        answer = Answer("Store them", lambda: self.run(store(), "store"))
+        self.confirm("Store the files again?", text, answer, missed=f"Recovered files wait in {target}.")
+
+
+def _remarks(result: LostFilesWritten, target: Path) -> list[str | Cell]:
+    """Return the lines about the files that will not be stored."""
+    lines: list[str | Cell] = []
+    if result.failed:
+        lines.append(f"{fmt.plural(result.failed, 'file')} could not be written. Repeat these steps to try again.")
+    if result.name_taken:
+        place = fmt.printable(str(target / TAKEN_DIRECTORY))
+        lines.append(f"Not stored, because the name is taken: {fmt.plural(result.name_taken, 'file')} in {place}")
+    if result.in_history:
+        lines.append(
+            f"The history still has {fmt.plural(result.in_history, 'changed file')}, which Files (4) can restore. That"
+            " undoes your own changes too."
+        )
+    lines += [cell(fmt.printable(f"$ {command}"), "accent") for command in result.restore_commands[:_COMMANDS_MAX]]
+    if len(result.restore_commands) > _COMMANDS_MAX:
+        lines.append(f"… and {fmt.plural(len(result.restore_commands) - _COMMANDS_MAX, 'other folder')}")
+    return lines
+
+
+def _lost_files_command(vaults: Sequence[str]) -> CoreCommand:
+    return CoreCommand((*_arguments(vaults), "--lost"))
 
 
 def _arguments(sources: Sequence[str]) -> tuple[str, ...]:
@@ -144,7 +187,6 @@ def _with(command: CoreCommand, *more: str) -> CoreCommand:
     return command._replace(arguments=(*command.arguments, *more))
 
 
-def _likeliest(found: Sequence[_Snapshot]) -> int:
-    """Return the position of the snapshot before the last mass change, or else of the newest."""
-    before_change = [at - 1 for at, each in enumerate(found) if each.cliff and at]
-    return before_change[-1] if before_change else len(found) - 1
+def _before_mass_changes(found: Sequence[_Snapshot]) -> list[int]:
+    """Return the position of the last snapshot before each mass change."""
+    return [at - 1 for at, each in enumerate(found) if each.cliff and at]

@@ -46,7 +46,7 @@ def test_the_files_that_a_thief_has_purged_are_recovered(site):
     assert "look here" in desk.follow("recovery files", SHEET="sheet.txt", VAULT=vault.data_dir)
     assert "purged: photos/film" in desk.follow_block(THEFT, 1, BEFORE=before)
     assert "look here" in desk.follow_block(THEFT, 2, VAULT=vault.address)
-    desk.follow_block(THEFT, 3, VAULT=vault.address, BEFORE=before)
+    assert "written to back" in desk.follow_block(THEFT, 3, VAULT=vault.address, BEFORE=before)
     assert desk.reads()
     desk.follow("dismiss")
     assert "'dfs-core rotate'" in desk.attempt("dfs-core health")[1]

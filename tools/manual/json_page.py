@@ -264,6 +264,15 @@ PLAIN: dict[str, dict[str, str]] = {
         "removed": "number of files that were removed since the previous snapshot",
         "cliff": "true if more than a tenth of the files were changed or removed since the previous snapshot",
     },
+    "`recovery files --lost --to DIR --json`: one object": {
+        "files": "number of files that this run has written",
+        "bytes": "their total size",
+        "to_store": "number of lost files in DIR whose name is free; 0 if DIR must not be stored",
+        "name_taken": "number of lost files in `DIR/.name-taken`",
+        "failed": "number of lost files that could not be written",
+        "in_history": "number of changed or removed files whose content the history still has",
+        "restore_commands": "for each folder with such files, the `restore --dry-run` that lists them",
+    },
     "`node`: one object, when the node is ready": {
         **_READY,
         **_NODE_ID,

@@ -37,11 +37,11 @@ class Comparison:
 
 
 async def compare_with_cluster(
-    catalog: Client, keys: Sequence[str], cluster: ClusterId, nodes: Sequence[Survivor]
+    catalog: Client, keys: Sequence[str], cluster: ClusterId, nodes: Sequence[Survivor], where: NodeSelector
 ) -> Comparison | None:
     """Compare the files and folders `keys` (all if empty) of `catalog` with those of the running cluster.
 
-    Asks the full nodes `nodes`, and then this machine's node. Each waits a few seconds for a leader. Returns None if
+    Asks the full nodes `nodes`, and then the node `where`. Each waits a few seconds for a leader. Returns None if
     no answer is confirmed by a majority. Raises KeyNotFound if `catalog` lacks one of `keys`.
     """
     async with AsyncExitStack() as stack:
@@ -51,7 +51,7 @@ async def compare_with_cluster(
             if release_of(node.link.hello.version) >= _LISTS_FOR_SHEET
         ]
         with suppress(DfsError):
-            local = await stack.enter_async_context(await connected(NodeSelector(None, None)))
+            local = await stack.enter_async_context(await connected(where))
             if (await local.status()).cluster == str(cluster):
                 listers.append(
                     lambda asked: local.page_keys(
@@ -80,7 +80,7 @@ async def _compare(catalog: Client, keys: Sequence[str], lister: Lister) -> Comp
     directories: dict[str, KeyEntry] = {}
     for key in keys or [""]:
         after = ""
-        async for entries in _pages(catalog, key.strip("/")):
+        async for entries in pages_of(catalog, key.strip("/")):
             newest = await _newest_versions(lister, after, entries)
             after = entries[-1].key
             for old in entries:
@@ -110,7 +110,7 @@ def _is_older(one: KeyEntry, other: KeyEntry) -> bool:
 async def _undeleted(catalog: Client, key: str, lister: Lister) -> list[str]:
     """Return the files at or below `key` that `catalog` has removed, and whose removal the cluster has lost."""
     found, after = [], ""
-    async for removals in _pages(catalog, key, removed=True):
+    async for removals in pages_of(catalog, key, removed=True):
         newest = await _newest_versions(lister, after, removals)
         after = removals[-1].key
         for removal in removals:
@@ -120,11 +120,13 @@ async def _undeleted(catalog: Client, key: str, lister: Lister) -> list[str]:
     return found
 
 
-async def _pages(catalog: Client, key: str, *, removed: bool = False) -> AsyncIterator[list[KeyEntry]]:
+async def pages_of(
+    catalog: Client, key: str, *, removed: bool = False, hashes: bool = False
+) -> AsyncIterator[list[KeyEntry]]:
     """Yield the current or `removed` entries of the file or folder `key`, or all if it is empty. No page is empty."""
     after, exists = "", False
     while True:
-        page = await catalog.page_keys(key, after, removed=removed, folders=True)
+        page = await catalog.page_keys(key, after, removed=removed, folders=True, hashes=hashes)
         if entries := [
             each for each in page.entries if not key or to_nfc(f"{each.key}/").startswith(to_nfc(f"{key}/"))
         ]:

@@ -17,24 +17,26 @@ import asyncio
 import json
 import os
 import sys
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from datetime import datetime
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from dfs_core.cli.options import KEY, PATH, arrival_option, json_option
+from dfs_core.cli.options import KEY, PATH, arrival_option, json_option, node_options
 from dfs_core.cli.output import out_table
 from dfs_core.cli.progress import PeriodicProgress, ProgressBar, SnapshotDownloadProgress
 from dfs_core.cli.recovery_sheet_input import read_sheet
-from dfs_core.cli.run import exit_code_of_all, run_async
+from dfs_core.cli.run import NodeSelector, exit_code_of_all, run_async
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.client.texts.timespec import last_ms
 from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileThere, IntegrityError, InvalidInput, KeyNotFound
-from dfs_core.util.format import counted, format_size, shell_line, shell_word
+from dfs_core.util.format import counted, format_size, shell_line
 
 if TYPE_CHECKING:
     from dfs_core.cli.commands.recovery_catalogs import ExaminedCatalog
@@ -74,7 +76,14 @@ LOOK_HERE = "<- look here"
         " version."
     ),
 )
+@click.option(
+    "--lost",
+    "only_lost",
+    is_flag=True,
+    help="Write only the files whose content the running cluster has in no readable version.",
+)
 @json_option
+@node_options
 def files(
     words: tuple[str, ...],
     places: tuple[str, ...],
@@ -82,7 +91,9 @@ def files(
     target: Path | None,
     keys: tuple[str, ...],
     everything: bool,
+    only_lost: bool,
     as_json: bool,
+    where: NodeSelector,
 ) -> int:
     """Recover files from a vault or a stopped node, using only the recovery sheet.
 
@@ -101,12 +112,18 @@ def files(
     write those of the snapshot that it suggests. A file that had not fully reached the vaults is named, and written in
     its newest intact version.
 
+    After a purge or a theft, add --lost, on a machine that uses the cluster. It writes only what the cluster has lost,
+    and prints the commands that store it and that restore the rest from the history. Lost files whose name is taken go
+    into DIR/.name-taken, and are not stored.
+
     Existing files are never overwritten. After an interruption, run the same command again.
     """
+    if only_lost and everything:
+        raise click.UsageError("--lost and --all cannot be combined")
     sheet = read_sheet(words)
     # Repeat the sheet argument only if it is a file name. A typed recovery code must not be printed.
     sheet_name = words[0] if len(words) == 1 and presence.is_file(Path(words[0])) else "SHEET"
-    options = _Options(sheet_name, places, at, target, keys, everything, as_json)
+    options = _Options(sheet_name, places, at, target, keys, everything, only_lost, as_json, where)
     return run_async(_run(sheet, options), fast=True)
 
 
@@ -119,7 +136,9 @@ class _Options(NamedTuple):
     target: Path | None  # --to
     keys: Sequence[str]  # --only
     everything: bool  # --all
+    only_lost: bool  # --lost
     as_json: bool
+    where: NodeSelector  # the node of the running cluster
 
     def next_command(self, arrived: str) -> str:
         """Return the command line that writes the files of the snapshot with the arrival time `arrived`."""
@@ -130,7 +149,9 @@ class _Options(NamedTuple):
             words += ["--only", key]
         if self.everything:
             words.append("--all")
-        return shell_line([*words, "--at", arrived, "--to", "back"])
+        if self.only_lost:
+            words.append("--lost")
+        return shell_line([*words, *self.where.arguments(), "--at", arrived, "--to", "back"])
 
 
 class _Sources(NamedTuple):
@@ -158,9 +179,9 @@ async def _run(sheet: RecoverySheet, options: _Options) -> int:
     from dfs_core.server.recovery.directory_catalogs import data_dir_of
     from dfs_core.server.recovery.locked_directories import work_directory
 
-    async with _open_sources(sheet, options.source_names) as sources:
+    async with _cluster_to_compare(sheet, options) as cluster, _open_sources(sheet, options.source_names) as sources:
         with work_directory("dfs-past-", map(data_dir_of, sources.catalogs)) as temp_dir:
-            recovery = _FileRecovery(sheet, options, sources, temp_dir)
+            recovery = _FileRecovery(sheet, options, sources, temp_dir, cluster)
             await recovery.find_snapshots()
             if options.at is not None:
                 return await recovery.read_snapshot(last_ms(options.at))
@@ -174,10 +195,22 @@ async def _run(sheet: RecoverySheet, options: _Options) -> int:
             return await recovery.read_snapshot(snapshot.since_ms)
 
 
+def _cluster_to_compare(sheet: RecoverySheet, options: _Options) -> AbstractAsyncContextManager[Client | None]:
+    """Connect to the running cluster if --lost needs it. That comes first, so that a failure costs no download."""
+    from dfs_core.cli.commands.recovery_lost_files import running_cluster
+
+    if options.only_lost and options.target is not None:
+        return running_cluster(options.where, sheet.cluster)
+    return nullcontext()
+
+
 class _FileRecovery:
     """The steps of the command that read from the opened sources."""
 
-    def __init__(self, sheet: RecoverySheet, options: _Options, sources: _Sources, temp_dir: Path) -> None:
+    def __init__(
+        self, sheet: RecoverySheet, options: _Options, sources: _Sources, temp_dir: Path, cluster: Client | None
+    ) -> None:
+        """With a client of the running `cluster`, only the files that it has lost are written."""
         from dfs_core.server.recovery.snapshot_unpacker import SnapshotUnpacker
         from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 
@@ -185,6 +218,7 @@ class _FileRecovery:
         self._options = options
         self._sources = sources
         self._temp_dir = temp_dir
+        self._cluster = cluster
         self._chunks = VaultSources(sources.chunk_sources)
         unpacker = SnapshotUnpacker(sheet.cluster, temp_dir, SnapshotDownloadProgress())
         self.snapshots = VaultSnapshots(sheet, self._chunks, temp_dir, unpacker)
@@ -221,8 +255,9 @@ class _FileRecovery:
         """Compare the files that `client` reads with those of the running cluster. Returns None if none is reached."""
         from dfs_core.cli.commands.recovery_comparison import compare_with_cluster
 
+        options = self._options
         return await compare_with_cluster(
-            client, keys=self._options.keys, cluster=self._sheet.cluster, nodes=self._sources.full_nodes
+            client, keys=options.keys, cluster=self._sheet.cluster, nodes=self._sources.full_nodes, where=options.where
         )
 
     async def read_snapshot(self, at_ms: int) -> int:
@@ -245,19 +280,34 @@ class _FileRecovery:
             await self._use_earlier_versions(snapshot, catalog, at_ms)
         elif vault_of(Path(snapshot.source)):  # this catalog is a vault's snapshot that the node has kept
             await self._use_earlier_versions(snapshot, catalog, at_ms=None)
-        # A vault's snapshot is not compared: it is meant to replace newer versions, such as those of ransomware.
+        if self._cluster is not None:
+            return await self._write_lost_files(snapshot, catalog, self._cluster, options.target)
+        # Without --lost, a vault's snapshot is not compared: it may be meant to replace newer versions.
         compare = self._compare if is_node_catalog and not options.everything else None
         async with self._client_of(catalog) as client:
-            return await _write_files(client, options.target, options.keys, compare)
+            return await _write_files(client, options.target, options.keys, options.where, compare)
+
+    async def _write_lost_files(self, snapshot: VaultSnapshot, catalog: Path, cluster: Client, target: Path) -> int:
+        from dfs_core.cli.commands.recovery_lost_files import LostFileRecovery
+
+        options = self._options
+        taken_ms = min(snapshot.taken_ms, int(time.time() * 1000))  # `restore --at` refuses a time in the future
+        async with self._client_of(catalog) as client:
+            recovery = LostFileRecovery(client, cluster, datetime.fromtimestamp(taken_ms / 1000), target, options.where)
+            return await recovery.run(options.keys, as_json=options.as_json)
 
     async def _use_earlier_versions(self, snapshot: VaultSnapshot, catalog: Path, at_ms: int | None) -> None:
         """Give each chosen file that lacks chunks its newest intact version in `catalog`, and print its name."""
         from dfs_core.catalog.missing_versions import drop_missing_versions
+        from dfs_core.cli.commands.recovery_lost_comparison import LostFileSearch
         from dfs_core.server.recovery.earlier_versions import EarlierVersionSearch
 
         epoch = snapshot.epoch or self._sheet.secrets.current
         search = EarlierVersionSearch(self._sheet, self.snapshots, catalog, epoch)
         incomplete = await search.incomplete_files([key.strip("/") for key in self._options.keys] or [""])
+        if incomplete and self._cluster is not None:  # what the cluster still has needs no substitute
+            async with self._client_of(catalog) as client:
+                incomplete = await LostFileSearch(client, self._cluster).lost_among(incomplete)
         found = await search.run(incomplete, self.snapshots.before(snapshot.root, at_ms))
         if found.earlier:
             await asyncio.to_thread(drop_missing_versions, catalog, found.missing, found.copies)
@@ -372,22 +422,22 @@ async def _list_snapshots(
     if not found:
         raise IntegrityError("these vaults have no complete catalog snapshot: add the other vaults with --from")
     notes = {each.state: each.note for each in catalogs}
-    rows = (_row(each, arrival_time(each.state, snapshots), notes.get(each.state, "")) for each in found)
+    before_mass_changes = [earlier.state for earlier, later in pairwise(found) if later.is_mass_change]
+    rows = (
+        _row(each, arrival_time(each.state, snapshots), notes.get(each.state, ""), each.state in before_mass_changes)
+        for each in found
+    )
     out_table(("ARRIVED", "TAKEN", "FILES", "SIZE", "SINCE THE LINE ABOVE"), rows, right=frozenset((2, 3)))
-    mass_changes = [index for index, each in enumerate(found) if each.is_mass_change]
     if catalogs:
         best = best_catalog(catalogs)
-    elif mass_changes:
-        best = found[mass_changes[-1] - 1].state  # the snapshot before the last mass change
+    elif before_mass_changes:
+        best = before_mass_changes[-1]
     else:
         best = found[-1].state
     if warning := warning_about(catalogs):
         say(warning)
-    if mass_changes:
-        say(
-            f"in a line marked '{LOOK_HERE}', many files were removed or replaced. If that was not you, use the"
-            " snapshot in the line above it"
-        )
+    if before_mass_changes:
+        say(f"a line marked '{LOOK_HERE}' still has many files that were removed or replaced before the next line")
     say("next: choose a line and pass its ARRIVED time to --at. For example, this writes the files to 'back':")
     out(options.next_command(arrival_time(best, snapshots)))
     return best
@@ -440,7 +490,7 @@ def _json_line(each: SnapshotComparison) -> str:
     return json.dumps(fields)
 
 
-def _row(each: SnapshotComparison, arrived: str, note: str) -> tuple[str, ...]:
+def _row(each: SnapshotComparison, arrived: str, note: str, precedes_mass_change: bool) -> tuple[str, ...]:
     changes = []
     if each.since is not None:
         words = (("new", each.since.added), ("changed", each.since.changed), ("removed", each.since.removed))
@@ -450,7 +500,7 @@ def _row(each: SnapshotComparison, arrived: str, note: str) -> tuple[str, ...]:
         f"({printable(each.state.source)})" if each.state.source else "",
         note,
         "(complete restore point)" if each.state.is_restore_point else "",
-        LOOK_HERE if each.is_mass_change else "",
+        LOOK_HERE if precedes_mass_change else "",
     )
     text = "  ".join(filter(None, notes))
     return arrived, _local_time(each.state.taken_ms), f"{each.totals.files:,}", format_size(each.totals.bytes), text
@@ -471,6 +521,7 @@ async def _write_files(
     client: Client,
     target: Path,
     keys: Sequence[str],
+    where: NodeSelector,
     compare: Callable[[Client], Awaitable[Comparison | None]] | None,
 ) -> int:
     """Download `keys`, or with `compare` only the files that the running cluster lacks. Returns the exit code."""
@@ -488,7 +539,7 @@ async def _write_files(
     has_foreign_files = any(isinstance(error, FileThere) for error in report.errors)  # in `target`
     is_rest_storable = comparison and report.files and not has_foreign_files
     if not report.errors or is_rest_storable:  # a file that is lost for good must not keep the others out
-        _print_next_step(target, comparison, is_comparison_needed=compare is not None)
+        _print_next_step(target, where, comparison, is_comparison_needed=compare is not None)
     return exit_code_of_all(report.errors)
 
 
@@ -551,11 +602,15 @@ def _print_problems(report: RetrieveReport) -> None:
         )
 
 
-def _print_next_step(target: Path, comparison: Comparison | None, *, is_comparison_needed: bool) -> None:
+def _print_next_step(
+    target: Path, where: NodeSelector, comparison: Comparison | None, *, is_comparison_needed: bool
+) -> None:
     """Print the user's next step: usually the command that stores the recovered files in `target` in the cluster.
 
     A warning is printed instead if that command could silently overwrite newer versions in the cluster.
     """
+    from dfs_core.cli.commands.recovery_store_command import store_command
+
     if comparison is None and is_comparison_needed:
         say(
             "no running cluster was reached, so it may have newer versions of these files. Before you store them, run"
@@ -564,7 +619,7 @@ def _print_next_step(target: Path, comparison: Comparison | None, *, is_comparis
         )
     elif comparison is None:
         say("next: check the files. This puts them into a cluster, where they replace even newer versions:")
-        out(_store_command(target))
+        out(printable(store_command(target, where)))
     elif outdated := [key for key in comparison.superseded if os.path.lexists(target / key)]:
         say(
             f"do not store {printable(str(target))}: it already contained {counted(len(outdated), 'skipped file')}. Run"
@@ -575,17 +630,8 @@ def _print_next_step(target: Path, comparison: Comparison | None, *, is_comparis
             "next: check the files, and delete any that you have purged on purpose. Then put them into the cluster,"
             " before anybody changes them there:"
         )
-        out(_store_command(target))
+        out(printable(store_command(target, where)))
     else:
         say(
             "the cluster lacks none of these files, so there is nothing to store. Omit --at to check the other catalogs"
         )
-
-
-def _store_command(target: Path) -> str:
-    """Return the shell command that stores everything in `target`, even dot files and what a .dfsignore excludes."""
-    names = sorted(path.name for path in target.iterdir())
-    hidden = [shell_word(name) for name in names if name.startswith(".")]  # the shell's * does not match them
-    has_visible_names = len(hidden) < len(names)
-    paths = ["./*", *hidden] if has_visible_names else hidden
-    return f"cd {shell_word(str(target))} && dfs-core put -r --links keep --include '*' {' '.join(paths)}"

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 import click
 from msgspec.structs import replace
 
-from dfs_core.cli.options import POINT_IN_TIME, with_node
+from dfs_core.cli.options import POINT_IN_TIME, node_options
+from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.texts.missing_files import THEFT_TIME, missing_summary, recovery_arguments
 from dfs_core.client.texts.problem_list import problems_of
@@ -28,8 +29,8 @@ if TYPE_CHECKING:
     type=POINT_IN_TIME,
     help="When the theft happened: '2026-12-01 18:00:00' (local time), 2026-12-01, or 2d for two days ago.",
 )
-@with_node
-async def missing(client: Client, since: datetime | None) -> None:
+@node_options
+def missing(since: datetime | None, where: NodeSelector) -> None:
     """Name the files that are missing after a recovery or a theft. This changes nothing, and needs no sheet.
 
     After a recovery, a file is 'recoverable' if an old catalog or a vault's snapshot lists it and all its chunks were
@@ -38,6 +39,10 @@ async def missing(client: Client, since: datetime | None) -> None:
     With --since, it takes the last snapshot that reached a vault before that time, and names its files that were since
     removed, purged or replaced, also by you. During the review of a theft, it asks for that time.
     """
+    with_client(where, lambda client: _name_missing_files(client, since, where))
+
+
+async def _name_missing_files(client: Client, since: datetime | None, where: NodeSelector) -> None:
     unchecked = []
     if since is None and any(each.kind == THEFT_REVIEW.name for each in problems_of(await client.status())):
         if sys.stdin.isatty():
@@ -52,7 +57,11 @@ async def missing(client: Client, since: datetime | None) -> None:
         say(f"warning: {printable(why)}")
     say(missing_summary(found))
     if found.files and found.arrived_ms:
-        say("next: this writes the files of that snapshot to 'back'; add --only KEY to select a file or folder:")
-        out(shell_line(["dfs-core", "recovery", "files", "SHEET", *recovery_arguments(found), "--to", "back"]))
+        say(
+            "next: this writes the files that the cluster has lost to 'back', and shows how to restore the others. It"
+            " stores nothing. Add --only KEY to select a file or folder:"
+        )
+        options = [*recovery_arguments(found), "--lost", *where.arguments(), "--to", "back"]
+        out(shell_line(["dfs-core", "recovery", "files", "SHEET", *options]))
     elif any(each.state == "recoverable" for each in found.files):
         say("next: 'dfs-core status' shows how to get them back")

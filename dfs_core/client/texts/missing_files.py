@@ -1,13 +1,30 @@
-"""Describe the result of `Client.missing_files`, for the command line and the dashboard."""
+"""Describe missing and recovered files, for the command line and the dashboard."""
 
 from __future__ import annotations
 
 from datetime import datetime
 
+import msgspec
+
 from dfs_core.encoding.admin_messages import MissingFilesFound
 from dfs_core.util.format import counted
 
 THEFT_TIME = "When did it happen? If in doubt, give an earlier time, such as 2026-12-01 18:00, or 2d for two days ago"
+
+# Within the directory of the lost files, this one has those whose name is taken. A shell's * does not match it.
+TAKEN_DIRECTORY = ".name-taken"
+
+
+class LostFilesWritten(msgspec.Struct, frozen=True):
+    """The result of `recovery files --lost --to`, as --json prints it."""
+
+    files: int
+    bytes: int
+    to_store: int
+    name_taken: int
+    failed: int
+    in_history: int
+    restore_commands: list[str]
 
 
 def _arrival(found: MissingFilesFound) -> str:

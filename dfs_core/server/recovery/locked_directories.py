@@ -6,6 +6,7 @@ The procedures that take no sheet let NodeLocked through, whose message says how
 from __future__ import annotations
 
 import secrets
+import subprocess
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -51,8 +52,28 @@ def work_directory(prefix: str, data_dirs: Iterable[Path] = ()) -> Iterator[Path
     If this machine's node or one of `data_dirs` has autolock, they are encrypted with a key that is never stored.
     """
     key = secrets.token_bytes(KEY_BYTES) if _may_have_autolock(data_dirs) else None
-    with tempfile.TemporaryDirectory(prefix=prefix) as name, using_key(Path(name), key):
+    with tempfile.TemporaryDirectory(prefix=prefix) as name, _deleted_if_killed(name), using_key(Path(name), key):
         yield Path(name)
+
+
+@contextmanager
+def _deleted_if_killed(directory: str) -> Iterator[None]:
+    """Delete `directory` if this process dies within the block, because a catalog is large and names all files.
+
+    No handler runs after SIGKILL, so a shell waits for the end of its input. Its own session protects it from Ctrl-C.
+    """
+    script = 'read -r _ || rm -rf -- "$0"'
+    with subprocess.Popen(
+        ["/bin/sh", "-c", script, directory],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    ) as watcher:
+        try:
+            yield
+        finally:
+            watcher.communicate(b"\n")
 
 
 def _may_have_autolock(data_dirs: Iterable[Path]) -> bool:

@@ -57,7 +57,7 @@ def get_files_back(screen: Screen, only: str = "") -> None:
     """Go from a chosen snapshot to the stored files."""
     screen.sees("Which folder")
     screen.type(only, "new folder in this one")
-    screen.enter("asks for the sheet")
+    screen.enter("stores nothing yet")
     screen.enter("paste the recovery sheet")
     screen.paste((screen.machine.home / "sheet.txt").read_text())
     screen.enter("Done. Press enter")

@@ -4,6 +4,8 @@ import json
 import os
 import re
 import shlex
+import subprocess
+import sys
 from datetime import datetime
 from random import Random
 
@@ -25,6 +27,7 @@ from dfs_core.model.content.manifest import ChunkRef, Head, Page, encode_head, e
 from dfs_core.model.ids import Address, ClusterId, VersionId
 from dfs_core.replication.snapshot_content import RootChunk
 from dfs_core.server.recovery import vault_snapshots
+from tests.support.waiting import eventually_sync
 
 from ..client.conftest import on_disk as contents
 
@@ -146,7 +149,8 @@ def test_the_command_that_the_listing_ends_with_returns_the_files_before_the_the
     vault.snapshot(2)
     before = contents(vault.folder)
     listed = run("recovery", "files", *vault.arguments)
-    assert "20 removed  <- look here" in listed.out
+    (marked,) = [line for line in listed.out.splitlines() if "<- look here" in line]
+    assert marked.split()[4] == "21", "the marked snapshot has the files"
     command = listed.out.splitlines()[-1]
     name, *words = shlex.split(command)
     assert name == "dfs-core"
@@ -327,3 +331,20 @@ def test_a_vault_without_snapshots_or_of_another_cluster_is_named(run, vault, tm
     (tmp_path / "other.txt").write_text(stranger.text())
     refused = run("recovery", "files", str(tmp_path / "other.txt"), "--from", str(vault.folder))
     assert refused.code == 3 and "belongs to another cluster" in refused.err
+
+
+def test_a_killed_command_leaves_no_catalog_in_the_temporary_directory(vault, tmp_path):
+    vault.store({"a": b"a"})
+    vault.snapshot(1)
+    temporary = tmp_path / "tmp"
+    temporary.mkdir()
+    keyboard, terminal = os.openpty()  # without --at, the command waits there for the answer to its question
+    words = [sys.executable, "-m", "dfs_core", "recovery", "files", *vault.arguments, "--to", str(tmp_path / "to")]
+    with subprocess.Popen(words, stdin=terminal, env=os.environ | {"TMPDIR": str(temporary)}) as command:
+        try:
+            eventually_sync(lambda: any(temporary.glob("*/*.sqlite")))
+        finally:
+            command.kill()
+    os.close(keyboard)
+    os.close(terminal)
+    eventually_sync(lambda: not any(temporary.iterdir()))
