@@ -24,6 +24,7 @@ _MOVED = {
     "dfs_core.client.client": "dfs_core.client.api.client",
     "dfs_core.client.confined_disk": "dfs_core.client.local_files.confined_disk",
     "dfs_core.client.conflict_names": "dfs_core.client.local_files.conflict_names",
+    "dfs_core.client.folders.version_notes": "dfs_core.client.api.version_notes",
     "dfs_core.client.connecting": "dfs_core.client.connections.connection",
     "dfs_core.client.connection": "dfs_core.client.connections.connection",
     "dfs_core.client.database_sources": "dfs_core.client.units.sqlite.sources",

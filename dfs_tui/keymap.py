@@ -55,7 +55,7 @@ PERMISSION_NEEDED = dict.fromkeys(
 ) | dict.fromkeys(
     (
         *("copies", "drain", "remove_node", "rename_node", "disconnect", "ban", "free_space", "free_selected"),
-        *("revoke", "share", "share_folders", "add_access", "resume_link", "stolen", "new_secrets"),
+        *("revoke", "share", "share_folders", "add_access", "resume_link", "stolen", "new_secrets", "give_up_lost"),
     ),
     "manage",
 )
@@ -68,7 +68,7 @@ DISRUPTIVE = frozenset(
     (
         *("stop", "restart", "kill", "drain", "remove_node", "disconnect", "ban", "remove", "revoke", "hold", "cancel"),
         *("clear", "pause_worker", "pause_every", "pause_folder", "remove_folder", "free_space", "free_selected"),
-        *("uninstall_address", "replace_authority", "again", "undo", "redo"),
+        *("uninstall_address", "replace_authority", "again", "undo", "redo", "give_up_lost"),
     )
 )
 
@@ -202,6 +202,7 @@ ACTIONS: tuple[Action, ...] = (
     *_group(
         "Repair and space",
         Action("repair_now", "", "Repair", "repair now, skipping retry delays", ("keys", "repair")),
+        Action("give_up_lost", "", "Give up lost files", "give up all files that have no copy left"),
         Action("limit_less", "", "Slower", "halve the repair limit; :repair 80M sets it", (BOARD,)),
         Action("limit_more", "", "Faster", "double the repair limit; :repair 80M sets it", (BOARD,)),
         Action("pause_worker", "P", "Pause", "pause or resume the selected workers", _REPAIR),

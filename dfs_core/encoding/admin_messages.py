@@ -205,11 +205,15 @@ class GetHealth(ClientRequest, frozen=True, tag="get_health"):
 
 
 class ListItems(ClientRequest, frozen=True, tag="list_items"):
-    """A client's request for the under-replicated versions after this `key` and `version`. Any full node accepts it."""
+    """A client's request for the under-replicated versions after this `key` and `version`. Any full node accepts it.
+
+    With `copyless`, the node searches for the versions with a chunk that has no copy, instead of using the audit.
+    """
 
     key: str = ""
     version: int = 0
     limit: int = 1000
+    copyless: bool = False
     reply = ItemsListed
     right = "read"
 
@@ -284,10 +288,14 @@ class VersionsGivenUp(Message, frozen=True, tag="versions_given_up"):
 
 
 class GiveUpVersions(ClientRequest, frozen=True, tag="give_up_versions"):
-    """A request to delete versions of `key` permanently, regardless of retention. The current version is kept."""
+    """A request to delete versions of `key` permanently, regardless of retention. The current version is kept.
+
+    Unless `is_noted` says that the client has stored the note of these versions, the node stores one first.
+    """
 
     key: str
     versions: list[int]
+    is_noted: bool = False
     reply = VersionsGivenUp
     protocol = 2
 

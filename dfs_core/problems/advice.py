@@ -158,8 +158,8 @@ DRAIN = Advice("first run 'dfs-core drain {node}'")
 UNDO_DRAIN = Advice("or cancel the drain: 'dfs-core drain {node} --undo'")
 FORCE_REMOVE = Advice("if you cannot bring {it} back, these files are already lost; --force removes the node anyway")
 REPLACE_OR_GIVE_UP = Advice(
-    "store the originals again, or give the files up: 'dfs-core rm KEY' if the version is the current one, and"
-    " 'dfs-core lost --give-up'. 'dfs-core lost' lists all of them, and other ways to repair them"
+    "store the originals again, or give the files up with 'dfs-core lost --give-up-all'."
+    " 'dfs-core lost' lists all of them, and other ways to repair them"
 )
 REMOVE_AFTERWARDS = Advice("then run 'dfs-core remove {node}' (with --force, it ignores these files)")
 RETRY_SOON = Advice("try again in a moment")
@@ -177,7 +177,7 @@ SAVE_CHUNKS = Advice(
 RESTORE_LOST = Advice(
     "reconnect any disk that you removed, or store an intact original again ('dfs-core put'); 'dfs-core lost KEY"
     " --version N --from FILE' repairs an older version from a local copy; if you have no copy, 'dfs-core lost"
-    " --give-up' deletes what cannot be read"
+    " --give-up-all' deletes what cannot be read"
 )
 LIFT = Advice("if no files are missing, 'dfs-core recovery lift' resumes garbage collection")
 RECOVER_FILES = Advice(

@@ -170,6 +170,15 @@ class RepairActions(Controller):
     def do_repair_now(self) -> None:
         self.run(repair_now(self.bridge), "repair")
 
+    def can_give_up_lost(self) -> bool:
+        report = self.bridge.view.reference
+        return report is not None and report.lost_chunks > 0
+
+    def do_give_up_lost(self) -> None:
+        from dfs_tui.repair.giving_up import GivingUp  # imported late, to keep startup fast
+
+        self.run(GivingUp(self.app).begin(self.bridge), "list lost files")
+
     async def set_repair_rate(self, rate: str) -> None:
         """Run the command `:repair RATE`, which sets the repair rate limit."""
         bytes_s = parse_size(rate)

@@ -6,7 +6,6 @@ They are `health`, `lost`, `workers`, `scrub`, `repair`, `verify` and `collect`.
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -147,6 +146,7 @@ _LOST_NUMERIC_COLUMNS = frozenset((1, 2, 3, 4))
     "--version", "version", type=WholeNumber(1), help="With --from: repair this version, not the current one."
 )
 @click.option("--give-up", is_flag=True, help="Permanently delete the listed older versions.")
+@click.option("--give-up-all", is_flag=True, help="Give up all lost files, including their current versions.")
 @yes_option
 @json_option
 @node_options
@@ -155,6 +155,7 @@ def lost(
     source: Path | None,
     version: int | None,
     give_up: bool,
+    give_up_all: bool,
     yes: bool,
     as_json: bool,
     where: NodeSelector,
@@ -168,14 +169,24 @@ def lost(
     permanently deletes the listed older versions after confirmation, so that 'health' no longer reports them as LOST.
     Current versions stay until they are restored, replaced or removed.
 
+    --give-up-all deletes all lost versions after confirmation. A file whose current version is lost gets its newest
+    intact version, or is removed if it has none. Nothing is given up while an offline node or a missing disk may have
+    it. With either option, synced folders keep their own copies of the files.
+
     The exit code is 0 if nothing is lost, or everything was restored or given up, and 1 if something is still lost.
     """
+    if give_up_all and (keys or source is not None or as_json):
+        raise click.UsageError("--give-up-all is for all files, and cannot be combined with KEY, --from or --json")
     if source is not None and (len(keys) != 1 or give_up):
         raise click.UsageError("--from FILE needs exactly one KEY, and cannot be combined with --give-up")
     if version is not None and source is None:
         raise click.UsageError("--version needs --from FILE")
 
     async def run(client: Client) -> int:
+        if give_up_all:
+            from dfs_core.cli import giving_up  # imported late: `status` starts faster without it
+
+            return await giving_up.give_up_all(client, yes=yes)
         if source is not None:
             return await _restore_chunks(client, keys[0], source, version or 0, as_json=as_json)
         found = [item async for item in client.short_files() if item.lost]
@@ -295,23 +306,30 @@ def _hash_of(path: Path) -> str:
 
 
 async def _abandon_versions(client: Client, found: Sequence[HealthItem], *, yes: bool) -> int:
-    from dfs_core.model.members.member import require_permission  # imported late: `status` starts faster without it
+    # Imported late: `status` starts faster without them.
+    from dfs_core.cli.giving_up import require_deletions_allowed
+    from dfs_core.client.api.version_notes import note_given_up
 
-    require_permission(client.permission, "manage")
+    await require_deletions_allowed(client)
     question = f"Permanently delete {counted(len(found), 'version')} and their remaining chunks?"
     if not yes and not confirmed(question):
         out("not confirmed: nothing was changed")
         return PARTIAL
+    listed: dict[str, list[HealthItem]] = {}
+    for item in found:
+        listed.setdefault(item.key, []).append(item)
+    numbers = {key: [item.version for item in items] for key, items in listed.items()}
+    await with_wait_notice(client, note_given_up(client, numbers))
     kept = deleted = 0
-    for key, items in itertools.groupby(found, lambda item: item.key):
+    for key, items in listed.items():
         versions = [item.version for item in items if await _is_still_lost(client, item)]
-        gone = await with_wait_notice(client, client.give_up_versions(key, versions)) if versions else []
+        gone = await with_wait_notice(client, client.give_up_versions(key, versions, is_noted=True)) if versions else []
         deleted += len(gone)
         for version in sorted(set(versions) - set(gone)):
             kept += 1
             say(
-                f"{key}: version {version} is the current one and was not deleted. First restore an older one "
-                "('dfs-core restore KEY --version N') or remove the key ('dfs-core rm KEY'), then repeat this command"
+                f"{key}: version {version} is the current one and was not deleted. "
+                "'dfs-core lost --give-up-all' gives up current versions too"
             )
     say(f"{counted(deleted, 'version')} deleted")
     return PARTIAL if kept else OK

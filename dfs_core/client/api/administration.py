@@ -15,6 +15,7 @@ import msgspec
 from dfs_core.client.api.link_pauses import before_emptying
 from dfs_core.client.api.sheet_checks import check_complete, may_have_autolock
 from dfs_core.client.api.version_history import wall_ms
+from dfs_core.client.api.version_notes import note_given_up
 from dfs_core.client.connections.connection import Calls, label_link_errors
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.local_files.upload_sources import open_file
@@ -68,6 +69,7 @@ from dfs_core.model.space.quotas import QUOTA_BYTES_MAX
 if TYPE_CHECKING:
     from datetime import datetime
 
+    from dfs_core.client.api.client import Client
     from dfs_core.encoding.admin_messages import (
         AccessEntry,
         AccessKey,
@@ -723,16 +725,19 @@ class AdministrationCalls(Calls):
         """Return the health of all chunks in the cluster, from the leader's latest count. All nodes report the same."""
         return await self._call(messages.GetHealth(), messages.HealthFound, timeout_s=REQUEST_TIMEOUT_S)
 
-    async def short_files(self) -> AsyncIterator[HealthItem]:
+    async def short_files(self, *, copyless: bool = False) -> AsyncIterator[HealthItem]:
         """Yield the versions that have under-replicated chunks, in key order.
 
-        Raises NoMajority if the cluster has no leader.
+        The leader knows the versions of only 65,536 chunks of each kind. `copyless` yields only the versions with a
+        chunk that has no copy, but all of them, because the nodes are asked about every chunk; a node of dfs 0.16.0 or
+        older still returns the leader's list. Raises NoMajority if the cluster has no leader.
         """
         key, version = "", 0
         while True:
-            page = await self._call(messages.ListItems(key, version), messages.ItemsListed)
+            page = await self._call(messages.ListItems(key, version, copyless=copyless), messages.ItemsListed)
             for item in page.items:
-                yield item
+                if not (copyless and item.copies):
+                    yield item
             if not page.key:
                 return
             key, version = page.key, page.version
@@ -802,13 +807,18 @@ class AdministrationCalls(Calls):
                 await exchange.send(b"".join(chunks), last=True)
                 await exchange.reply(timeout_s=IMPORT_TIMEOUT_S)
 
-    async def give_up_versions(self, key: str, versions: int | Sequence[int]) -> list[int]:
+    async def give_up_versions(self, key: str, versions: int | Sequence[int], *, is_noted: bool = False) -> list[int]:
         """Permanently delete these old versions of a key, regardless of retention. Return the numbers of those deleted.
 
         This is meant for versions with lost chunks. The current version is never deleted: first restore another version
         or remove the key.
+
+        A note of the versions is stored first, so that synced folders keep their copies; if that fails, nothing is
+        deleted. `is_noted` is for a caller that has already stored the note, for many keys at once.
         """
-        request = messages.GiveUpVersions(key, as_list(versions, int))
+        request = messages.GiveUpVersions(key, as_list(versions, int), is_noted=True)
+        if not is_noted:  # a node of 0.16.0 would store none
+            await note_given_up(cast("Client", self), {key: request.versions})
         return (await self._call(request, messages.VersionsGivenUp)).versions
 
     async def scrub(self) -> ScrubStatus:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 async def history_rows(
-    client: Client, key: str, *, first: int = 0, hashes: bool = False, latest_keys: bool = False
+    client: Client, key: str, *, first: int = 0, hashes: bool = False, follow: bool = False, latest_keys: bool = False
 ) -> AsyncIterator[KeyEntry]:
     """Yield the versions and tombstones of `key` from the number `first` on, newest first, or none for an unknown key.
 
@@ -22,7 +22,7 @@ async def history_rows(
     before = 0
     while True:
         try:
-            page = await client.page_history(key, before, hashes=hashes, latest_keys=latest_keys)
+            page = await client.page_history(key, before, hashes=hashes, follow=follow, latest_keys=latest_keys)
         except KeyNotFound:
             return
         for row in page.entries:

@@ -41,6 +41,7 @@ from dfs_core.limits import ENTRY_COMMANDS_MAX, EXPIRE_VERSIONS_MAX, INLINE_BYTE
 from dfs_core.model.content.compression import make_delta
 from dfs_core.model.content.manifest import ChunkRef, Head, Part, check_parts, encode_page
 from dfs_core.model.copies.layout import LEVEL_PLANNED_PURGES
+from dfs_core.model.history.version_note import GIVEN_UP
 from dfs_core.model.ids import Address, VersionId, is_hidden
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.chunk_batch import Progress
@@ -48,7 +49,7 @@ from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encodin
 from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader, OpenVersion
-from dfs_core.replication.files.writer import FileWriter, WriteRequest, refusal_error
+from dfs_core.replication.files.writer import BytesSource, FileWriter, WriteRequest, refusal_error
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import CHUNK_BYTES
 
@@ -422,6 +423,15 @@ class FileRepairer:
         needed = self._writer.write_quorum(copies=copies)
         await self._chunks.replicate_one(sealed.address, sealed.data, needed, as_of, copies=copies)
         return True
+
+    async def note_given_up(self, key: str, numbers: Sequence[int]) -> None:
+        """Store the note that makes synced folders keep their copies of these versions of `key`."""
+        newest = await asyncio.to_thread(self._catalog.newest, key)
+        versions = [(key, number) for number in numbers if newest is not None and number <= newest.number]
+        wall_ns = int(self._clock.wall() * 1e9)
+        for note_key, note in GIVEN_UP.encode(versions):
+            request = WriteRequest(note_key, VersionId(self._writer.command_id()), len(note), wall_ns, mode=0)
+            await self._writer.store(request, BytesSource(note), lambda *_: None)
 
     async def delete_versions(self, key: str, numbers: Sequence[int]) -> list[int]:
         """Permanently delete the versions `numbers` of `key`, and return the numbers that are gone afterwards.

@@ -19,6 +19,7 @@ from dfs_core.model.audit.surplus_copies import GracePeriod
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
+from dfs_core.replication.files.copyless_versions import copyless_versions
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.audit import Audit
@@ -37,6 +38,11 @@ ONLY_ON_TIMEOUT_S = 50.0  # the client's timeout is longer
 ONLY_ON_SEARCH_S = 30.0  # after this time, the search for the affected files returns those that it has found
 
 ONLY_ON_CHUNKS_MAX = 65_536  # enough to name some of the affected files
+
+
+def _check_limit(limit: int) -> None:
+    if not 0 < limit <= LIST_PAGE_MAX:
+        raise InvalidInput(f"the limit of a listing must be 1 to {LIST_PAGE_MAX} items per page, not {limit}")
 
 
 class AuditService:
@@ -122,9 +128,14 @@ class AuditService:
 
     @answers(ListItems)
     async def _list_items(self, exchange: Exchange, request: ListItems) -> None:
-        await exchange.respond(
-            await self._query_leader(AskItems(request.key, request.version, request.limit), ITEMS_TIMEOUT_S)
-        )
+        key, version, limit = request.key, request.version, request.limit
+        if request.copyless:
+            _check_limit(limit)
+            await catch_up_or_fail(self._consensus)
+            page = await copyless_versions(self._catalog, self._chunks, key=key, version=version, limit=limit)
+        else:
+            page = await self._query_leader(AskItems(key, version, limit), ITEMS_TIMEOUT_S)
+        await exchange.respond(page)
 
     async def only_on(self, node: NodeId, limit: int) -> ItemsListed:
         """Return up to `limit` versions that would be lost without `node`.
@@ -147,10 +158,7 @@ class AuditService:
         return reply
 
     async def _items(self, request: AskItems) -> ItemsListed:
-        if not 0 < request.limit <= LIST_PAGE_MAX:
-            raise InvalidInput(
-                f"the limit of a listing must be 1 to {LIST_PAGE_MAX} items per page, not {request.limit}"
-            )
+        _check_limit(request.limit)
         if request.only_on:
             return await self._items_only_on(request)
         return await self._page(request, await self.audit.under_replicated(), self.audit.lost())

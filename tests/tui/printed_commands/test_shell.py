@@ -17,6 +17,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.client import Freeable
+from dfs_core.client.operations.lost_files import LostFiles
 from dfs_core.client.sync_service.config import load_folders
 from dfs_core.client.sync_service.state import FolderState
 from dfs_core.encoding.synced_folder_messages import ReportFolder
@@ -39,6 +40,7 @@ from dfs_tui.nodes.upkeep_actions import rename_node
 from dfs_tui.peers import actions as peers
 from dfs_tui.peers.state import peer_links
 from dfs_tui.repair import actions as repair
+from dfs_tui.repair.giving_up import give_up_all
 from dfs_tui.settings import tasks as settings
 from dfs_tui.sharing import actions as sharing
 from dfs_tui.sharing import shared_address_actions
@@ -137,6 +139,7 @@ async def _clipboard(user):
 async def _files(user):
     files = user.bridge.files
     await user.repeat(files.verify([KEY]))
+    await user.repeat(give_up_all(user.bridge, LostFiles()))
     await user.repeat(files.set_copies(FOLDER, 1))
     await user.repeat(files.set_copies(FOLDER, 0))
     await user.repeat(set_quota(user.bridge, FOLDER, 1 << 30))

@@ -122,7 +122,8 @@ async def _download_with_journals(run: Execution, unit: Database, step: Step, en
         await retrieve_combined(run.client, entry, unit.stored_journals, copy, str(unit.path))
         content = await asyncio.to_thread(hash_copy, copy)
         if content != unit.content:
-            if found is not None and (unit.is_edited or await local_hash(found) != unit.content):
+            must_be_kept = unit.is_edited or step.is_given_up
+            if found is not None and (must_be_kept or await local_hash(found) != unit.content):
                 other = await make_conflict_copy(run, step.pair, found)
                 steps, found = [other] if other is not None and run.seen.is_two_way else [], None
             folders = DirectoryMaker(run.seen.folder, {}, SupportedNames(), replace=False)

@@ -15,6 +15,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Protocol
 
+from dfs_core.client.api.version_notes import CONFIRMED_DELETIONS, QUESTIONED_REMOVALS
 from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.execute.conflict_copies import resolve_name_clashes, set_conflicts_aside
@@ -49,7 +50,6 @@ from dfs_core.client.folders.plan.steps import (
     basic_steps,
     transfer_size,
 )
-from dfs_core.client.folders.version_notes import CONFIRMED_DELETIONS, QUESTIONED_REMOVALS
 from dfs_core.errors import InvalidInput
 
 

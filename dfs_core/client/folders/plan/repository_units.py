@@ -314,7 +314,7 @@ class _Unit:
             self._keep(removals)
         elif head.action is SyncAction.DELETE:
             refs = [self._steps[name] for name in removals if _is_work(name)]
-            if all([await is_dispensable(self._seen, step.pair, step.base) for step in refs]):
+            if all([await is_dispensable(self._seen, step) for step in refs]):
                 for name in self._names(REMOVALS, GitFileRole.STATE):
                     self._take(name, from_disk=False)
             else:

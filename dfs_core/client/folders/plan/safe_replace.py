@@ -4,6 +4,7 @@ The cluster keeps replaced and removed versions in its history, but a local disk
 overwritten or deleted only if it still has the content of the last sync, or else a content that is in the history of
 its key. Otherwise, a file that was to be deleted stays where it is, and a file that was to be overwritten is first
 renamed to a "conflict copy" (see `execute.conflict_copies`). For git's own files, `repository_units` decides instead.
+A file whose synced version was lost, or lost and then given up, counts as one whose content is not in the history.
 
 The decision holds only for the file as it is now, so its `lstat` result becomes the precondition of the step.
 """
@@ -12,12 +13,13 @@ from __future__ import annotations
 
 import asyncio
 import stat
+from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
 
-from dfs_core.client.concurrent_work import as_async, run_concurrently
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.folders.batch_listing_and_hashing import local_hash
 from dfs_core.client.folders.change_detection import KnownFile, attributes_match
 from dfs_core.client.folders.content_comparison import recorded_hash
@@ -31,30 +33,65 @@ from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.local_files.open_files import require_no_writer
 from dfs_core.client.local_files.symlink_following import stat_followed
 from dfs_core.client.tree import Problem
-from dfs_core.errors import FileUnusable
+from dfs_core.errors import DfsError, FileUnusable
 
 if TYPE_CHECKING:
     import os
 
 
+_LOCAL_CHANGES = (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
+
+
 async def with_preconditions(seen: Observation, steps: list[Step]) -> list[Step]:
     """Apply `with_precondition` to the steps that change a local file, unless a journal must be applied first."""
+    drafts = {one.pair.key: one for one in steps if one.action in _LOCAL_CHANGES and one.pair.found and not one.expects}
+    if not drafts:
+        return steps
+    checked = await _checked_steps(seen, drafts.values())
+    # Versions are noted before they are deleted. Notes that are read after the histories therefore miss none.
+    synced = {key: step.base for key, step in checked.items() if step.base and _may_destroy_synced_file(step)}
+    try:
+        given_up_keys = await seen.cluster.given_up_keys(synced)
+    except PER_FILE_ERRORS as error:
+        checked |= {key: _held_without_notes(checked[key], error) for key in synced}
+    else:
+        marked = [drafts[key]._replace(is_given_up=True, is_obsolete=False) for key in given_up_keys]
+        checked |= await _checked_steps(seen, marked)
+    return [checked.get(step.pair.key, step) for step in steps]
+
+
+async def _checked_steps(seen: Observation, steps: Iterable[Step]) -> dict[str, Step]:
     checked: dict[str, Step] = {}
 
     async def check(step: Step) -> None:
-        checked[step.pair.key] = await with_precondition(seen, step)
+        checked[step.pair.key] = step if _waits_for_journal(step) else await with_precondition(seen, step)
 
-    actions = (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
-    wanted = (one for one in steps if one.action in actions and one.pair.found and one.expects is None)
-    await run_concurrently(as_async(one for one in wanted if one.database is None or one.database.is_plain), check)
-    return [checked.get(step.pair.key, step) for step in steps] if checked else steps
+    await run_concurrently(as_async(steps), check)
+    return checked
+
+
+def _waits_for_journal(step: Step) -> bool:
+    return step.database is not None and not step.database.is_plain
+
+
+def _may_destroy_synced_file(step: Step) -> bool:
+    if step.is_folder or step.base is None or step.base.version <= 0:
+        return False
+    return step.action in (SyncAction.RETRIEVE, SyncAction.DELETE) or _waits_for_journal(step)
+
+
+def _held_without_notes(step: Step, error: DfsError) -> Step:
+    assert step.pair.found is not None
+    path = step.pair.found.path
+    text = f"was left as it is, because the notes of given-up files cannot be read: {error}"
+    return step.held(HoldReason.ERROR, Problem(path, FileUnusable(path, text)))
 
 
 async def hold_open_files(steps: list[Step]) -> list[Step]:
     """Hold the steps that would replace, delete or set aside a file to which a program is still writing."""
 
     def is_endangered(step: Step) -> bool:
-        return step.expects is not None and step.action in (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
+        return step.expects is not None and step.action in _LOCAL_CHANGES
 
     def checked(step: Step) -> Step:
         found, problems = step.pair.found, list[Problem]()
@@ -102,7 +139,7 @@ async def _overwrite(seen: Observation, step: Step) -> Step:
     if is_stored_unchanged and not file_stat.st_size:  # it was emptied, and gets its content back
         return download
     after = await _last_synced_version(seen, step) if step.action is SyncAction.CONFLICT else None
-    if (after is None or after > 0) and await is_dispensable(seen, pair, base, content, after or 0):
+    if (after is None or after > 0) and await is_dispensable(seen, step._replace(pair=pair), content, after or 0):
         return download
     return step._replace(pair=pair, action=SyncAction.CONFLICT, expects=None)
 
@@ -114,7 +151,7 @@ async def _deletion(seen: Observation, step: Step) -> Step:
         return await _unless_changed(step._replace(expects=file_stat))
     unchanged = await is_unchanged(pair, base)
     is_edited = seen.is_two_way and not unchanged and base is not None and base.is_complete
-    if not is_edited and await is_dispensable(seen, pair, base, base.hash if unchanged and base else ""):
+    if not is_edited and await is_dispensable(seen, step._replace(pair=pair), base.hash if unchanged and base else ""):
         return step._replace(expects=file_stat)
     if seen.is_two_way and not unchanged:
         return with_upload_mode(seen, step._replace(pair=pair, action=SyncAction.STORE, expects=None))
@@ -170,20 +207,20 @@ async def is_unchanged(pair: Pair, base: SyncBaseEntry | None, content: str = ""
     return bool(base.hash) and base.hash == (content or await local_hash(found))
 
 
-async def is_dispensable(
-    seen: Observation, pair: Pair, base: SyncBaseEntry | None = None, content: str = "", after: int = 0
-) -> bool:
-    """Return whether the local file may be replaced or deleted.
+async def is_dispensable(seen: Observation, step: Step, content: str = "", after: int = 0) -> bool:
+    """Return whether the step's local file may be replaced or deleted.
 
     That is so if a user has replaced or removed its content in the cluster, whether or not the history still has it.
     It is also so if the content can be retrieved as a version of its key with a number above `after`. `content` is the
     file's hash, if the caller has already computed it.
     """
+    pair, base = step.pair, step.base
     assert pair.found is not None
     unchanged = await is_unchanged(pair, base, content)
     # If the node keeps no checkpoints, or the key went back, the cluster may have lost the file instead.
     is_superseded = unchanged and base is not None and base.version > 0 and seen.checkpoint.is_verified
     is_superseded &= base is not None and (pair.entry is None or pair.entry.version >= base.version)
+    is_superseded &= not step.is_given_up
     if is_superseded and not await seen.cluster.has_unreadable_content():
         return True
     same = await seen.cluster.versions_of_size(pair.key, pair.found.facts.st_size, after)

@@ -127,6 +127,7 @@ class Step(NamedTuple):
     similar: str = ""  # the key of a synced file that has most of the content of this new one
     attributes: dict[str, str] | None = None  # of the version that an upload creates
     is_obsolete: bool = False  # the local file, as it was compared, may go even if the cluster never had it
+    is_given_up: bool = False  # the cluster has lost and deleted the synced version, so the local file may be the last
 
     @property
     def is_folder(self) -> bool:

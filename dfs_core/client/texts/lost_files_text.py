@@ -1,0 +1,71 @@
+"""The question before all lost files are given up, and the report afterwards. Callers escape the lines for display."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dfs_core.util.format import counted
+
+if TYPE_CHECKING:
+    from dfs_core.client.operations.lost_files import GivenUp, LostFiles
+
+DELETION_PAUSED = (
+    "nothing can be given up while deleting is paused after a recovery: 'dfs-core recovery lift' ends the pause, and"
+    " offers to give up the lost files"
+)
+
+
+def question_title(lost: LostFiles) -> str:
+    if lost.files:
+        return f"Give up {counted(lost.files, 'lost file')}?"
+    return f"Give up {counted(lost.versions, 'lost version')}?"
+
+
+def question_lines(lost: LostFiles) -> list[str]:
+    """Return the sentences that say what is lost, what to try first, and what giving up does."""
+    lines = []
+    if lost.files:
+        lines.append(f"Lost: {counted(lost.files, 'file')}{_folders(lost)}.")
+        more = lost.files - len(lost.names)
+        lines.append(f"Names: {', '.join(lost.names)}" + (f" and {more:,} more." if more else "."))
+    if old_versions := lost.versions - lost.files:
+        examples = f", such as of {', '.join(lost.names_with_old_versions)}" if lost.names_with_old_versions else ""
+        lines.append(f"Lost in the history: {counted(old_versions, 'version')}{examples}.")
+    lines += [
+        "First sync every computer, rejoin every vault and import old disks ('dfs-core recovery import DIR'): they may"
+        " still have these files.",
+        "Giving up deletes the lost versions for good. A file with an intact earlier version gets that version, and the"
+        " others are removed.",
+        "A note makes synced folders keep their own copies for a year. Syncs of dfs 0.16.0 and older ignore the note,"
+        " and may delete those copies: upgrade them first.",
+    ]
+    return lines
+
+
+def _folders(lost: LostFiles) -> str:
+    parts = [f"{files:,} in {folder}/" for folder, files in lost.files_by_folder.items()]
+    elsewhere = lost.files - sum(lost.files_by_folder.values())
+    if parts and elsewhere:
+        parts.append(f"{elsewhere:,} elsewhere")
+    return f" ({', '.join(parts)})" if parts else ""
+
+
+def nothing_lost_text(lost: LostFiles) -> str:
+    """Return why a survey has found nothing to give up."""
+    if not lost.is_uncertain:
+        return "no file is lost"
+    return (
+        f"nothing was given up: {counted(lost.spared, 'version')} cannot be read, but an offline node or a missing disk"
+        " may have the data. Bring it back, or remove it if it is gone for good; 'dfs-core health' names it"
+    )
+
+
+def outcome_text(outcome: GivenUp) -> str:
+    return (
+        f"{counted(outcome.removed, 'file')} removed, {outcome.restored:,} set back to an earlier version;"
+        f" {counted(outcome.deleted, 'lost version')} deleted"
+    )
+
+
+def left_text(outcome: GivenUp) -> str:
+    return f"{counted(outcome.left, 'unreadable version')} not given up; 'dfs-core health' and 'dfs-core lost' say more"
