@@ -17,6 +17,7 @@ from dfs_core.encoding.peer_messages import AskChunks
 from dfs_core.errors import PeerUnreachable
 from dfs_core.model.ids import Address
 from dfs_core.server.recovery import missing_files_api
+from dfs_core.server.recovery.vault_comparison import RETRY_S
 from dfs_core.store.hold.deletion_hold_index import DeletionHoldIndex
 from dfs_core.transport.mesh import Mesh
 from tests.cluster.problems.cluster_setup import (
@@ -239,18 +240,23 @@ async def test_the_incomplete_files_that_lift_has_given_up_raise_no_alarm_again(
     assert [*found, await kinds(world)] == [set(), set()]
 
 
-async def test_an_unreadable_snapshot_is_not_checked_and_the_restore_point_still_is(world):
+async def test_an_unreadable_snapshot_is_not_checked_until_it_has_arrived_and_the_restore_point_still_is(world):
     (other,) = await join_voters(world, "full")
-    await with_vault(world)
+    vault = await with_vault(world)
     async with forgotten(world, other):
         await store(world, "late")
         await snapshot(world)
         world.pause()
         await store(world, "later")
         await world.client.take_snapshot()
-        destroy(world, [world.node.pointers.pointers[-1].root])
+        root = world.node.pointers.pointers[-1].root
+        root_chunk = world.chunks[vault.node_id].chunks[root]
+        destroy(world, [root])
     found = await advance_until(world.client.missing_files, lambda found: "cannot be read" in str(found.unchecked))
     assert [each.key for each in found.files] == ["late"]
+    world.chunks[vault.node_id].chunks[root] = root_chunk
+    await advance(RETRY_S)
+    assert (await missing(world)).keys() == {"late", "later"}
 
 
 def now() -> str:

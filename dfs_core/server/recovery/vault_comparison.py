@@ -37,6 +37,7 @@ from dfs_core.util.task_record import TaskRecord
 TOPIC = "vault comparisons"  # saved, and sent to other nodes
 CHECK_INTERVAL_S = 0.5  # a vault that has returned soon replaces its restore point
 RETRY_S = 60.0
+RETRY_S_MAX = 6 * 3600.0  # each attempt may download a damaged snapshot again, which costs money in a bucket
 UNREADABLE_MAX = 20  # snapshots tried in vain before the restore point is taken
 SILENT, UNREADABLE = "it does not respond", "a snapshot on it cannot be read"
 
@@ -47,11 +48,10 @@ class Comparison(msgspec.Struct, frozen=True):
     by: bytes = b""  # the node that keeps the snapshots
     roots: list[bytes] = []  # of the snapshots that were compared
     is_complete: bool = True
-    reachable: list[bytes] = []  # if it is not: another node than these may have the missing parts
 
 
 class VaultComparison:
-    """Compares the vaults with the cluster once for each recovery."""
+    """Compares the vaults with the cluster after each recovery, until each comparison is complete."""
 
     def __init__(
         self,
@@ -70,6 +70,7 @@ class VaultComparison:
         self._is_recovered = asyncio.Event()
         self._reading = asyncio.Lock()  # of the work directory
         self._failed: dict[NodeId, tuple[str, float]] = {}  # why, and when to try again
+        self._next_pause_s: dict[NodeId, float] = {}  # doubles with each incomplete comparison
         self._task = context.tasks.add(
             TaskRecord("vault_comparison", "compare the vaults with the recovered cluster", is_essential=False)
         )
@@ -137,15 +138,11 @@ class VaultComparison:
                             await self._attempt(vault, unpacker)
 
     def _is_due(self, vault: NodeId) -> bool:
-        reachable = self._chunks.reachable()
-        if vault not in reachable or self._context.clock.now() < self._failed.get(vault, ("", 0.0))[1]:
-            return False
-        result = self._result(self._name(vault))
-        return result is None or any(node.digest not in result.reachable for node in reachable)
+        _, retry_at = self._failed.get(vault, ("", 0.0))
+        return vault in self._chunks.reachable() and self._context.clock.now() >= retry_at
 
     async def _attempt(self, vault: NodeId, unpacker: SnapshotUnpacker) -> None:
         name, earlier = self._name(vault), self._result(self._name(vault)) or Comparison()
-        reachable = {*earlier.reachable, *(node.digest for node in self._chunks.reachable())}
         results = (self._result(each) for each in self._results.all() if each.startswith(f"{self._log.number} "))
         compared = {root for result in results if result for root in result.roots}
         try:
@@ -153,11 +150,19 @@ class VaultComparison:
         except DfsError as error:
             self._failed[vault] = str(error), self._context.clock.now() + RETRY_S
             return
-        self._failed.pop(vault, None)
+        if is_complete:
+            self._failed.pop(vault, None)
+        else:
+            self._retry_later(vault)
         await self._abandoned_files.update(has_new_catalogs=True)  # so that "checked" never comes before the alarm
         roots = sorted({*earlier.roots, *roots})
-        result = Comparison(self._context.node.digest, roots, is_complete, [] if is_complete else sorted(reachable))
-        await self._results.change({name: result})
+        await self._results.change({name: Comparison(self._context.node.digest, roots, is_complete)})
+
+    def _retry_later(self, vault: NodeId) -> None:
+        """Plan another comparison: the unreadable snapshot may still be arriving, or be on a node that is off."""
+        pause_s = self._next_pause_s.get(vault, RETRY_S)
+        self._failed[vault] = UNREADABLE, self._context.clock.now() + pause_s
+        self._next_pause_s[vault] = min(2 * pause_s, RETRY_S_MAX)
 
     @asynccontextmanager
     async def reading(
