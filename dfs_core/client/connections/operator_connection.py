@@ -37,6 +37,7 @@ from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.link_state_machine import Timing
 from dfs_core.transport.tls import client_context
+from dfs_core.util.format import shell_word
 
 IDENTITY_PATH = Path("identity") / "node.pem"
 NODE_ROLES = ("full", "vault")
@@ -166,7 +167,7 @@ class Operator:
             try:
                 link = await self._dial(each, timeout_s)
             except PeerUnreachable as error:
-                failure = _operator_error(each, error)
+                failure = _operator_error(each, error, self._outdated_list_advice())
                 return None
             if is_wanted(link):
                 return link
@@ -178,6 +179,17 @@ class Operator:
             raise failure
         await self._refresh(link, timeout_s)
         return link
+
+    def _outdated_list_advice(self) -> str:
+        """Return how to get a newer member list. After a restore, only a vault that this operator knows can send it."""
+        join_again = (
+            f"delete {shell_word(str(self._directory))}, and join again with an invitation from 'dfs-core invite --role"
+            " operator'"
+        )
+        if any(member.role == "vault" and member.state != "removed" for member in self.members.members):
+            update = "run 'dfs-core status --connect ADDRESS' once with the address of an older node or vault"
+            return f"to update the list, {update}. If none of them works, {join_again}"
+        return f"it lists no vault. If one of its nodes still runs, connect to that one once; otherwise {join_again}"
 
     async def _dial(self, address: str, timeout_s: float) -> Link:
         host, port = split_host_port(address)
@@ -240,13 +252,12 @@ def _announced(record: OperatorRecord, peers: list[PeerStatus]) -> dict[str, lis
     return {node: addresses for node, addresses in found.items() if node in members}
 
 
-def _operator_error(address: str, error: PeerUnreachable) -> PeerUnreachable:
+def _operator_error(address: str, error: PeerUnreachable, outdated_list_advice: str) -> PeerUnreachable:
     """Reword a connection error for an operator, naming the address that was dialled."""
     if isinstance(error.__cause__, ssl.SSLCertVerificationError):
         return NotAdmitted(
             address,
-            "the node belongs to another cluster, or this client's list of members is too old; to update the list, run"
-            " 'dfs-core status --connect ADDRESS' once with the address of an older node or vault",
+            f"the node belongs to another cluster, or this client's list of members is too old; {outdated_list_advice}",
         )
     if why := decode_refusal(error.reason).summary:
         return NotAdmitted(address, f"the node rejected this operator: {why}")

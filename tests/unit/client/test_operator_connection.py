@@ -48,8 +48,9 @@ async def test_an_operator_can_do_what_a_local_client_does(world, folder, addres
 async def test_an_operator_connects_to_nodes_of_its_cluster_with_a_private_key_only(folder, address, tmp_path):
     await asyncio.to_thread(init, tmp_path / "other", listen="127.0.0.1:0", capacity=1 << 32)
     async with Node(NodeConfig.load(tmp_path / "other")) as other:
-        with pytest.raises(NotAdmitted, match="belongs to another cluster"):
+        with pytest.raises(NotAdmitted, match="belongs to another cluster") as unknown:
             await Client.connect_tls(folder, str(other.ready_line["listen"]))
+    assert "join again" in str(unknown.value) and "--connect" not in str(unknown.value), "it knows no vault"
     with pytest.raises(InvalidInput):
         await Client.connect_tls(folder, "nowhere")
     with pytest.raises(ConfigError, match="invite --role operator"):
