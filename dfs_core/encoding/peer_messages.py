@@ -940,17 +940,23 @@ class RecoveryKept(Message, frozen=True, tag="recovery_kept"):
     """The response to AskRecovery: the node's saved snapshot pointers, newest last.
 
     `arrivals` is true if the node is a vault with a deletion hold, and so supports AskArrivals. `lost_disks` has the
-    paths of its disks that have failed or are missing.
+    paths of its disks that have failed or are missing. `full_nodes` has the names of the full nodes that are connected
+    to it, if the request has asked for them.
     """
 
     pointers: list[bytes]
     arrivals: bool = False
     lost_disks: list[str] = []
+    full_nodes: list[str] = []
 
 
 class AskRecovery(Message, frozen=True, tag="ask_recovery"):
-    """A request from the holder of the recovery sheet for a node's pointers to catalog snapshots."""
+    """A request from the holder of the recovery sheet for a node's pointers to catalog snapshots.
 
+    With `with_full_nodes`, the node first tests its links to the full nodes. Up to 0.16.0, it ignores that field.
+    """
+
+    with_full_nodes: bool = False
     reply = RecoveryKept
     senders = RECOVERY
 

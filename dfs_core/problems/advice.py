@@ -104,7 +104,12 @@ REJOIN = Advice(
     invite=INVITE,
     remark="",
 )
-CHOOSE_RESTORE = Advice("to keep the other restore, stop the full nodes of this one; to keep this one, {rejoin}")
+CHOOSE_RESTORE = Advice(
+    "if that restore was a rehearsal or a mistake, stop the restored node, let the vault rejoin this cluster"
+    " ('{invite}' on a full node, 'dfs-core recovery rejoin' on the stopped vault), then run 'dfs-core remove {node}'."
+    " If it was a real restore, let this node rejoin ('dfs-core invite' on the restored node, 'dfs-core recovery"
+    " rejoin' on this node once it is stopped)"
+)
 REJOIN_HERE = Advice(
     f"to make it a new member that keeps its chunks, run 'dfs-core invite' on a full node ({SAME_ROLE}),"
     " then 'dfs-core recovery rejoin INVITATION{option}' here"

@@ -21,8 +21,10 @@ OTHER_RESTORE = Kind(
     "other_restore",
     ERROR,
     "links",
-    "The cluster was restored twice, and a vault belongs to the other restore. Unless a vault has once accepted this"
-    " one, it accepts no files. [Choose one of the two](recovery-cases.md#if-the-cluster-was-restored-twice).",
+    "A restored node has taken a vault from this cluster, [after a rehearsal or a real"
+    " restore](recovery-cases.md#if-a-restore-has-taken-the-vault). If the cluster was [restored"
+    " twice](recovery-cases.md#if-the-cluster-was-restored-twice), a restore that no vault has accepted refuses new"
+    " files.",
 )
 LOG_FULL = Kind(
     "log_full",

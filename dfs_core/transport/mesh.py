@@ -238,6 +238,8 @@ class Peer:
         if self.link is None:
             # A rejected node exits, so the latest error would only say that nothing listens at its address.
             refusal = decode_refusal(self.error)
+            if self.is_of_other_restore and refusal.is_given_up:  # the vault's advice fits only a real restore
+                return OTHER_RESTORE
             if refusal.by_peer and refusal.reason:
                 return self.error
             return OTHER_RESTORE if self.is_of_other_restore else self._rejection(self.node) or self.error

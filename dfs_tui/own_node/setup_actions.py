@@ -20,6 +20,7 @@ from dfs_core.paths import expand_path, local_root, operator_dir
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.known_clusters import Cluster, joined_cluster, own_cluster
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.own_node.give_up_actions import REPLACEABLE
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -61,8 +62,16 @@ class SetupActions(Controller):
     def _practice(self) -> NodeStatus | None:
         """Return the status of the cluster on screen if that is this user's practice cluster."""
         status = self.bridge.view.reference
-        is_local = self.bridge.view.can_run_nodes and not self.app.clusters.location
-        return status if is_local and status is not None and is_practice_cluster(status) else None
+        return status if self._shows_local_cluster() and status is not None and is_practice_cluster(status) else None
+
+    def _shows_local_cluster(self) -> bool:
+        return self.bridge.view.can_run_nodes and not self.app.clusters.location
+
+    async def _practice_once_started(self) -> NodeStatus | None:
+        """Return what `_practice` does, but first wait for a local cluster that is still starting."""
+        if self._shows_local_cluster() and self.bridge.view.connection is not ConnectionState.FAILED:
+            await self._answers()
+        return self._practice()
 
     async def _begin(self, action: str, invitation: str = "") -> None:
         """Open the form for `action`, or first deal with the node that this machine has."""
@@ -126,7 +135,7 @@ class SetupActions(Controller):
             if setup is None:
                 await self._open_form(Way.RESTORE, "", machine)
             elif setup.way is way:
-                await self._finish(setup, practice)
+                await self._finish(setup, practice or await self._practice_once_started())
             elif setup.invitation is not None:
                 self.bridge.note(Level.INFO, "A full node still runs, so nothing needs restoring. It has invited you.")
                 await self._open_form(Way.JOIN, setup.invitation.to_line(), machine)

@@ -46,8 +46,8 @@ _MISPLACED_SECRET = {
     Way.RESTORE: "No field takes a sheet or an invitation. The command asks for the sheet later.",
 }
 _RESTORES = (
-    "Only if all full nodes are lost. The command asks for the recovery sheet, shows what it has found, and asks"
-    " before it restores."
+    "Only if all full nodes are lost, and never as a test: the new node takes the vault. The command asks for the"
+    " recovery sheet, and asks again before it restores."
 )
 
 
@@ -60,7 +60,10 @@ class SetupDialog(FormDialog[RunMode, Setup]):
     """
 
     takes_text = True
-    BINDINGS: ClassVar[list[BindingType]] = [Binding("ctrl+o", "switch_option", show=False, priority=True)]
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("ctrl+o", "switch_option", show=False, priority=True),
+        Binding("ctrl+t", "switch_theft", show=False, priority=True),
+    ]
 
     def __init__(
         self,
@@ -82,6 +85,7 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         self._joins = way is Way.JOIN
         self.wants_restore = False
         self._has_autolock = False
+        self._ignores_full_nodes = False
         self._leaves_practice = leaves_practice
         self._folders = () if way is Way.RESTORE else folders
         self._takes_folders = True
@@ -112,7 +116,7 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         yield self.frame(self.heading, *first, *self._node_rows, self._text)
 
     def action_switch_option(self) -> None:
-        """Switch the one option that the form has: autolock for a restore, and otherwise the synced folders."""
+        """Switch autolock for a restore, and otherwise the synced folders."""
         if self.is_working:
             return
         if self._way is Way.RESTORE:
@@ -120,6 +124,12 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         else:
             self._takes_folders = not self._takes_folders
         self.draw()
+
+    def action_switch_theft(self) -> None:
+        """Switch whether a restore goes ahead although the old full nodes still run."""
+        if self._way is Way.RESTORE and not self.is_working:
+            self._ignores_full_nodes = not self._ignores_full_nodes
+            self.draw()
 
     def _offered_folders(self, invitation: Invitation | None) -> Sequence[SyncedFolder]:
         return () if invitation is not None and invitation.role == "vault" else self._folders
@@ -145,6 +155,8 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         if self._way is Way.RESTORE:
             state = "on" if self._has_autolock else "off; turn it on if the lost nodes had it"
             lines.append((("autolock".ljust(11), "dim"), (state, ""), ("  ctrl+o", "accent")))
+            fate = "stolen; restore even if they still run" if self._ignores_full_nodes else "lost; switch if stolen"
+            lines.append((("old nodes".ljust(11), "dim"), (fate, ""), ("  ctrl+t", "accent")))
         if self._offered_folders(invitation):
             lines.append(self._folders_line())
         if has_node:
@@ -225,7 +237,11 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         vaults = [_vault(each.strip()) for each in self._vaults.value.split(",") if each.strip()]
         if not vaults:
             raise SourceError("Enter the address of a vault first, such as vault.example:7420.")
-        return [*(f"--from={vault}" for vault in vaults), *options, *["--autolock"] * self._has_autolock]
+        if self._has_autolock:
+            options.append("--autolock")
+        if self._ignores_full_nodes:
+            options.append("--ignore-full-nodes")
+        return [*(f"--from={vault}" for vault in vaults), *options]
 
 
 def _vault(typed: str) -> str:

@@ -54,6 +54,7 @@ async def test_a_fire_during_the_fill_leaves_the_files_that_have_arrived_and_the
 
         _, said = await world.run("recovery", "restore", *source, "--yes", "--listen", "127.0.0.1:0", folder="new")
         assert set(re.findall(r"photos/\d+", said)) == PHOTOS.keys() - back.keys()
+        assert f"in all, {missing} file" in said
         restored = await world.start("new")
         await restored.full.recovery.introducer.step()
         await advance_until(restored.full.context.peers.alive)

@@ -1,6 +1,8 @@
 """From the practice cluster to a real one, in a terminal of 80 x 24 and on a machine without systemd."""
 
 import asyncio
+import fcntl
+import json
 import socket
 from contextlib import suppress
 
@@ -10,11 +12,13 @@ import pytest
 from dfs_core.client import Client
 from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, edit_folders
 from dfs_core.local import LocalCluster
+from dfs_core.local.state import LOCK_NAME
+from tests.released.archives import node_running
 from tests.support.cli import Cli, draw_base_port
 from tests.support.terminal import Terminal
 from tests.support.waiting import eventually_sync
 
-PALETTE, ENTER, CLEAR = "\x10", "\r", "\x15"
+PALETTE, ENTER, CLEAR, CTRL_T = "\x10", "\r", "\x15", "\x14"
 
 
 def nodes_below(directory):
@@ -27,12 +31,12 @@ def dashboard(tmp_path):
     """`dashboard(machine)` starts one with its own DFS_HOME. The empty PATH hides systemctl and sudo."""
     terminals = []
 
-    def start(machine, *, practice=True):
+    def start(machine, *, practice=True, is_started=True):
         home = tmp_path / machine
         arguments = ["--nodes", "1", "--base-port", str(draw_base_port())] if practice else []
         environment = {"HOME": str(tmp_path), "DFS_HOME": str(home), "PATH": str(tmp_path / "empty")}
         terminals.append(Terminal(arguments, environment, size=(80, 24)))
-        terminals[-1].sees("local (practice)" if practice else "1 Home")
+        terminals[-1].sees("local (practice)" if practice and is_started else "1 Home")
         return terminals[-1]
 
     yield start
@@ -104,6 +108,48 @@ def test_joining_warns_of_a_name_in_use_and_takes_synced_folders_along(dashboard
     finally:
         if pid := daemon_pid(home / "client/synced"):
             psutil.Process(pid).kill()
+
+
+def test_a_restore_is_refused_until_the_running_node_is_called_stolen(dashboard, tmp_path):
+    """The form opens while the practice cluster is still starting. That cluster stops all the same."""
+    cli, behind_router = Cli(tmp_path), Cli(tmp_path, {"DFS_ADVERTISE": "127.0.0.1:1"})
+    desk, vault, sheet = tmp_path / "desk", tmp_path / "vault", tmp_path / "sheet"
+    anywhere = ("--listen", "127.0.0.1:0", "--capacity", "1G")
+    cli.ok("init", "--data-dir", desk, "--name", "desk", *anywhere)
+    with node_running(cli, desk):
+        cli.ok("recovery", "export", sheet, "--data-dir", desk)
+        invitation = json.loads(cli.ok("invite", "--role", "vault", "--json", "--data-dir", desk))["line"]
+        cli.ok("join", invitation, "--data-dir", vault, *anywhere)
+    with node_running(cli, vault) as running_vault, node_running(behind_router, desk, running_vault["listen"]):
+        eventually_sync(lambda: b"up" in cli.ok("peers", "--data-dir", desk).split())
+        cli.ok("recovery", "snapshot", "--data-dir", desk)
+        eventually_sync(lambda: b"can restore" in cli.run("recovery", "drill", sheet, "--data-dir", desk).stdout)
+        practice = LocalCluster(tmp_path / "spare/local")
+        practice.root.mkdir(parents=True)
+        with (practice.root / LOCK_NAME).open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)  # the start waits for it
+            terminal = dashboard("spare", is_started=False)
+            terminal.press(f"{PALETTE}restore from a vault{ENTER}")
+            terminal.sees("never as a test")
+        terminal.wait_for_dialog()
+        terminal.press(f"{running_vault['listen']}\t\t\t\t127.0.0.1:0{ENTER}")
+        terminal.sees("paste the recovery sheet")
+        terminal.child.send(sheet.read_text())
+        terminal.sees("the cluster still runs")
+        terminal.sees("Press enter to return")
+        terminal.press(ENTER)
+        terminal.sees("Nothing was restored")
+        terminal.press(CTRL_T)
+        terminal.sees("stolen; restore even")
+        terminal.child.send(ENTER)
+        terminal.sees("paste the recovery sheet")
+        terminal.child.send(sheet.read_text())
+        terminal.sees("Type 'yes'")
+        terminal.press(f"yes{ENTER}")
+        terminal.sees("Press enter to return")
+        terminal.press(ENTER)
+        terminal.sees("The cluster is restored")
+        assert not any(node.pid for node in practice.nodes())
 
 
 async def cluster_of(local):

@@ -88,8 +88,12 @@ _SHEET_PROMPT = (
 )
 _RETURN_SECRET = "if any sheet has that secret, stop a full node and run 'dfs-core recovery restore SHEET' there"
 _NO_AUTOLOCK = (
-    "the new node gets no autolock, even if the lost nodes had it: to encrypt its keys and catalog, restore with"
-    " --autolock, or run 'dfs-core autolock on' later"
+    "the new node gets no autolock, even if the lost nodes had it: to encrypt its secrets and its list of files,"
+    " restore with --autolock, or run 'dfs-core autolock on' later"
+)
+_TAKES_VAULT = (
+    "the restored node takes the vault from the old cluster, even if that is only offline. For a test, do not continue,"
+    " but run 'dfs-core recovery drill --from VAULT'"
 )
 
 
@@ -297,7 +301,7 @@ async def snapshot(client: Client, listing: bool, as_json: bool) -> None:
 @click.option(
     "--ignore-full-nodes",
     is_flag=True,
-    help="Restore even if full nodes respond, and remove them. Use this if they are compromised.",
+    help="Restore even if full nodes respond or are connected to a vault, and remove them. Use this after a theft.",
 )
 @listen_option
 @zone_option
@@ -326,7 +330,10 @@ def restore(
     This creates a full node from the recovery sheet and the surviving nodes. SHEET is a file or the recovery code
     itself. If it is omitted or '-', it is read from standard input.
 
-    If a full node has survived, this only prints an invitation to join it. If only vaults have survived, the newest
+    The restored node takes the vaults from the old cluster, so test a vault with 'recovery drill --from' instead. If a
+    vault is still connected to a full node, nothing is restored.
+
+    If a full node responds, this only prints an invitation to join it. If only vaults have survived, the newest
     catalog snapshot is restored from them, and the cluster continues with the new node. A file that had not fully
     reached the vaults is named, and gets its newest intact version. Full nodes that do not respond are removed
     permanently. If the only change in the newest snapshot is that many files were removed, the snapshot before it is
@@ -359,7 +366,7 @@ def restore(
     def agree(found: SnapshotSummary) -> bool:
         # A snapshot does not record whether the lost nodes had autolock.
         about_autolock = [_NO_AUTOLOCK] if read_slots(directory) is None else []
-        return confirm_with_yes(chain(_describe_snapshot(found), about_autolock), yes=yes)
+        return confirm_with_yes(chain(_describe_snapshot(found), about_autolock, [_TAKES_VAULT]), yes=yes)
 
     with place.creating():
         result = restore_cluster(
@@ -396,6 +403,7 @@ def _report_restore(
             else json.dumps({"join": result.line, "node": result.node})
         )
         say("if the voters have no majority any more, first run 'dfs-core recovery force-quorum' on that node")
+        say("to test a vault instead, run 'dfs-core recovery drill --from VAULT'")
         say("if that node is compromised, restore without it: add --ignore-full-nodes")
         return 0
     found = result.snapshot
@@ -585,20 +593,26 @@ def _lost_files(found: SnapshotSummary) -> Iterator[str]:
         yield f"lost: {printable(each.key)}" + ("" if each.current else f", its older version {each.number}")
 
 
+def _lost_count_text(found: SnapshotSummary) -> str:
+    files = sum(version.current for version in found.lost_files)
+    older_versions = len(found.lost_files) - files
+    counts = [counted(files, "file")] if files else []
+    if older_versions:
+        counts.append(counted(older_versions, "older version"))
+    return f"in all, {' and '.join(counts)} cannot be restored"
+
+
 def _describe_snapshot(found: SnapshotSummary) -> Iterator[str]:
     """Yield lines that describe the chosen snapshot and what a restore would lose, for the confirmation prompt."""
     yield from _unusable_snapshots(found)
     if found.undecrypted:
         yield undecrypted_text(found.undecrypted)
-    stored = "it contains no files"
+    contents = counted(found.keys, "file")
     if found.newest_ms:
-        stored = (
-            f"its newest file was stored on {_format_utc(found.newest_ms)}, by the clock of the node that stored it"
+        contents += (
+            f"; the newest was stored on {_format_utc(found.newest_ms)}, by the clock of the node that stored it"
         )
-    yield (
-        f"the chosen snapshot is number {found.number}, at log index {found.taken_at}, with "
-        f"{counted(found.keys, 'key')}; {stored}. Later changes are lost"
-    )
+    yield f"the chosen snapshot is number {found.number}, with {contents}. Later changes are lost"
     if found.removed_later:
         yield (
             f"newer snapshots differ only by the removal of {counted(found.removed_later, 'file')}, which this"
@@ -611,6 +625,8 @@ def _describe_snapshot(found: SnapshotSummary) -> Iterator[str]:
         )
     yield from map(earlier_version_text, found.earlier)
     yield from _lost_files(found)
+    if found.lost_files:
+        yield _lost_count_text(found)
     if found.restore_point_ms and (found.earlier or found.lost_files):
         yield restore_point_text(found.restore_point_ms)
     if found.vaults:

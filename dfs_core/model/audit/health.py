@@ -528,11 +528,11 @@ def rejected_node(member: Member) -> Problem:
 
 
 def vault_of_other_restore(member: Member) -> Problem:
-    """Return the description of a vault that follows a rival restore, with advice."""
+    """Return the description of a vault that follows a restore other than this cluster, with advice."""
     node = member.node
-    rejoin = REJOIN(node=node.short, invite=invite_command(member.role, member.capacity))
+    advice = CHOOSE_RESTORE(node=node.short, invite=invite_command(member.role, member.capacity))
     fact = f"the vault {node.short} belongs to another restore of this cluster"
-    return OTHER_RESTORE(fact, CHOOSE_RESTORE(rejoin=rejoin), nodes=[node])
+    return OTHER_RESTORE(fact, advice, nodes=[node])
 
 
 def _too_few_nodes_reason(

@@ -3,6 +3,7 @@
 `recovery drill` tests the same procedure without changing anything. What a restore does depends on what it finds:
 
     a full node responds               nothing is lost: the result is an invitation for this machine
+    a vault is linked to a full node   the cluster runs out of this machine's reach: the command refuses
     only vaults respond                the newest complete catalog snapshot is installed, and a new log starts after it
                                        with this node as its only voter
     a vault's directory or bucket      the same, for a vault that an attacker has removed or made refuse the sheet
@@ -97,6 +98,7 @@ from dfs_core.server.recovery.earlier_versions import EarlierVersion, EarlierVer
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.locked_directories import key_from_sheet, work_directory
 from dfs_core.server.recovery.mass_removal import MassRemoval, find_mass_removal
+from dfs_core.server.recovery.running_full_nodes import cluster_still_runs
 from dfs_core.server.recovery.snapshot_unpacker import DownloadProgress, SnapshotUnpacker, no_progress
 from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivors
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
@@ -230,8 +232,7 @@ class _Remains(VaultSources):
     def unlisted_vaults(self, layout: Layout) -> tuple[str, ...]:
         """Return the ids of the responding vaults that are no members in `layout`, which is that of the snapshot."""
         listed = {each.node for each in layout.members if each.listed}
-        vaults = (each.node for each in self.survivors.found if each.role == "vault")
-        return tuple(str(node) for node in vaults if node not in listed)
+        return tuple(str(vault.node) for vault in self.survivors.vaults if vault.node not in listed)
 
 
 async def _rescue_newest(
@@ -391,7 +392,8 @@ def restore(
     encrypted from the start.
 
     Raises PeerUnreachable if no node responds, InvalidInput if the user declines, NotFound if no snapshot is usable,
-    and StoreError if the data directory is in use.
+    and StoreError if the data directory is in use. Raises Refused if a vault is connected to a full node that is not
+    to be ignored.
     """
     if not addresses:
         raise InvalidInput("no node to restore from: add --from HOST:PORT for each remaining node, vaults included")
@@ -593,11 +595,19 @@ def _open_vault(place: str | Path, sheet: RecoverySheet) -> DirectVaultSource:
 
 
 async def _running_cluster(survivors: Survivors, request: RestoreRequest) -> ClusterAlive | None:
-    """Look for the full nodes that `survivors` know. Return an invitation if one responds and is not to be ignored."""
-    await survivors.connect(survivors.addresses_of("full"), timeout_s=UNNAMED_TIMEOUT_S)
+    """Look for the full nodes that `survivors` know. Return an invitation if one responds and is not to be ignored.
+
+    Raises Refused if such a node responds only to a vault.
+    """
+    addresses = [*survivors.addresses_of("full"), *survivors.addresses_of("vault")]
+    await survivors.connect(addresses, timeout_s=UNNAMED_TIMEOUT_S)
     await survivors.drop_unlisted()
-    for survivor in survivors.full_nodes if not request.ignores_full_nodes else ():
+    if request.ignores_full_nodes:
+        return None
+    for survivor in survivors.full_nodes:
         return ClusterAlive(str(survivor.node), await survivors.invitation(survivor))
+    if full_nodes := await survivors.full_nodes_seen_by_vaults():
+        raise cluster_still_runs(full_nodes, [vault.address for vault in survivors.vaults])
     return None
 
 

@@ -4,6 +4,8 @@ Two restores of the same lost cluster are rivals, and a vault stays with the fir
 The full nodes share two facts about their generation of the log as records, so that both outlast a restart and reach
 the machines that join: which vaults have refused it, and whether any vault has ever accepted it. A restore that was
 once accepted may hold the owner's newest files, and therefore never stops. A witness counts for neither.
+
+A cluster that was never restored records a refusal in the same way, when a restore has taken its vault.
 """
 
 from __future__ import annotations
@@ -65,8 +67,6 @@ class RivalRestores:
         return is_restored(self._members.known) and self._name(_ACCEPTED) not in self._facts.all()
 
     def _update(self) -> None:
-        if not self._members.known.generation:
-            return
         alive = self._context.peers.alive()
         linked = [vault for vault in self._vaults() if vault.node in alive]
         facts: dict[str, bool | None] = {self._name(node): True for node in self._refusing}

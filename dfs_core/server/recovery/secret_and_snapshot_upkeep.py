@@ -40,10 +40,12 @@ from dfs_core.encoding.admin_messages import (
 from dfs_core.encoding.commands import ConfirmSheet, LiftHold
 from dfs_core.encoding.control_messages import ConfirmRecovery
 from dfs_core.encoding.peer_messages import (
+    AskMembers,
     AskRecovery,
     AskSecret,
     HoldSecret,
     Introduce,
+    MembersKnown,
     RecoveryKept,
     SecretTold,
 )
@@ -53,10 +55,11 @@ from dfs_core.model.members.member import split_host_port
 from dfs_core.problems import cluster_kinds
 from dfs_core.problems.advice import LIFT
 from dfs_core.problems.problem import Problem
+from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.changes import LogChanges
 from dfs_core.replication.log.feature_level import FeatureLevels
-from dfs_core.replication.log.member_list import is_shut_out
+from dfs_core.replication.log.member_list import is_restored, is_shut_out
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.restore_point_offer import RestorePointOffers
 from dfs_core.replication.snapshot_pointers import PointerRegistry
@@ -67,6 +70,7 @@ from dfs_core.replication.workers.snapshot_base import SegmentMaker
 from dfs_core.server.dispatch import answers
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.server.recovery.running_full_nodes import connected_full_nodes
 from dfs_core.server.recovery.secret_rotation import Rotation
 from dfs_core.server.recovery.vault_comparison import VaultComparison
 from dfs_core.store.disks.node_disks import NodeDisks
@@ -93,14 +97,16 @@ class PointersApi:
             pointers,
             arrivals,
         )
-        self._disks = disks
+        self._context, self._disks = context, disks
         self._follows_log = isinstance(context, FullContext)  # a full node takes members only from its catalog
 
     @answers(AskRecovery)
-    async def _ask(self, exchange: Exchange, _: AskRecovery) -> None:
+    async def _ask(self, exchange: Exchange, request: AskRecovery) -> None:
+        full_nodes = await connected_full_nodes(self._context) if request.with_full_nodes else []
         pointers = [pointer.encode() for pointer in self._pointers.pointers]
         disks = self._disks.reports() if self._disks else []
-        await exchange.respond(RecoveryKept(pointers, self._arrivals, [each.path for each in disks if each.is_lost]))
+        lost_disks = [disk.path for disk in disks if disk.is_lost]
+        await exchange.respond(RecoveryKept(pointers, self._arrivals, lost_disks, full_nodes))
 
     @answers(Introduce)
     async def _introduce(self, exchange: Exchange, request: Introduce) -> None:
@@ -205,32 +211,40 @@ class Introducer:
             if is_accepted:
                 _log.info("the vault at %s accepted the new member list", address)
             return is_accepted
-        for vault in reached.intersection(vaults) if known.generation else ():
+        for vault in reached.intersection(vaults):
             await self._greet_without_key(address, vault)
         return False
 
     async def _greet_without_key(self, address: str, vault: NodeId) -> None:
-        """Find out which generation a vault follows that accepts no key of this node: a rival may have rotated."""
+        """Find out which generation a vault follows that accepts no key of this node: a restore may have rotated."""
         host, port = split_host_port(address)
         hello = Hello.of(HelloFields(), purpose="join")
         with suppress(DfsError):
             link = await connect_tls(
                 host, port, context=joiner_context(), expected=vault, hello=hello, timeout_s=DIAL_TIMEOUT_S
             )
-            self._note_refusal(link)
+            is_still_member = decode_refusal(self._peers.why_down(vault)).rejoin is not None
+            if is_shut_out(self._members.known, by=link.hello) and not is_still_member:
+                self._note_other_restore(link)
             await link.close("greeted")
 
-    def _note_refusal(self, link: Link) -> bool:
-        """Return whether the vault's handshake shows that it belongs to another restore, and remember that."""
+    async def _follows_forced_recovery(self, link: Link) -> bool:
+        """Return whether the vault has followed a forced recovery of this very cluster. Its own refusal says so."""
+        known = self._members.known
+        if is_restored(known) or link.hello.generation == known.generation:
+            return False
+        known_to_vault = await link.call(AskMembers(0), timeout_s=DIAL_TIMEOUT_S)
+        assert isinstance(known_to_vault, MembersKnown)
+        return not is_restored(known_to_vault)
+
+    def _note_other_restore(self, link: Link) -> None:
         assert link.peer is not None
-        is_refused = is_shut_out(self._members.known, by=link.hello)
-        if is_refused and link.peer not in self.refusing:
+        if link.peer not in self.refusing:
             self.refusing.add(link.peer)
             self._context.changes.notify()
-        return is_refused
 
     async def _send(self, address: str, epoch: int, role: Callable[[NodeId], str | None], message: Introduce) -> bool:
-        """Send `message` with the key of `epoch`. Returns False instead if the vault belongs to another restore."""
+        """Send `message` with the key of `epoch`. Returns False instead if the vault has left this log."""
         host, port = split_host_port(address)
         authority, context = await self._credentials(epoch)
         hello = Hello.of(HelloFields(), cluster=self._context.cluster.digest, node=authority.digest, purpose="control")
@@ -244,7 +258,9 @@ class Introducer:
             timeout_s=DIAL_TIMEOUT_S,
         )
         try:
-            if self._note_refusal(link):
+            if is_shut_out(self._members.known, by=link.hello):
+                if not await self._follows_forced_recovery(link):
+                    self._note_other_restore(link)
                 return False
             await link.call(message, timeout_s=DIAL_TIMEOUT_S)
             return True

@@ -38,12 +38,14 @@ from dfs_core.model.members.member import split_host_port
 from dfs_core.model.receipt import Receipt
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.recovery.arrival_order import Arrival, chained
+from dfs_core.server.recovery.running_full_nodes import PROBE_TIMEOUT_S
 from dfs_core.server.recovery.vault_sources import MissingDisk
 from dfs_core.store.node_state import saved_document
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.mesh import fetch_bytes
 from dfs_core.transport.tls import recovery_context
+from dfs_core.util.format import escaped
 
 _log = logging.getLogger(__name__)
 
@@ -55,6 +57,9 @@ FETCH_TIMEOUT_S = 60.0
 
 
 ROOTS_MAX = 100_000  # the most snapshot roots accepted from one node
+
+
+NAME_LENGTH_MAX = 100  # of a node's name that a vault reports
 
 
 UNNAMED_TIMEOUT_S = 2.0  # for nodes that the user did not name
@@ -254,6 +259,16 @@ class Survivors:
         """The full nodes that responded. If there are any, the cluster is not lost."""
         return [survivor for survivor in self.found if survivor.role == "full"]
 
+    @property
+    def vaults(self) -> list[Survivor]:
+        """The vaults that responded, including witnesses."""
+        return [survivor for survivor in self.found if survivor.role == "vault"]
+
+    async def full_nodes_seen_by_vaults(self) -> list[str]:
+        """Return the names of the full nodes that are connected to a vault. A vault of 0.16.0 or older names none."""
+        names_by_vault = await asyncio.gather(*map(_full_nodes_seen_by, self.vaults))
+        return sorted({escaped(name[:NAME_LENGTH_MAX]) for names in names_by_vault for name in names})
+
     def addresses_of(self, role: str) -> list[str]:
         """Return the addresses of the members with this role, according to the newest member list."""
         members = [record for record in self.members if record.role == role and record.state != "removed"]
@@ -284,20 +299,17 @@ class Survivors:
     async def receipts(self) -> list[Receipt]:
         """Return the receipts of the restore points on these nodes. Vaults of older releases have none."""
         found: list[Receipt] = []
-        for survivor in self.found:
-            if survivor.role == "vault":
-                with suppress(DfsError):
-                    told = await survivor.link.call(AskReceipts(), timeout_s=REQUEST_TIMEOUT_S)
-                    assert isinstance(told, ReceiptsTold)
-                    found += told.receipts
+        for survivor in self.vaults:
+            with suppress(DfsError):
+                told = await survivor.link.call(AskReceipts(), timeout_s=REQUEST_TIMEOUT_S)
+                assert isinstance(told, ReceiptsTold)
+                found += told.receipts
         return found
 
     async def missing_disks(self) -> list[MissingDisk]:
         """Ask the vaults which of their disks are lost now. They may notice that only while they are read."""
         found: list[MissingDisk] = []
-        for survivor in self.found:
-            if survivor.role != "vault":
-                continue
+        for survivor in self.vaults:
             try:
                 kept = await survivor.link.call(AskRecovery(), timeout_s=REQUEST_TIMEOUT_S)
             except DfsError:
@@ -355,7 +367,7 @@ class Survivors:
         An unrelated machine may now be using a former member's address. If no vault responded, this cannot be checked
         and all full nodes are kept.
         """
-        vaults = [survivor for survivor in self.found if survivor.role == "vault"]
+        vaults = self.vaults
         listed = {
             record.node
             for vault in vaults
@@ -388,6 +400,15 @@ async def arrivals_on(ask: Callable[[AskArrivals], Awaitable[object]]) -> list[A
         for each in told.arrivals:
             found.setdefault(each.address, Arrival(Address(each.address), each.wall_ms, age_s=each.age_s))
     return chained(list(found.values()))
+
+
+async def _full_nodes_seen_by(vault: Survivor) -> list[str]:
+    try:
+        kept = await vault.link.call(AskRecovery(with_full_nodes=True), timeout_s=PROBE_TIMEOUT_S + REQUEST_TIMEOUT_S)
+    except DfsError:  # one failing vault must not prevent a restore from the others
+        return []
+    assert isinstance(kept, RecoveryKept)
+    return kept.full_nodes
 
 
 def _decode_pointers(kept: RecoveryKept) -> list[SnapshotPointer]:

@@ -137,7 +137,7 @@ async def test_a_restore_says_if_it_could_not_check_for_a_mass_removal(cluster, 
     code, output = await cluster.run_on_vault(
         "recovery", "restore", str(tmp_path / "sheet"), *places, "--capacity", "1G", "--yes"
     )
-    assert (code, "with 1 key" in output, "a mass removal was not checked (snapshot 2: " in output) == (
+    assert (code, "with 1 file" in output, "a mass removal was not checked (snapshot 2: " in output) == (
         0,
         True,
         True,
