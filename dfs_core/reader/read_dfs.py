@@ -4,17 +4,24 @@
 # ///
 """Get the files of a dfs cluster back from its disks, with the recovery sheet and without dfs.
 
-The disks hold encrypted chunks, and are only read. The sheet opens the root of a snapshot, which lists the chunks of
-the catalog: an SQLite database with the names of the files and their chunks. format.md specifies every byte.
+The disks hold encrypted pieces of files, the chunks. The catalog, an SQLite database, has the names of the files and
+lists their chunks. A full node has its own catalog on its disk, and any disk may have snapshots of it among the chunks.
+
+This program only reads the disks. It writes to the destination and to one temporary folder, starts no other program,
+and uses no network. `run`, near the end, has the steps in order. format.md specifies every byte, and each part of this
+file names its section there.
 """
 
+# ruff: noqa: SIM108  # a decision gets its own lines here
+# Python 3.8 must be able to parse this file, or it would not get to the message below.
 import argparse
 import base64
 import errno
+import hashlib
 import json
 import os
 import re
-import shlex
+import shutil
 import sqlite3
 import stat
 import struct
@@ -22,15 +29,15 @@ import sys
 import tempfile
 import time
 import zlib
-from collections import namedtuple
-from collections.abc import Iterator
-from contextlib import closing, suppress
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass
 from pathlib import Path
-from subprocess import list2cmdline
-from typing import Any, NamedTuple
+from typing import Any, BinaryIO, NamedTuple
 
 try:
-    from hashlib import file_digest  # an older Python lacks it
+    if sys.version_info < (3, 11):  # noqa: UP036
+        raise ImportError
 
     import msgpack
     from blake3 import blake3
@@ -42,121 +49,537 @@ try:
     else:
         from backports import zstd
 except ImportError:
-    libraries = "blake3 cryptography msgpack" + (" backports.zstd" if sys.version_info < (3, 14) else "")
-    sys.exit(f"This needs Python 3.11 or newer, and libraries. See step 1 of README-dfs.txt: pip install {libraries}")
+    libraries = "blake3 cryptography msgpack"
+    if sys.version_info < (3, 14):
+        libraries += " backports.zstd"
+    sys.exit(f"This needs Python 3.11 or newer, and libraries. See README-dfs.txt: pip install {libraries}")
 
-NONCE = bytes(12)  # each secret encrypts only one text
-NUMBERS_MAX = 3_000_000  # a snapshot each minute for five years
-READ_BYTES_MAX = 9 << 20  # more than a chunk or a sheet has
-FORMATS = WHOLE, DELTA, SEGMENT = 1, 2, 3  # of a snapshot
-PAGES, CURRENT, GONE, SOURCE_GONE, STORED = 1, 2, 4, 8, 16  # the effects of a command
-ASSUMED_EFFECTS = dict.fromkeys(("commit", "commit_locked"), PAGES | CURRENT | STORED)
-ASSUMED_EFFECTS |= {"refer": PAGES, "remove": GONE, "purge_planned": GONE, "mark_removed": GONE}
-COLUMNS = "key, version_id, size, mtime_ns, mode, page_count, (SELECT sealed FROM head WHERE number = version.number)"
-FOLDER_ENTRY = "‛folder"  # an empty file of this name stands for its folder
-UNPORTABLE = re.compile(r'(?i)[\x00-\x1f\x7f"*:<>?\\|\ud800-\udfff]|[. ]$|^(con|prn|aux|nul|com\d|lpt\d)(?=\.|$)')
+
+# ======================================================================================================================
+# Messages, and reading from a disk that may be failing
+# ======================================================================================================================
+
+READ_BYTES_MAX = 9 * 1024 * 1024  # more than a chunk or a sheet has
+SECTOR_BYTES = 512
+PROGRESS_SECONDS = 0.2
+
 ADD_DISKS = "Add the directories of the other disks and nodes to the command"
 NEWER_READER = "a newer dfs has written it. Use the read_dfs.py that is on the disk"
-Version = namedtuple("Version", "key version_id size mtime_ns mode page_count head")  # `key` is the file's path
-counts = {"problems": 0}
+
+
+class Stop(Exception):
+    """The program cannot go on. The message says why."""
 
 
 class Unreadable(Exception):
-    """Something cannot be read. The message says why."""
+    """One file, snapshot or catalog cannot be read. The message says why."""
+
+
+class MissingChunk(Unreadable):
+    """None of the given disks has an intact copy of a chunk."""
+
+
+class Report:
+    """Prints the messages to standard error, and counts the problems, which decide the exit code."""
+
+    def __init__(self) -> None:
+        self.problems = 0
+        self.progress_width = 0  # of the progress line on the screen
+        self.progress_due = 0.0
+
+    def start(self) -> None:
+        self.problems = 0
+        self.progress_due = 0.0
+
+    def say(self, text: str) -> None:
+        self.erase_progress()
+        print(printable(text), file=sys.stderr)
+
+    def warn(self, text: str) -> None:
+        self.say(f"warning: {text}")
+
+    def problem(self, text: str) -> None:
+        self.problems += 1
+        self.say(text)
+
+    def progress(self, text: str) -> None:
+        """Show a line on a terminal, which the next one overwrites."""
+        now = time.monotonic()
+        if now < self.progress_due:
+            return
+        self.progress_due = now + PROGRESS_SECONDS
+        if sys.stderr.isatty():
+            self.erase_progress()
+            print(text, end="", file=sys.stderr, flush=True)
+            self.progress_width = len(text)
+
+    def erase_progress(self) -> None:
+        if self.progress_width:
+            blanks = " " * self.progress_width
+            print(f"\r{blanks}\r", end="", file=sys.stderr, flush=True)
+            self.progress_width = 0
+
+
+report = Report()
 
 
 def printable(text: str) -> str:
     """Escape the characters with which a file's name could control the terminal."""
-    return text if text.isprintable() else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+    if text.isprintable():
+        return text
+    characters = []
+    for character in text:
+        if character.isprintable():
+            characters.append(character)
+        else:
+            characters.append(ascii(character).strip("'"))
+    return "".join(characters)
 
 
-def say(text: str, *, is_problem: bool = False) -> None:
-    print(printable(text), file=sys.stderr)
-    counts["problems"] += is_problem
-
-
-def date(seconds: float) -> str:
+def date_text(seconds: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(max(0, seconds)))
 
 
-def read(path: Path, at: int = 0, size: int = READ_BYTES_MAX) -> bytes:
+def size_text(size: float) -> str:
+    for unit, unit_bytes in (("TB", 10**12), ("GB", 10**9), ("MB", 10**6), ("kB", 10**3)):
+        if size >= unit_bytes:
+            return f"{size / unit_bytes:,.1f} {unit}"
+    return f"{size:.0f} bytes"
+
+
+def files_text(count: int) -> str:
+    return "1 file" if count == 1 else f"{count:,} files"
+
+
+def read(path: Path, offset: int = 0, size: int = READ_BYTES_MAX) -> bytes:
     """Read a range of a file. A bad sector gives zeros, so that it hides nothing else."""
     size = min(size, READ_BYTES_MAX)
     with path.open("rb") as file, suppress(OSError):
-        file.seek(at)
+        file.seek(offset)
         return file.read(size)
-    return bytes(size) if size <= 512 else read(path, at, size // 2) + read(path, at + size // 2, size - size // 2)
-
-
-def hash_of(path: Path) -> bytes:
-    if path.is_symlink():
-        return blake3(os.readlink(bytes(path))).digest()  # noqa: PTH115  # a Path would change the text
-    with path.open("rb") as file:
-        return file_digest(file, blake3).digest()  # type: ignore[type-var]
+    if size <= SECTOR_BYTES:
+        return bytes(size)
+    half = size // 2
+    return read(path, offset, half) + read(path, offset + half, size - half)
 
 
 def entries(directory: Path, pattern: str) -> list[Path]:
-    """Return the entries of a directory whose names match `pattern`."""
+    """Return the entries of a directory whose names match the regular expression `pattern`."""
     try:
         return sorted(path for path in directory.iterdir() if re.fullmatch(pattern, path.name))
+    except FileNotFoundError:
+        return []
     except OSError as error:
-        if error.errno != errno.ENOENT:
-            say(f"cannot read {directory}: {error.strerror}", is_problem=True)
+        report.problem(f"cannot read {directory}: {error.strerror}")
         return []
 
 
+def hash_of_file(path: Path) -> bytes:
+    """Return the BLAKE3 of a file's content, or of a symlink's text."""
+    if path.is_symlink():
+        return blake3(os.readlink(bytes(path))).digest()  # noqa: PTH115  # a Path would change the text
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, blake3).digest()  # type: ignore[type-var]
+
+
+# ======================================================================================================================
+# The recovery sheet (format.md, section 1)
+# ======================================================================================================================
+
+# The letters of a code.
+LETTERS = "abcdefghijklmnopqrstuvwxyz234567"
+BITS_PER_LETTER = 5
+LETTERS_PER_GROUP = 5
+GROUPS_PER_LINE = 8
+# A code has no 0, 1, 8 or 9, so these stand for the letters that look alike.
+LOOKALIKES = (str.maketrans("0189", "olbg"), str.maketrans("0189", "oibg"))
+PREFIX = re.compile("dfsr[1li]")
+TITLE = "dfs recovery sheet"
+# Every code has these letters at these positions, and one mistake cannot change both.
+FIXED_LETTERS = {"zttjmy": 29, "j3dovzhe": 37}
+CODES_MAX = 32  # this and the next limit bound the search in a large file that is no sheet
+CODE_LETTERS_MAX = 8192
+
+# The bytes of a code.
+CODE_START = b"\x01"  # its version
+CODE_CLUSTER = slice(1, 17)
+CODE_MARKER = slice(17, 22)
+CODE_EPOCH_COUNT = slice(39, 40)  # the header of the msgpack array `epochs`, whose low four bits are its length
+CODE_BYTES_WITHOUT_EPOCHS = 60
+CODE_BYTES_PER_EPOCH = 36
+CODE_LAST_FIELD = b"\xa5check"
+CODE_BYTES_FROM_LAST_FIELD = 20
+CODE_CHECKSUM_BYTES = 4
+
+
 class Sheet(NamedTuple):
-    cluster: bytes
+    cluster: bytes  # the cluster id
     secrets: dict[int, bytes]  # by epoch
-
-    def cipher(self, sealed: bytes, kind: str, *fields: bytes) -> tuple[AESGCM, bytes]:
-        """Return the cipher and the associated data of a root (`kind` "snapshot") or a part of a "manifest"."""
-        epoch, seed = int.from_bytes(sealed[5:9]), sealed[9:25]
-        if epoch not in self.secrets:
-            raise Unreadable(f"it needs a sheet of epoch {epoch} or later. Look for a newer sheet")
-        context = sealed[:9] + b"".join(len(each).to_bytes(4) + each for each in (self.cluster, *fields))
-        secret = blake3(self.secrets[epoch], derive_key_context=f"dfs v1 {kind} secret from cluster secret").digest()
-        label = b"root" if kind == "snapshot" else b"part"
-        return AESGCM(blake3(label + context + seed, key=secret).digest()), context
-
-    def unseal(self, sealed: bytes, kind: str, *fields: bytes) -> bytes:
-        cipher, context = self.cipher(sealed, kind, *fields)
-        with suppress(InvalidTag):
-            return cipher.decrypt(NONCE, sealed[25:], context)
-        raise Unreadable(f"the {kind} is damaged")
-
-    def open_root(self, sealed: bytes, near: int, reach: int) -> tuple[int, dict[str, Any]]:
-        """Return a root's number and fields. The number is part of its secret, so those around `near` are tried."""
-        for number in (near + sign * step for step in range(reach) for sign in (1, -1) if near + sign * step > 0):
-            cipher, _ = self.cipher(sealed, "snapshot", number.to_bytes(8))
-            if b"\xa6format" in cipher.encrypt(NONCE, sealed[25:41], None)[:16]:  # this decrypts the first block
-                return number, msgpack.unpackb(self.unseal(sealed, "snapshot", number.to_bytes(8)))
-        raise Unreadable("this sheet does not open it. Look for the sheet of its cluster")
-
-
-def sheets_in(text: str) -> Iterator[Sheet]:
-    """Yield the valid codes in `text`. A code has no 0, 1, 8 or 9, so these stand for the letters that look alike."""
-    for prefix in list(re.finditer(r"dfs\W*r\W*[1li]", text := text.lower().replace("\\n", " ")))[:32]:
-        typed = re.sub("[^a-z0-9]", "", text[prefix.end() : prefix.end() + 8192])
-        for letters in {typed.translate(str.maketrans("0189", lookalikes)) for lookalikes in ("olbg", "oibg")}:
-            data = base64.b32decode(letters + "a" * (-len(letters) % 8), casefold=True)
-            for end in range(22, len(data)):  # other text may follow, so the checksum shows where the code ends
-                if data[0] == 1 and data[17:22] == b"dfsK1" and blake3(data[:end]).digest(4) == data[end : end + 4]:
-                    yield Sheet(data[1:17], dict(msgpack.unpackb(data[22:end])["epochs"]))
+    correction: str = ""  # describes the letter that was mistyped, if there was one
 
 
 def read_sheet(path: Path | None) -> Sheet:
-    if path is None and sys.stdin.isatty():
-        say("Type or paste the code, from dfsr1- on. If nothing happens after it, it is mistyped: press Enter twice.")
-        text = ""
-        while not any(sheets_in(text)) and not text.endswith("\n\n\n") and (line := sys.stdin.readline()):
-            text += line
+    """Read the sheet from a file, or else from standard input. Of several codes, return the newest."""
+    if path is not None:
+        with path.open("rb") as file:
+            text = text_of(file)
+    elif sys.stdin.isatty():
+        text = ask_for_code()
     else:
-        with path.open("rb") if path else sys.stdin.buffer as file:
-            text = file.read(READ_BYTES_MAX).replace(b"\0", b"").decode("latin-1")  # UTF-16 adds zeros
-    if not (sheets := list(sheets_in(text))):
-        raise Unreadable("the code is mistyped or incomplete. Correct it in a text file, and give that with --sheet")
-    return max(sheets, key=lambda sheet: max(sheet.secrets))
+        text = text_of(sys.stdin.buffer)
+    sheets = list(sheets_in(text))
+    if not sheets:
+        raise Stop("the code is mistyped or incomplete. Correct it in a text file, and give that with --sheet")
+    newest = max(sheets, key=lambda sheet: max(sheet.secrets))
+    if newest.correction:
+        report.say(f"corrected a mistyped letter: {newest.correction}")
+    return newest
+
+
+def text_of(file: BinaryIO) -> str:
+    """Return the ASCII text in a file of any encoding."""
+    data = file.read(READ_BYTES_MAX)
+    return data.replace(b"\0", b"").decode("latin-1")  # UTF-16 adds zeros
+
+
+def ask_for_code() -> str:
+    """Read lines from the terminal until they have a valid code, or two are empty."""
+    report.say("Type or paste the code. If nothing happens after its last line, it is mistyped: press Enter twice.")
+    text = ""
+    while not text.endswith("\n\n\n"):
+        line = sys.stdin.readline()
+        if not line:
+            break
+        text += line
+        is_in_heading = TITLE in text and not PREFIX.search(letters_in(text))  # a vault's name could pass for a code
+        if not is_in_heading and any(sheets_in(text)):
+            break
+    return text
+
+
+def letters_in(text: str) -> str:
+    text = text.lower().replace("\\n", " ")  # JSON writes a line end like this
+    return re.sub("[^a-z0-9]", "", text)
+
+
+def sheets_in(text: str) -> Iterator[Sheet]:
+    """Yield the sheet of each code in `text` that is valid, or that one other letter makes valid."""
+    letters = letters_in(text)
+    for start in code_starts(letters):
+        typed = letters[start : start + CODE_LETTERS_MAX]
+        readings = [typed.translate(table) for table in LOOKALIKES]
+        sheet = exact_sheet(readings) or corrected_sheet(readings)
+        if sheet:
+            yield sheet
+
+
+def code_starts(letters: str) -> list[int]:
+    """Return the positions at which a code may begin: after each prefix, or else where the last code seems to be."""
+    plain_letters = letters.translate(LOOKALIKES[0])
+    starts = set()
+    for fixed, position in FIXED_LETTERS.items():
+        for match in re.finditer(fixed, plain_letters):
+            if match.start() >= position:
+                starts.add(match.start() - position)
+    after_prefixes = {match.end() for match in PREFIX.finditer(letters)}
+    prefixed_starts = sorted(starts & after_prefixes)
+    if prefixed_starts:
+        return prefixed_starts[:CODES_MAX]
+    return [max(starts)] if starts else []
+
+
+def decode_letters(letters: str) -> bytes:
+    padding = "a" * (-len(letters) % 8)  # base32 works on eight letters at a time
+    return base64.b32decode(letters + padding, casefold=True)
+
+
+def is_valid_code(code: bytes) -> bool:
+    if not code.startswith(CODE_START) or code[CODE_MARKER] != b"dfsK1":
+        return False
+    body = code[:-CODE_CHECKSUM_BYTES]
+    return code.endswith(blake3(body).digest(CODE_CHECKSUM_BYTES))
+
+
+def sheet_of(code: bytes, correction: str = "") -> Sheet:
+    document = msgpack.unpackb(code[CODE_MARKER.stop : -CODE_CHECKSUM_BYTES])
+    return Sheet(code[CODE_CLUSTER], dict(document["epochs"]), correction)
+
+
+def exact_sheet(readings: list[str]) -> Sheet | None:
+    """Return the sheet if a reading begins with a valid code. Other text may follow, so each end is tried."""
+    for letters in readings:
+        data = decode_letters(letters)
+        for end in range(CODE_MARKER.stop, len(data) + 1):
+            if is_valid_code(data[:end]):
+                return sheet_of(data[:end])
+    return None
+
+
+def corrected_sheet(readings: list[str]) -> Sheet | None:
+    """Return the sheet if replacing one letter gives a valid code, and only one."""
+    corrections = {}
+    for letters in dict.fromkeys(readings):
+        for size in likely_sizes(decode_letters(letters)):
+            for code, correction in single_corrections(letters, size):
+                corrections[code] = correction
+    if len(corrections) != 1:
+        return None
+    code, correction = corrections.popitem()
+    return sheet_of(code, correction)
+
+
+def likely_sizes(data: bytes) -> set[int]:
+    """Return the size of a mistyped code by its number of epochs and by its last field. One of them is intact."""
+    epochs = int.from_bytes(data[CODE_EPOCH_COUNT]) & 0x0F
+    sizes = {CODE_BYTES_WITHOUT_EPOCHS + epochs * CODE_BYTES_PER_EPOCH}
+    if CODE_LAST_FIELD in data:
+        sizes.add(data.index(CODE_LAST_FIELD) + CODE_BYTES_FROM_LAST_FIELD)
+    return sizes
+
+
+def single_corrections(letters: str, size: int) -> Iterator[tuple[bytes, str]]:
+    """Yield each valid code of `size` bytes that differs from `letters` in one letter, with a description of that."""
+    spare_bits = -8 * size % BITS_PER_LETTER  # in the last letter; they are zero
+    length = (8 * size + spare_bits) // BITS_PER_LETTER
+    if len(letters) < length:
+        return
+    typed_number = 0  # all letters as one number, which is much faster to vary than a text
+    for letter in letters[:length]:
+        typed_number = typed_number << BITS_PER_LETTER | LETTERS.index(letter)
+    for position in range(length):
+        shift = BITS_PER_LETTER * (length - 1 - position)
+        typed_value = LETTERS.index(letters[position])
+        for value, letter in enumerate(LETTERS):
+            number = typed_number + ((value - typed_value) << shift)
+            code_number, spare = divmod(number, 1 << spare_bits)
+            code = code_number.to_bytes(size)
+            if spare == 0 and is_valid_code(code):
+                yield code, describe_correction(letters[:length], position, letter)
+
+
+def describe_correction(letters: str, position: int, right_letter: str) -> str:
+    group, place = divmod(position, LETTERS_PER_GROUP)
+    line, group_in_line = divmod(group, GROUPS_PER_LINE)
+    start = group * LETTERS_PER_GROUP
+    typed = letters[start : start + LETTERS_PER_GROUP]
+    right = typed[:place] + right_letter + typed[place + 1 :]
+    return f"group {group_in_line + 1} of line {line + 1} should be {right!r}, not {typed!r}"
+
+
+# ======================================================================================================================
+# The directories with chunks (format.md, section 2, "Directories")
+# ======================================================================================================================
+
+ADDED_DISK_NAME = "dfs-[0-9a-f]{12}"
+DISK_ENTRIES = rf"chunks|packs|disks\.json|catalog\.sqlite|{ADDED_DISK_NAME}"
+OWNER_FILES = r"marker|owner\.json|dfs-owner\.json"
+OWNER_BYTES_MAX = 4096
+
+
+class Disks(NamedTuple):
+    directories: list[Path]  # of this cluster
+    missing: list[Path]  # directories that a node uses, and that are not there
+
+
+def find_disks(given: list[Path], cluster: bytes) -> Disks:
+    """Find the cluster's directories: those given, their subdirectories dfs-<id>, and the disks added to a node."""
+    candidates = []
+    for directory in given:
+        if not entries(directory, DISK_ENTRIES):
+            raise Stop(f"found no chunks in {directory}. Give the folder that has 'chunks', often var/lib/dfs")
+        candidates.append(directory.resolve())
+        candidates += [disk.resolve() for disk in entries(directory, ADDED_DISK_NAME)]
+    for directory in given:
+        names = {candidate.name for candidate in candidates}  # a disk may now be mounted elsewhere
+        candidates += [disk for disk in added_disks(directory) if disk.name not in names]
+
+    disks = Disks([], [])
+    for directory in dict.fromkeys(candidates):
+        owner = owner_id(directory, "cluster")
+        if owner and not is_same_id(owner, cluster):
+            report.problem(f"{directory} belongs to another cluster than this sheet. Look for its own sheet")
+        elif not entries(directory, ".*"):
+            report.problem(f"the disk {directory} is missing. Connect it, and add its directory to the command")
+            disks.missing.append(directory)
+        else:
+            disks.directories.append(directory)
+    return disks
+
+
+def added_disks(data_directory: Path) -> list[Path]:
+    """Return the directories that a node had on its other disks, from both copies of its list."""
+    directories = []
+    for name in ("disks.json", "identity/disks.json"):
+        with suppress(OSError, ValueError, LookupError, TypeError):  # it is missing or damaged
+            for disk in json.loads(read(data_directory / name))["disks"]:
+                if disk["id"]:
+                    directories.append(Path(disk["path"], f"dfs-{disk['id']}"))
+    return directories
+
+
+def owner_id(directory: Path, field: str) -> bytes:
+    """Return the id of the "cluster" or the "node" that a directory belongs to, or b"" if that is unknown.
+
+    The files are searched and not parsed, so that damage elsewhere in them does not matter.
+    """
+    id_bytes = {"cluster": 16, "node": 32}[field]
+    in_msgpack = field.encode() + b"\xc4" + bytes([id_bytes])
+    in_json = rf'"{field}": ?"([0-9a-f]{{{2 * id_bytes}}})'
+    for path in entries(directory, OWNER_FILES):
+        data = read(path, 0, OWNER_BYTES_MAX)
+        if in_msgpack in data:
+            start = data.index(in_msgpack) + len(in_msgpack)
+            return data[start : start + id_bytes]
+        match = re.search(in_json, data.decode("latin-1"))
+        if match:
+            return bytes.fromhex(match[1])
+    return b""
+
+
+def is_same_id(one: bytes, other: bytes) -> bool:
+    """Compare two random ids, of which one half may be damaged."""
+    half = len(other) // 2
+    return one[:half] == other[:half] or one[half:] == other[half:]
+
+
+# ======================================================================================================================
+# Finding the chunks (format.md, section 2, "Packs")
+# ======================================================================================================================
+
+ADDRESS_BYTES = 32
+PACK_ID_BYTES = 8
+RECORD_HEADER = struct.Struct(">8sI4x32sI")  # pack id, size of the chunk, address, CRC-32
+CRC_BYTES = 4
+DELETION_SLOT = struct.Struct(">8sI4xI")  # pack id, offset of the chunk, CRC-32
+SEARCH_BYTES = 2 * 1024 * 1024  # more than a chunk in a pack has
+ROOT_START = b"dfsN1\0\0"  # the marker of a snapshot's root, and the high bytes of its epoch
+
+
+class Place(NamedTuple):
+    """The position of a chunk in a file."""
+
+    address: bytes
+    offset: int
+    size: int
+
+
+def has_right_crc(data: bytes) -> bool:
+    """Return whether `data` ends with the CRC-32 of its other bytes."""
+    return data[-CRC_BYTES:] == zlib.crc32(data[:-CRC_BYTES]).to_bytes(CRC_BYTES)
+
+
+def deleted_records(disk: Path) -> set[tuple[bytes, int]]:
+    """Return the pack id and the offset of each deleted chunk in the packs of a disk."""
+    deleted = set()
+    for path in entries(disk / "packs", "deleted"):
+        slots = read(path)
+        for start in range(0, len(slots), DELETION_SLOT.size):
+            slot = slots[start : start + DELETION_SLOT.size]
+            if len(slot) == DELETION_SLOT.size and has_right_crc(slot):
+                pack_id, offset, _ = DELETION_SLOT.unpack(slot)
+                deleted.add((pack_id, offset))
+    return deleted
+
+
+def places_in_pack(path: Path, pack_bytes: int) -> Iterator[Place]:
+    pack_id = bytes.fromhex(path.name)
+    record_start = 0
+    while record_start + RECORD_HEADER.size <= pack_bytes:
+        header = read(path, record_start, RECORD_HEADER.size)
+        offset = record_start + RECORD_HEADER.size
+        if header.startswith(pack_id) and has_right_crc(header):
+            _, size, address, _ = RECORD_HEADER.unpack(header)
+        else:  # the chunk after a damaged header may be intact, and ends where the next record begins
+            rest = read(path, offset, SEARCH_BYTES)
+            size = rest.find(pack_id)
+            if size < 0:  # the next search overlaps with this one, in case the id is at the edge
+                size = min(len(rest), SEARCH_BYTES - RECORD_HEADER.size - PACK_ID_BYTES)
+            address = blake3(rest[:size]).digest()
+        yield Place(address, offset, size)
+        record_start = offset + size
+
+
+def looks_like_root(path: Path, offset: int) -> bool:
+    """Return whether a chunk begins like a root. One byte may differ, so that a damaged root is noticed."""
+    start = read(path, offset, len(ROOT_START))
+    equal_bytes = sum(byte == wanted for byte, wanted in zip(start, ROOT_START, strict=False))
+    return equal_bytes >= len(ROOT_START) - 1
+
+
+class Store:
+    """The chunks on all disks. Their index is a database, so that any number of them needs little memory."""
+
+    def __init__(self, disks: list[Path], sheet: Sheet, index: sqlite3.Connection) -> None:
+        self.sheet = sheet
+        self.index = index
+        self.roots: dict[bytes, float] = {}  # by address: a time by which the root had arrived
+        self.chunk_count = 0
+        index.execute("CREATE TABLE place (address, path, at, size, PRIMARY KEY (address, path, at)) WITHOUT ROWID")
+        for disk in disks:
+            self.add_disk(disk)
+        index.commit()
+
+    def add_disk(self, disk: Path) -> None:
+        deleted = deleted_records(disk)
+        directories = entries(disk, "packs|snapshot-copy|snapshots") + entries(disk / "chunks", "[0-9a-f]{3}")
+        for directory in directories:
+            for path in entries(directory, "[0-9a-f]{16}|[0-9a-f]{64}"):
+                try:
+                    self.add_file(path, deleted)
+                except OSError as error:
+                    report.problem(f"cannot read {path}: {error.strerror}")
+
+    def add_file(self, path: Path, deleted: set[tuple[bytes, int]]) -> None:
+        """Index a pack, or a file that is one chunk."""
+        name = bytes.fromhex(path.name)
+        status = path.stat()
+        places: Iterable[Place] = [Place(name, 0, status.st_size)]
+        if len(name) == PACK_ID_BYTES:
+            places = places_in_pack(path, status.st_size)
+        for address, offset, size in places:
+            if (name, offset) in deleted:
+                continue
+            self.index.execute("REPLACE INTO place VALUES (?, ?, ?, ?)", (address, bytes(path), offset, size))
+            if path.parent.name == "snapshots" or looks_like_root(path, offset):
+                arrived = self.roots.get(address, status.st_mtime)
+                self.roots[address] = min(arrived, status.st_mtime)
+            self.chunk_count += 1
+            report.progress(f"searching the disks: {self.chunk_count:,} chunks")
+
+    def sealed_chunk(self, address: bytes) -> bytes:
+        """Return an intact copy of a chunk, still encrypted."""
+        for path, offset, size in self.index.execute("SELECT path, at, size FROM place WHERE address = ?", (address,)):
+            with suppress(OSError):
+                data = read(Path(os.fsdecode(path)), offset, size)
+                if blake3(data).digest() == address:
+                    return data
+        raise MissingChunk(f"the chunk {short_name(address)} is missing or damaged")
+
+
+def short_name(digest: bytes) -> str:
+    """Return the eight hex digits by which messages name a chunk, a snapshot, a catalog or a node."""
+    return digest[:4].hex()
+
+
+# ======================================================================================================================
+# Decrypting (format.md, section 3)
+# ======================================================================================================================
+
+NONCE = bytes(12)  # each secret encrypts only one text
+PREFIX_BYTES_MIN = 8  # zstd accepts no shorter prefix
+
+# A sealed part.
+PART_MARKER_AND_EPOCH = slice(0, 9)
+PART_EPOCH = slice(5, 9)
+PART_SEED = slice(9, 25)
+PART_CIPHERTEXT = slice(25, None)
+PART_LABELS = {"snapshot": b"root", "manifest": b"part"}
+
+# A page, which lists chunks.
+PAGE_HEADER = struct.Struct(">5sxIH")  # marker, epoch, number of chunks
+PLAIN_ENTRY = struct.Struct(">32sI")  # secret, length
+COMPRESSED_ENTRY = struct.Struct(">32sII20x3H")  # secret, length, length of the frame, numbers of three bases
+BASE_ENTRY = struct.Struct(">32sII")  # secret, length, length of the frame
 
 
 class Chunk(NamedTuple):
@@ -164,435 +587,1785 @@ class Chunk(NamedTuple):
     epoch: int
     secret: bytes
     length: int
-    frame: int = 0  # its compressed length, if it is compressed
+    frame_length: int = 0  # if it is compressed
     bases: tuple["Chunk", ...] = ()  # if it is a delta
 
 
+def epoch_of(sealed_part: bytes) -> int:
+    return int.from_bytes(sealed_part[PART_EPOCH])
+
+
+def part_cipher(sheet: Sheet, sealed: bytes, kind: str, identity: list[bytes]) -> tuple[AESGCM, bytes]:
+    """Return the cipher and the context of a sealed part. `kind` is "snapshot" or "manifest"."""
+    epoch = epoch_of(sealed)
+    if epoch not in sheet.secrets:
+        raise Unreadable(f"it needs a sheet of epoch {epoch} or later. Look for a newer sheet")
+    context = sealed[PART_MARKER_AND_EPOCH]
+    for field in (sheet.cluster, *identity):
+        context += len(field).to_bytes(4) + field
+    master = blake3(sheet.secrets[epoch], derive_key_context=f"dfs v1 {kind} secret from cluster secret").digest()
+    part_secret = blake3(PART_LABELS[kind] + context + sealed[PART_SEED], key=master).digest()
+    return AESGCM(part_secret), context
+
+
+def open_part(sheet: Sheet, sealed: bytes, kind: str, identity: list[bytes]) -> bytes:
+    cipher, context = part_cipher(sheet, sealed, kind, identity)
+    try:
+        return cipher.decrypt(NONCE, sealed[PART_CIPHERTEXT], context)
+    except InvalidTag:
+        raise Unreadable(f"the {kind} is damaged") from None
+
+
+def chunks_in_page(page: bytes, joined_addresses: bytes) -> Iterator[Chunk]:
+    """Decode a page, which has an entry for each chunk and then one for each base."""
+    marker, epoch, count = PAGE_HEADER.unpack_from(page)
+    body = page[PAGE_HEADER.size :]
+
+    def address(position: int) -> bytes:
+        start = position * ADDRESS_BYTES
+        return joined_addresses[start : start + ADDRESS_BYTES]
+
+    if marker == b"dfsM1":
+        for position, (secret, length) in enumerate(PLAIN_ENTRY.iter_unpack(body)):
+            yield Chunk(address(position), epoch, secret, length)
+    elif marker == b"dfsM3":
+        bases_start = count * COMPRESSED_ENTRY.size
+        all_bases = []
+        for position, (secret, length, frame_length) in enumerate(BASE_ENTRY.iter_unpack(body[bases_start:]), count):
+            all_bases.append(Chunk(address(position), epoch, secret, length, frame_length))
+        for position, entry in enumerate(COMPRESSED_ENTRY.iter_unpack(body[:bases_start])):
+            secret, length, frame_length, *base_numbers = entry
+            bases = tuple(all_bases[number - 1] for number in base_numbers if number)
+            yield Chunk(address(position), epoch, secret, length, frame_length, bases)
+    else:
+        raise Unreadable(NEWER_READER)
+
+
+def chunk_content(store: Store, chunk: Chunk) -> bytes:
+    header = b"dfsC1" + chunk.epoch.to_bytes(4) + store.sheet.cluster
+    try:
+        padded = AESGCM(chunk.secret).decrypt(NONCE, store.sealed_chunk(chunk.address), header)
+    except InvalidTag:  # a damaged catalog has named another chunk
+        raise Unreadable("the manifest is damaged") from None
+    if not chunk.frame_length:
+        return padded[: chunk.length]
+    prefix = b"".join(chunk_content(store, base) for base in chunk.bases)
+    return decompress(padded[: chunk.frame_length], prefix)
+
+
 def decompress(frame: bytes, prefix: bytes) -> bytes:
-    dictionary = zstd.ZstdDict(prefix, is_raw=True).as_prefix if len(prefix) >= 8 else None
+    dictionary = None
+    if len(prefix) >= PREFIX_BYTES_MIN:
+        dictionary = zstd.ZstdDict(prefix, is_raw=True).as_prefix
     return zstd.ZstdDecompressor(dictionary).decompress(frame, READ_BYTES_MAX)
 
 
+# ======================================================================================================================
+# Snapshots (format.md, section 4)
+# ======================================================================================================================
+
+FORMATS = WHOLE, DELTA, SEGMENT = 1, 2, 3
+NUMBERS_MAX = 3_000_000  # a snapshot each minute for five years
+NUMBERS_MIN = 1000  # that are still tried after several roots have not opened
+AES_BLOCK_BYTES = 16
+ROOT_FIRST_FIELD = b"\xa6format"
+DELTA_HEADER = struct.Struct(">QII")  # start and length of a range in the base, length of the frame
+
+Root = dict[str, Any]  # the fields of an opened root
+
+
 class Snapshot(NamedTuple):
-    log_index: int  # first, because it shows which snapshot is newer
+    log_index: int
     time: float
     number: int
-    address: bytes
+    address: bytes  # of its root
+
+    @property
+    def name(self) -> str:
+        return short_name(self.address)
 
     def __str__(self) -> str:
-        return f"{self.address.hex()[:8]} of {date(self.time)}"
+        return f"snapshot {self.name} of {date_text(self.time)}"
 
 
-class Store:
-    """The chunks on some disks. Their index is a database, so that any number of them needs little memory."""
+class UnopenedRoot(NamedTuple):
+    address: bytes
+    reason: str
+    may_be_newest: bool
 
-    def __init__(self, directories: list[Path], sheet: Sheet, db: sqlite3.Connection) -> None:
-        self.sheet, self.db = sheet, db
-        self.roots: dict[bytes, float] = {}  # by address: a time by which the root had arrived
-        db.execute("CREATE TABLE place (address, path, at, size, PRIMARY KEY (address, path, at)) WITHOUT ROWID")
-        for disk in self.find_disks(directories, sheet.cluster):
-            deleted = set(re.findall(rb"(?s).{20}", b"".join(map(read, entries(disk / "packs", "deleted")))))
-            for directory in entries(disk, "packs|snapshot-copy|snapshots") + entries(disk / "chunks", "[0-9a-f]{3}"):
-                for path in entries(directory, "[0-9a-f]{16}|[0-9a-f]{64}"):
-                    try:
-                        self.scan(path, deleted)
-                    except OSError as error:
-                        say(f"cannot read {path}: {error.strerror}", is_problem=True)
-        db.commit()
 
-    def find_disks(self, given: list[Path], cluster: bytes) -> Iterator[Path]:
-        """Yield the cluster's directories with chunks: those given, their subdirectories dfs-<id>, and added disks."""
-        if wrong := [each for each in given if not entries(each, r"chunks|packs|disks\.json|dfs-[0-9a-f]{12}")]:
-            raise Unreadable(f"found no chunks in {wrong[0]}. Give the folder that has 'chunks', often var/lib/dfs")
-        found = [disk.resolve() for each in given for disk in (each, *entries(each, "dfs-[0-9a-f]{12}"))]
-        for path in (each / name for each in given for name in ("disks.json", "identity/disks.json")):
-            with suppress(OSError, ValueError, LookupError, TypeError):
-                added = [Path(it["path"], f"dfs-{it['id']}") for it in json.loads(read(path))["disks"] if it["id"]]
-                found += [disk for disk in added if disk.name not in {each.name for each in found}]
-        for disk in dict.fromkeys(found):
-            owners = b"".join(read(path, 0, 4096) for path in entries(disk, r"marker|(dfs-)?owner\.json"))
-            named = re.search(rb'cluster(?:\xc4\x10(.{16})|": ?"([0-9a-f]{32}))', owners, re.DOTALL)
-            owner = (named[1] or bytes.fromhex(named[2].decode())) if named else cluster
-            if owner[:8] != cluster[:8] and owner[8:] != cluster[8:]:  # one half may be damaged
-                say(f"{disk} belongs to another cluster than this sheet. Look for its own sheet", is_problem=True)
-            elif not entries(disk, ".*"):
-                say(f"the disk {disk} is missing. Connect it, and add its directory to the command", is_problem=True)
-            else:
-                yield disk
+def find_snapshots(store: Store) -> tuple[list[Snapshot], list[UnopenedRoot]]:
+    """Open all roots. Return the snapshots, and the roots that do not open."""
+    snapshots = []
+    failures = []
+    number = 0
+    reach = NUMBERS_MAX
+    for address in sorted(store.roots, key=store.roots.__getitem__):
+        sealed = b""
+        try:
+            sealed = store.sealed_chunk(address)
+            number = find_root_number(store.sheet, sealed, number, reach)
+            root = open_root(store.sheet, sealed, number)
+        except Unreadable as error:
+            failures.append((address, epoch_of(sealed), with_remedy(error)))
+            if epoch_of(sealed) in store.sheet.secrets:  # a search in vain takes long
+                reach = max(NUMBERS_MIN, reach // 4)
+            continue
+        seconds = root.get("taken_ms", 0) / 1000 or store.roots[address]
+        snapshots.append(Snapshot(root["taken_at"], seconds, number, address))
 
-    def scan(self, path: Path, deleted: set[bytes]) -> None:
-        """Index a pack or a chunk file. A root begins with dfsN1, but for one damaged byte, or is in snapshots/."""
-        name, facts = bytes.fromhex(path.name), path.stat()
-        for address, at, size in self.records(path, facts.st_size) if len(name) == 8 else [(name, 0, facts.st_size)]:
-            slot = name + struct.pack(">I4x", at)
-            if slot + zlib.crc32(slot).to_bytes(4) not in deleted:
-                self.db.execute("REPLACE INTO place VALUES (?, ?, ?, ?)", (address, bytes(path), at, size))
-                if path.parent.name == "snapshots" or sum(map(int.__eq__, read(path, at, 7), b"dfsN1\0\0")) >= 6:
-                    self.roots[address] = min(facts.st_mtime, self.roots.get(address, facts.st_mtime))
+    newest_time = 0.0
+    if snapshots:
+        newest = max(snapshots)
+        newest_time = min(newest.time, store.roots[newest.address])  # either clock may be wrong
+    unopened = []
+    for address, epoch, reason in failures:
+        may_be_newest = epoch > max(store.sheet.secrets) or store.roots[address] >= newest_time
+        unopened.append(UnopenedRoot(address, reason, may_be_newest))
+    return snapshots, unopened
 
-    def records(self, path: Path, end: int) -> Iterator[tuple[bytes, int, int]]:
-        """Yield the address, offset and size of each chunk in a pack."""
-        pack, at = bytes.fromhex(path.name), 0
-        while at + 52 <= end:
-            header = read(path, at, 52)
-            size, address = int.from_bytes(header[8:12]), header[16:48]
-            if header[:8] != pack or header[48:] != zlib.crc32(header[:48]).to_bytes(4):
-                rest = read(path, at + 52, 2 << 20)  # the chunk may be intact, and ends where the next record begins
-                size = rest.find(pack) if pack in rest else min(len(rest), (2 << 20) - 60)  # the next search overlaps
-                address = blake3(rest[:size]).digest()
-            yield address, at + 52, size
-            at += 52 + size
 
-    def sealed(self, address: bytes) -> bytes:
-        """Return an intact copy of a chunk, still encrypted."""
-        for path, at, size in self.db.execute("SELECT path, at, size FROM place WHERE address = ?", (address,)):
-            with suppress(OSError):
-                if blake3(data := read(Path(os.fsdecode(path)), at, size)).digest() == address:
-                    return data
-        raise Unreadable(f"the chunk {address.hex()[:8]} is missing or damaged. {ADD_DISKS}")
+def with_remedy(error: Unreadable) -> str:
+    return f"{error}. {ADD_DISKS}" if isinstance(error, MissingChunk) else str(error)
 
-    def chunks_in(self, addresses: bytes, page: bytes) -> Iterator[Chunk]:
-        """Decode a page of a manifest, which lists chunks and then their bases."""
-        marker, epoch, count = struct.unpack_from(">5sxIH", page)
-        if marker not in (b"dfsM1", b"dfsM3"):
-            raise Unreadable(NEWER_READER)
-        entry = struct.Struct(">32sII20x3H" if marker == b"dfsM3" else ">32sI")
-        end = 12 + count * entry.size
-        rows = [*entry.iter_unpack(page[12:end]), *struct.iter_unpack(">32sII", page[end:])]
-        chunks = [Chunk(addresses[32 * at : 32 * at + 32], epoch, *row[:3]) for at, row in enumerate(rows)]
-        for chunk, row in zip(chunks[:count], rows, strict=False):
-            yield chunk._replace(bases=tuple(chunks[count + number - 1] for number in row[3:] if number))
 
-    def content(self, chunk: Chunk) -> bytes:
-        header = b"dfsC1" + chunk.epoch.to_bytes(4) + self.sheet.cluster
-        plain = AESGCM(chunk.secret).decrypt(NONCE, self.sealed(chunk.address), header)
-        prefix = b"".join(map(self.content, chunk.bases))
-        return decompress(plain[: chunk.frame], prefix) if chunk.frame else plain[: chunk.length]
+def find_root_number(sheet: Sheet, sealed: bytes, near: int, reach: int) -> int:
+    """Return a root's snapshot number, which is a part of its secret. Those within `reach` of `near` are tried."""
+    first_block = sealed[PART_CIPHERTEXT][:AES_BLOCK_BYTES]
+    for distance in range(reach):
+        report.progress("opening the snapshots")
+        for number in (near + distance, near - distance):
+            if number < 1:
+                continue
+            cipher, _ = part_cipher(sheet, sealed, "snapshot", [number.to_bytes(8)])
+            plain_block = cipher.encrypt(NONCE, first_block, None)[:AES_BLOCK_BYTES]  # encrypting again decrypts
+            if ROOT_FIRST_FIELD in plain_block:
+                return number
+    raise Unreadable("this sheet does not open it. Look for the sheet of its cluster")
 
-    def unpack(self, root: dict[str, Any], path: Path) -> Path:
-        """Write the chunks that a root lists to `path`. Parity replaces one lost chunk in each group."""
-        chunks = [chunk for addresses, page in root["pages"] for chunk in self.chunks_in(addresses, page)]
-        with path.open("wb") as file:
-            for at, chunk in enumerate(chunks):
-                try:
-                    file.write(self.content(chunk))
-                except Unreadable:
-                    if not (group := root.get("group")):
-                        raise
-                    address, secret, length = root["spares"][at // group]
-                    others = chunks[at - at % group :][:group]
-                    others[at % group] = Chunk(address, root["epoch"], secret, length)
-                    bits = (1 << 8 * length) - 1  # the parity is the inverted XOR of its group
-                    for other in others:
-                        bits ^= int.from_bytes(self.content(other), "little")
-                    file.write(bits.to_bytes(length, "little")[: chunk.length])
-        return path
 
-    def snapshots(self) -> list[Snapshot]:
-        """Return the snapshots, newest first. Name each root that does not open, unless it is known to be older."""
-        found, unopened, number, reach = [], [], 0, NUMBERS_MAX
-        for address, arrived in sorted(self.roots.items(), key=lambda item: item[1]):
-            sealed = b""
+def open_root(sheet: Sheet, sealed: bytes, number: int) -> Root:
+    root: Root = msgpack.unpackb(open_part(sheet, sealed, "snapshot", [number.to_bytes(8)]))
+    return root
+
+
+def write_root_content(store: Store, root: Root, path: Path) -> None:
+    """Write the chunks that a root lists to `path`."""
+    chunks: list[Chunk] = []
+    for addresses, page in root["pages"]:
+        chunks += chunks_in_page(page, addresses)
+    with path.open("wb") as file:
+        for position, chunk in enumerate(chunks):
+            report.progress(f"reading a snapshot: {position / len(chunks):.0%}")
             try:
-                number, root = self.sheet.open_root(sealed := self.sealed(address), number, reach)
-                found.append(Snapshot(root["taken_at"], root.get("taken_ms", 0) / 1000 or arrived, number, address))
-            except Unreadable as error:
-                epoch = int.from_bytes(sealed[5:9])
-                unopened.append((float("inf") if epoch > max(self.sheet.secrets) else arrived, str(error)))
-                reach = max(1000, reach // 4) if epoch in self.sheet.secrets else reach  # a search takes long
-        found.sort(reverse=True)
-        newest = min(found[0].time, self.roots[found[0].address]) if found else 0  # either clock may be wrong
-        for reason in dict.fromkeys(reason for arrived, reason in unopened if arrived >= newest):
-            say(f"a snapshot that may be newer is unreadable: {reason}", is_problem=True)
-        return found
+                content = chunk_content(store, chunk)
+            except MissingChunk:
+                if not root.get("group"):
+                    raise
+                content = rebuild_from_parity(store, root, chunks, position)
+            file.write(content)
+
+
+def rebuild_from_parity(store: Store, root: Root, chunks: list[Chunk], lost_position: int) -> bytes:
+    """Return the content of a lost chunk. The parity chunk of its group is the inverted XOR of that group."""
+    group_number, place_in_group = divmod(lost_position, root["group"])
+    group_start = group_number * root["group"]
+    group = chunks[group_start : group_start + root["group"]]
+    lost = group.pop(place_in_group)
+    address, secret, length = root["spares"][group_number]
+    parity = Chunk(address, root["epoch"], secret, length)
+    bits = (1 << 8 * length) - 1  # all ones, which inverts
+    for chunk in (*group, parity):
+        bits ^= int.from_bytes(chunk_content(store, chunk), "little")
+    padded: bytes = bits.to_bytes(length, "little")
+    return padded[: lost.length]
+
+
+def write_catalog_of_root(store: Store, root: Root, path: Path) -> None:
+    """Write the catalog file of a root of the format WHOLE or DELTA to `path`, and verify it."""
+    if root["format"] == DELTA:
+        base_path = path.with_name("base")
+        delta_path = path.with_name("delta")
+        write_root_content(store, root["base"], base_path)
+        write_root_content(store, root, delta_path)
+        with delta_path.open("rb") as delta, path.open("wb") as whole:
+            while header := delta.read(DELTA_HEADER.size):
+                start, length, frame_length = DELTA_HEADER.unpack(header)
+                prefix = read(base_path, start, length)
+                whole.write(decompress(delta.read(frame_length), prefix))
+    else:
+        write_root_content(store, root, path)
+    if hash_of_file(path) != root["hash"]:
+        raise Unreadable("its catalog has the wrong hash")
+
+
+# ======================================================================================================================
+# A full node's own catalog (format.md, section 5, "A full node's own catalog")
+#
+# SQLite never opens the file on the disk, because it would write there. Nor does it verify the checksums of the pages,
+# and it silently ignores a write-ahead log from its first damaged byte on. So this part reads the pages itself.
+# ======================================================================================================================
+
+CATALOG_NAMES = r"catalog(\.given-up-.+)?\.sqlite"
+FORMER_DIRECTORIES = r"former-\d+|former\.partial"
+
+# The header of a database, at the start of its first page.
+SQLITE_MARKER = b"SQLite format 3\0"
+DATABASE_HEADER_BYTES = 100
+HEADER_PAGE_SIZE = slice(16, 18)
+HEADER_JOURNAL_MODE = slice(18, 20)
+HEADER_RESERVED_AT = 20  # the number of bytes that SQLite leaves free at the end of each page
+WITHOUT_WRITE_AHEAD_LOG = b"\x01\x01"
+CATALOG_APPLICATION_ID = int.from_bytes(b"dfsC")
+PAGE_SIZES = (512, 1024, 2048, 4096, 8192, 16384, 32768)
+USUAL_PAGE_BYTES = 1024
+PAGE_CHECKSUM = struct.Struct("<II")
+
+# A write-ahead log is a header and a sequence of frames, each with a header and a page.
+WAL_HEADER_BYTES = 32
+WAL_BYTE_ORDER_AT = 3
+WAL_CHECKED = slice(0, 24)
+WAL_SALTS = slice(16, 24)
+WAL_CHECKSUM = slice(24, 32)
+FRAME_HEADER_BYTES = 24
+FRAME_PAGE_NUMBER = slice(0, 4)
+FRAME_PAGE_COUNT = slice(4, 8)  # of the database; it is 0 unless the frame ends a transaction
+FRAME_CHECKED = slice(0, 8)
+FRAME_SALTS = slice(8, 16)
+FRAME_CHECKSUM = slice(16, 24)
+TWO_WORDS = struct.Struct(">II")
+
+
+def sqlite_checksum(data: bytes, start: tuple[int, ...] = (0, 0), byte_order: str = "<") -> tuple[int, int]:
+    first, second = start
+    for even_word, odd_word in struct.iter_unpack(f"{byte_order}II", data):
+        first = (first + even_word + second) & 0xFFFFFFFF
+        second = (second + odd_word + first) & 0xFFFFFFFF
+    return first, second
+
+
+def has_right_checksum(page: bytes) -> bool:
+    checksum = sqlite_checksum(page[: -PAGE_CHECKSUM.size])
+    return page.endswith(PAGE_CHECKSUM.pack(*checksum))
+
+
+def read_exactly(file: BinaryIO, offset: int, size: int) -> bytes | None:
+    """Read a range of an open file. Returns None if the file ends earlier, or has a bad sector there."""
+    try:
+        file.seek(offset)
+        data = file.read(size)
+    except OSError:
+        return None
+    return data if len(data) == size else None
+
+
+class Page(NamedTuple):
+    """A page of a database."""
+
+    data: bytes
+    is_intact: bool
+
+
+class Frame(NamedTuple):
+    page_offset: int  # in the write-ahead log
+    is_intact: bool
+
+
+class WriteAheadLog:
+    """The newest pages of a database, which SQLite had not yet copied into its file."""
+
+    def __init__(self) -> None:
+        self.frames: dict[int, Frame] = {}  # by page number: its last frame in a finished transaction
+        self.page_count = 0  # of the database after the last transaction, if that is known
+        self.is_damaged = False
+
+    def scan(self, path: Path, page_bytes: int) -> None:
+        """Find and verify the frames. Those after a damaged one are kept too, because each can be verified alone."""
+        header = read(path, 0, WAL_HEADER_BYTES)
+        if len(header) < WAL_HEADER_BYTES:
+            return
+        byte_order = ">" if header[WAL_BYTE_ORDER_AT] & 1 else "<"
+        salts = header[WAL_SALTS]
+        previous_checksum = TWO_WORDS.unpack(header[WAL_CHECKSUM])
+        if sqlite_checksum(header[WAL_CHECKED], byte_order=byte_order) != previous_checksum:
+            self.is_damaged = True
+            salts = read(path, WAL_HEADER_BYTES, FRAME_HEADER_BYTES)[FRAME_SALTS]
+
+        transaction = {}
+        has_bad_frame = False
+        frame_bytes = FRAME_HEADER_BYTES + page_bytes
+        with path.open("rb", buffering=0) as file:
+            for offset in range(WAL_HEADER_BYTES, path.stat().st_size - frame_bytes + 1, frame_bytes):
+                report.progress("checking a write-ahead log")
+                frame = read_exactly(file, offset, frame_bytes) or bytes(frame_bytes)
+                checked_bytes = frame[FRAME_CHECKED] + frame[FRAME_HEADER_BYTES:]
+                start_checksum = previous_checksum
+                previous_checksum = TWO_WORDS.unpack(frame[FRAME_CHECKSUM])
+                if not is_same_id(frame[FRAME_SALTS], salts):  # left from an earlier use of the file, or destroyed
+                    has_bad_frame = True
+                    continue
+                is_intact = sqlite_checksum(checked_bytes, start_checksum, byte_order) == previous_checksum
+                if not is_intact or frame[FRAME_SALTS] != salts:
+                    has_bad_frame = True
+                page_number = int.from_bytes(frame[FRAME_PAGE_NUMBER])
+                transaction[page_number] = Frame(offset + FRAME_HEADER_BYTES, is_intact)
+                page_count = int.from_bytes(frame[FRAME_PAGE_COUNT])
+                if page_count:  # bad frames are normal only after the end of the last transaction
+                    self.is_damaged = self.is_damaged or has_bad_frame
+                    self.frames.update(transaction)
+                    self.page_count = page_count if is_intact else 0
+                    transaction = {}
+
+
+class DatabaseFile:
+    """The pages of a database on a disk, as its write-ahead log has changed them."""
+
+    def __init__(self, path: Path, open_files: ExitStack) -> None:
+        self.file = open_files.enter_context(path.open("rb", buffering=0))
+        self.page_bytes = int.from_bytes(read(path, 0, DATABASE_HEADER_BYTES)[HEADER_PAGE_SIZE])
+        if self.page_bytes not in PAGE_SIZES:
+            self.page_bytes = USUAL_PAGE_BYTES
+        self.page_count = path.stat().st_size // self.page_bytes
+        self.changed_time = path.stat().st_mtime
+
+        self.wal = WriteAheadLog()
+        wal_path = path.with_name(f"{path.name}-wal")
+        if wal_path.is_file():
+            self.wal_file = open_files.enter_context(wal_path.open("rb", buffering=0))
+            self.wal.scan(wal_path, self.page_bytes)
+            self.page_count = self.wal.page_count or self.page_count
+            self.changed_time = max(self.changed_time, wal_path.stat().st_mtime)
+
+        first_page = read(path, 0, self.page_bytes).ljust(self.page_bytes, b"\0")
+        self.has_checksums = declares_checksums(first_page)
+        self.reserved_bytes = PAGE_CHECKSUM.size if self.has_checksums else first_page[HEADER_RESERVED_AT]
+
+    def page(self, number: int) -> Page:
+        """Return a page. They are numbered from 1."""
+        frame = self.wal.frames.get(number)
+        if frame:
+            data = read_exactly(self.wal_file, frame.page_offset, self.page_bytes)
+        else:
+            data = read_exactly(self.file, (number - 1) * self.page_bytes, self.page_bytes)
+        if data is None:
+            return Page(bytes(self.page_bytes), is_intact=False)
+        if frame:  # the checksum of the frame covers the page, whose own need not be up to date
+            return Page(data, frame.is_intact)
+        return Page(data, is_intact=not self.has_checksums or has_right_checksum(data))
+
+    def copy_to(self, path: Path) -> str:
+        """Write the pages to one ordinary database. Stop at any damage, and return its description, or else ""."""
+        if self.wal.is_damaged:
+            return "its write-ahead log, which has the newest changes, is damaged"
+        with path.open("wb") as copy:
+            for number in range(1, self.page_count + 1):
+                report.progress(f"checking a catalog: {number / self.page_count:.0%}")
+                page = self.page(number)
+                if not page.is_intact:
+                    return f"its page {number:,} is damaged"
+                copy.write(page.data)
+            copy.seek(HEADER_JOURNAL_MODE.start)
+            copy.write(WITHOUT_WRITE_AHEAD_LOG)
+        return ""
+
+
+def declares_checksums(first_page: bytes) -> bool:
+    """Return whether a database has checksums, also if its header is damaged."""
+    if not first_page.startswith(SQLITE_MARKER):
+        return True
+    if first_page[HEADER_RESERVED_AT] == PAGE_CHECKSUM.size:
+        return any(first_page[-PAGE_CHECKSUM.size :])  # a copy by another program has only the room for them
+    repaired = bytearray(first_page)
+    repaired[HEADER_RESERVED_AT] = PAGE_CHECKSUM.size
+    return has_right_checksum(bytes(repaired))
+
+
+class OwnCatalog(NamedTuple):
+    log_index: int
+    time: float
+    path: Path
+    file: DatabaseFile
+
+    @property
+    def name(self) -> str:
+        return short_name(blake3(bytes(self.path)).digest())
+
+    def __str__(self) -> str:
+        return f"catalog {self.name} of {date_text(self.time)} in {self.path}"
+
+
+def find_catalogs(disks: list[Path], cluster: bytes, open_files: ExitStack) -> list[OwnCatalog]:
+    """Return the cluster's catalogs on the disks, also those that a node has set aside in a recovery."""
+    catalogs = []
+    for disk in disks:
+        paths = entries(disk, CATALOG_NAMES)
+        for directory in entries(disk, FORMER_DIRECTORIES):
+            paths += entries(directory, CATALOG_NAMES)
+        for path in paths:
+            try:
+                catalog = examine_catalog(disk, path, cluster, open_files)
+            except OSError as error:
+                report.problem(f"cannot read {path}: {error.strerror}")
+                continue
+            if catalog:
+                catalogs.append(catalog)
+    return catalogs
+
+
+def examine_catalog(disk: Path, path: Path, cluster: bytes, open_files: ExitStack) -> OwnCatalog | None:
+    """Read the cluster and the log index of a catalog. Returns None if it is of no use."""
+    if not path.is_file():
+        return None
+    has_autolock = (disk / "autolock").exists() or (disk / "identity" / "autolock").exists()
+    if has_autolock and read(path, 0, len(SQLITE_MARKER)) != SQLITE_MARKER:
+        report.warn(
+            f"{path} is encrypted by autolock, so only snapshots count here, which may lack the newest files."
+            " With dfs itself, 'dfs-core recovery files' can open it"
+        )
+        return None
+    file = DatabaseFile(path, open_files)
+    tables = RawTables(file)
+    owner = tables.single_value("cluster")
+    if isinstance(owner, bytes) and not is_same_id(owner, cluster):
+        report.warn(f"ignoring {path}, which belongs to another cluster than this sheet")
+        return None
+    log_index = tables.single_value("applied")
+    if log_index == 0 and not file.wal.is_damaged:  # the node had not received anything yet
+        return None
+    if not isinstance(log_index, int):  # loading the catalog will report the damage
+        log_index = 0
+    return OwnCatalog(log_index, file.changed_time, path, file)
+
+
+# ======================================================================================================================
+# The rows of a catalog that may be damaged (format.md, section 5, "A damaged catalog")
+#
+# SQLite gives up at the first damaged page of a table. This part goes on with the next one. It follows the sections
+# "B-tree Pages" and "Record Format" of SQLite's document "Database File Format".
+# ======================================================================================================================
+
+# The kinds of pages. A table without a rowid is stored like an index.
+INDEX_INTERIOR, TABLE_INTERIOR, INDEX_LEAF, TABLE_LEAF = 2, 5, 10, 13
+LEAF_HEADER = struct.Struct(">B2xH3x")  # kind, number of cells
+PAGE_NUMBER = struct.Struct(">I")
+CELL_OFFSET = struct.Struct(">H")
+SCHEMA_ROOT_PAGE = 1
+
+# The types of the values in a record.
+NULL_TYPE = 0
+INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}  # by type
+INTEGER_CONSTANTS = {8: 0, 9: 1}  # by type
+FIRST_STRING_TYPE = 12  # from here on, even types are bytes and odd ones are text
+
+NONSENSE = (ValueError, IndexError, struct.error)  # the errors from decoding damaged bytes
+
+Row = list[Any]
+
+# The tables that this program uses. STRICT and NOT NULL reject most of the rows that damage has changed.
+SALVAGED_TABLES = {
+    "current": ("key", "key TEXT, number INT"),
+    "version": (
+        "key, number",
+        "key TEXT, number INT, version_id BLOB, size INT, mtime_ns INT, mode INT, stored_ms INT, chunks INT,"
+        " removed INT, page_count INT, content_token BLOB, stored_by BLOB, log_index INT, log_ms INT",
+    ),
+    "head": ("number", "number INTEGER, sealed BLOB"),
+    "page": (
+        "version_id, number",
+        "version_id BLOB, number INT, addresses BLOB, chunk_bytes INT, tail_bytes INT, sealed BLOB",
+    ),
+    "move": ("key, number", "key TEXT, number INT, source INT, target TEXT, arrival INT, start INT"),
+    "generation": ("number", "number INT, generation_id BLOB, lifted INT, log_index INT"),
+    "snapshot": (
+        "number",
+        "number INT, taken_at INT, epoch INT, snapshot_id BLOB, root BLOB, root_bytes INT, size INT, log_index INT,"
+        " log_ms INT",
+    ),
+}
+UNKNOWN_LOG_INDEX = 2**62  # higher than any real one
+
+
+def read_varint(data: bytes, offset: int) -> tuple[int, int]:
+    """Return the number at `offset`, and the offset after it. Each byte has 7 bits of it, but a ninth has 8."""
+    number = 0
+    for position in range(offset, offset + 8):
+        number = number << 7 | data[position] & 0x7F
+        if data[position] < 0x80:
+            return number, position + 1
+    return number << 8 | data[offset + 8], offset + 9
+
+
+def decode_record(record: bytes) -> Row:
+    """Return the values of a row. A record has the size of its header, the type of each value, and then the values."""
+    header_bytes, type_offset = read_varint(record, 0)
+    offset = header_bytes
+    row: Row = []
+    while type_offset < header_bytes:
+        value_type, type_offset = read_varint(record, type_offset)
+        if value_type == NULL_TYPE:
+            row.append(None)
+        elif value_type in INTEGER_CONSTANTS:
+            row.append(INTEGER_CONSTANTS[value_type])
+        elif value_type in INTEGER_BYTES:
+            end = offset + INTEGER_BYTES[value_type]
+            row.append(int.from_bytes(record[offset:end], signed=True))
+            offset = end
+        elif value_type >= FIRST_STRING_TYPE:
+            size, is_text = divmod(value_type - FIRST_STRING_TYPE, 2)
+            value = record[offset : offset + size]
+            row.append(value.decode() if is_text else value)
+            offset += size
+        else:
+            raise ValueError("a catalog has no value of this type")
+    return row
+
+
+class RawTables:
+    """Reads the rows of a catalog's tables from its pages."""
+
+    def __init__(self, file: DatabaseFile) -> None:
+        self.file = file
+        self.usable_bytes = file.page_bytes - file.reserved_bytes
+        self.gaps = 0  # the number of pages and rows that were skipped
+        self.root_pages = {}
+        for row in self.walk(SCHEMA_ROOT_PAGE, only_intact=False):
+            with suppress(*NONSENSE):
+                kind, name, _, root_page, _ = row
+                if kind == "table" and isinstance(root_page, int):
+                    self.root_pages[name] = root_page
+
+    def rows(self, table: str, *, only_intact: bool = False) -> Iterator[Row]:
+        """Yield the readable rows of a table. With `only_intact`, skip all pages that have a wrong checksum."""
+        if table in self.root_pages:
+            yield from self.walk(self.root_pages[table], only_intact)
+        else:
+            self.gaps += 1
+
+    def single_value(self, table: str) -> Any:
+        """Return the second column of a table with one row, or None if it is damaged."""
+        for row in self.rows(table, only_intact=True):
+            with suppress(*NONSENSE):
+                return row[1]
+        return None
+
+    def walk(self, root_page: int, only_intact: bool) -> Iterator[Row]:
+        """Yield the rows in a tree of pages."""
+        waiting = [root_page]
+        parents = set()  # a damaged page may point back to one of them
+        while waiting:
+            number = waiting.pop()
+            page = self.file.page(number)
+            if number in parents or (only_intact and not page.is_intact):
+                self.gaps += 1
+                continue
+            header_offset = DATABASE_HEADER_BYTES if number == SCHEMA_ROOT_PAGE else 0
+            rows, children = self.decode_page(page.data, header_offset, only_intact)
+            yield from rows
+            if children:
+                parents.add(number)
+                waiting += reversed(children)
+
+    def decode_page(self, page: bytes, header_offset: int, only_intact: bool) -> tuple[list[Row], list[int]]:
+        """Return the rows in a page, and the numbers of the pages below it."""
+        kind, cell_count = LEAF_HEADER.unpack_from(page, header_offset)
+        offsets_start = header_offset + LEAF_HEADER.size
+        is_interior = kind in (INDEX_INTERIOR, TABLE_INTERIOR)
+        if not is_interior and kind not in (INDEX_LEAF, TABLE_LEAF):
+            self.gaps += 1
+            return [], []
+        last_children: list[int] = []
+        if is_interior:  # its header also has the number of its last child
+            last_children += PAGE_NUMBER.unpack_from(page, offsets_start)
+            offsets_start += PAGE_NUMBER.size
+
+        rows = []
+        children: list[int] = []
+        for cell in range(min(cell_count, len(page) // CELL_OFFSET.size)):
+            try:
+                (offset,) = CELL_OFFSET.unpack_from(page, offsets_start + cell * CELL_OFFSET.size)
+                if is_interior:
+                    children += PAGE_NUMBER.unpack_from(page, offset)
+                    offset += PAGE_NUMBER.size
+                if kind != TABLE_INTERIOR:
+                    rows.append(self.decode_cell(page, offset, kind, only_intact))
+            except NONSENSE:
+                self.gaps += 1
+        return rows, children + last_children
+
+    def decode_cell(self, page: bytes, offset: int, kind: int, only_intact: bool) -> Row:
+        """Return the row in a cell. A long record continues in a chain of overflow pages."""
+        record_bytes, offset = read_varint(page, offset)
+        if record_bytes > READ_BYTES_MAX:
+            raise ValueError("no row is that long")
+        rowid = None
+        if kind == TABLE_LEAF:
+            rowid, offset = read_varint(page, offset)
+        end = offset + self.bytes_in_cell(record_bytes, kind)
+        record = bytearray(page[offset:end])
+        next_page = page[end : end + PAGE_NUMBER.size]
+        while len(record) < record_bytes:
+            number = int.from_bytes(next_page)
+            overflow = self.file.page(number)
+            if number == 0 or (only_intact and not overflow.is_intact):
+                raise ValueError("the chain is broken")
+            next_page = overflow.data[: PAGE_NUMBER.size]
+            record += overflow.data[PAGE_NUMBER.size : self.usable_bytes]
+        row = decode_record(bytes(record[:record_bytes]))
+        if row[0] is None:  # an INTEGER PRIMARY KEY is stored only as the rowid
+            row[0] = rowid
+        return row
+
+    def bytes_in_cell(self, record_bytes: int, kind: int) -> int:
+        """Return how much of a record is in its cell. The formulas are those of SQLite's document."""
+        if kind == TABLE_LEAF:
+            most = self.usable_bytes - 35
+        else:
+            most = (self.usable_bytes - 12) * 64 // 255 - 23
+        if record_bytes <= most:
+            return record_bytes
+        least = (self.usable_bytes - 12) * 32 // 255 - 23
+        remainder = least + (record_bytes - least) % (self.usable_bytes - PAGE_NUMBER.size)
+        return remainder if remainder <= most else least
+
+
+def salvage(file: DatabaseFile, db: sqlite3.Connection) -> None:
+    """Fill the empty database `db` with the readable rows of a damaged catalog."""
+    for table, (primary_key, columns) in SALVAGED_TABLES.items():
+        definitions = columns.replace(",", " NOT NULL,") + " NOT NULL"
+        db.execute(f"CREATE TABLE {table} ({definitions}, PRIMARY KEY ({primary_key})) STRICT")
+    tables = RawTables(file)
+
+    # A wrong row of `current` would go unnoticed. The other rows lead to a manifest, which is verified.
+    gaps_before = tables.gaps
+    insert_rows(db, "current", tables.rows("current", only_intact=True))
+    is_current_complete = tables.gaps == gaps_before
+    for table in SALVAGED_TABLES:
+        if table != "current":
+            insert_rows(db, table, tables.rows(table))
+    for table in ("old_head", "new_head"):  # `head` may be a view of these
+        insert_rows(db, "head", tables.rows(table))
+
+    if not is_current_complete:  # the newest version of a key is current, unless it records a removal
+        db.execute(
+            """INSERT OR IGNORE INTO current
+            SELECT key, number FROM (SELECT key, max(number) AS number, removed FROM version GROUP BY key)
+            WHERE NOT removed"""
+        )
+    # A file whose version is lost gets an empty one, so that it is named and its earlier versions are tried.
+    db.execute(
+        "INSERT OR IGNORE INTO version SELECT key, number, x'', 0, 0, 0, 0, 0, 0, 0, x'', x'', ?, 0 FROM current",
+        (UNKNOWN_LOG_INDEX,),
+    )
+    db.commit()
+
+
+def insert_rows(db: sqlite3.Connection, table: str, rows: Iterable[Row]) -> None:
+    column_count = len(db.execute(f"SELECT * FROM {table}").description)
+    statement = f"INSERT INTO {table} VALUES ({', '.join('?' * column_count)})"
+    for count, row in enumerate(rows):
+        report.progress(f"reading a damaged catalog: {count:,} rows of {table}")
+        if len(row) == column_count:
+            with suppress(sqlite3.IntegrityError, OverflowError):
+                db.execute(statement, row)
+
+
+# ======================================================================================================================
+# The list of files (format.md, section 5), and the later changes in a snapshot's segments (section 6)
+# ======================================================================================================================
+
+State = Snapshot | OwnCatalog  # the files of the cluster at one log index
+
+FOLDER_ENTRY = "‛folder"  # an empty file of this name stands for its folder
+BLOCK_BYTES = 4096  # most file systems round the size of a file up to this
+
+VERSION_COLUMNS = """key, version_id, size, mtime_ns, mode & 0xFFFF, page_count,
+    ifnull((SELECT sealed FROM head WHERE head.number = version.number), x'')"""
+CURRENT_VERSIONS = "current JOIN version USING (key, number)"
+IS_VISIBLE = "key NOT GLOB '‛uploads/*'"  # not a part of an unfinished upload
+IS_FILE = f"{IS_VISIBLE} AND '/' || key NOT GLOB '*/{FOLDER_ENTRY}'"
+# The key :top and those that begin with :prefix. No text has the byte FF, and the first test lets SQLite skip the rest.
+IS_CHOSEN = "key BETWEEN :top AND :prefix || x'ff' AND (key = :top OR key >= :prefix)"
+
+LOG_ENTRY_HEADER = struct.Struct(">16xBI")  # kind, length
+COMMANDS_KIND = 0
+FIRST_SEGMENT_VERSION = 2**62  # the versions from segments are numbered from here, and so are later than all others
+LAST_VERSION = 2**63 - 1
+# The effects of a command, which are the bits of one byte.
+PAGES, CURRENT, GONE, SOURCE_GONE, STORED = 1, 2, 4, 8, 16
+KNOWN_EFFECTS = PAGES | CURRENT | GONE | SOURCE_GONE | STORED
+ASSUMED_EFFECTS = {
+    "refer": PAGES,
+    "commit": PAGES | CURRENT | STORED,
+    "commit_locked": PAGES | CURRENT | STORED,
+    "remove": GONE,
+    "purge_planned": GONE,
+    "mark_removed": GONE,
+}
+
+
+class Version(NamedTuple):
+    """One content of a file."""
+
+    key: str  # the file's path
+    version_id: bytes
+    size: int
+    mtime_ns: int
+    mode: int
+    page_count: int
+    head: bytes  # sealed
+
+
+class Totals(NamedTuple):
+    files: int
+    size: float
+    size_on_disk: float
+
+
+@dataclass
+class Summary:
+    """The facts about a state that are known once it is loaded."""
+
+    files: int = 0
+    generation_id: bytes = b""
+    damage: str = ""  # if it is not empty, files may be missing
+    last_change: int = 0  # only of a damaged catalog: the log index of its newest version
+    caveat: str = ""  # a warning for the user of this state
 
 
 class Catalog:
-    """The files of one snapshot at a time. Its tables are in the directory `work`, and attached to the store's."""
+    """The files of one state at a time, in a database in the temporary `directory`."""
 
-    def __init__(self, store: Store, work: Path) -> None:
-        self.store, self.db, self.work, self.base_hash = store, store.db, work, b""
-        self.number = 1 << 62  # of the last version from a segment; these are newer than all others
-        self.db.execute("ATTACH ':memory:' AS catalog")
+    def __init__(self, store: Store, directory: Path) -> None:
+        directory.mkdir()
+        self.store = store
+        self.path = directory / "catalog"
+        self.db = sqlite3.connect(":memory:")
+        self.base_hash = b""  # of the snapshot's catalog file that is open
+        self.last_number = FIRST_SEGMENT_VERSION
 
-    def count_files(self, snapshots: list[Snapshot], first: int) -> dict[Snapshot, int]:
-        """Count the files of the `first` snapshots, the last, and ever fewer between them. There may be thousands."""
-        counted = {}
-        for at, snapshot in enumerate(snapshots, 1):
-            if at <= first or at.bit_count() == 1 or at == len(snapshots):
-                with suppress(Unreadable):
-                    counted[snapshot] = self.load(snapshot)
-        return counted
+    def close(self) -> None:
+        """Close the database and free its space. Another state can be loaded afterwards."""
+        self.db.close()
+        self.base_hash = b""
+        for path in self.path.parent.iterdir():
+            path.unlink()
 
-    def choose(self, snapshots: list[Snapshot], choice: str | None) -> list[Snapshot]:
-        """Load the chosen or else the newest readable snapshot, and return those before it."""
-        for at, snapshot in enumerate(snapshots, 1):
-            if choice in (None, snapshot.address.hex()[:8]):
-                try:
-                    files = self.load(snapshot)
-                except Unreadable as error:
-                    say(f"the snapshot {snapshot} is unreadable: {error}", is_problem=True)
-                    continue
-                say(f"using the snapshot {snapshot}, with {files:,} files")
-                if not self.is_verified:
-                    say("warning: its recent changes are unverified, because an older dfs did not record their effects")
-                counted = self.count_files(snapshots[at:], 1)
-                if counted and files < 0.9 * counted[most := max(counted, key=counted.__getitem__)]:
-                    say(f"warning: the earlier snapshot {most} has {counted[most]:,} files. Choose it with --snapshot")
-                self.load(snapshot)
-                return snapshots[at:]
-        raise Unreadable(f"--snapshots lists no readable snapshot {choice}" if choice else "no snapshot is readable")
+    def connect(self) -> None:
+        self.db = sqlite3.connect(self.path)
+        self.db.text_factory = lambda data: data.decode(errors="replace")
 
-    def load(self, snapshot: Snapshot) -> int:
-        """Switch to a snapshot, and return its number of files."""
-        _, root = self.store.sheet.open_root(self.store.sealed(snapshot.address), snapshot.number, 1)
+    def load(self, state: State) -> Summary:
+        """Switch to a state. Raises Unreadable if that is impossible."""
+        if isinstance(state, Snapshot):
+            summary = self.load_snapshot(state)
+        else:
+            summary = self.load_own_catalog(state.file)
+        (summary.files,) = self.db.execute(f"SELECT count(*) FROM current WHERE {IS_FILE}").fetchone()
+        for (generation_id,) in self.db.execute("SELECT generation_id FROM generation ORDER BY number DESC LIMIT 1"):
+            summary.generation_id = generation_id
+        return summary
+
+    def prepare_moves(self) -> None:
+        """Add the table of renamed files, which older catalogs lack, and the index for `former_names`."""
+        self.db.execute("CREATE TABLE IF NOT EXISTS move (key, number, source, target, arrival, start)")
+        self.db.execute("CREATE INDEX IF NOT EXISTS move_by_target ON move (target, arrival)")
+
+    # -- Loading a full node's own catalog
+
+    def load_own_catalog(self, file: DatabaseFile) -> Summary:
+        self.close()
+        needed = file.page_count * file.page_bytes
+        if needed > shutil.disk_usage(self.path.parent).free:
+            raise Unreadable(
+                f"its copy needs {size_text(needed)} in {self.path.parent}, whose disk is full."
+                " Give --to a folder on a disk with more room"
+            )
+        summary = Summary()
+        summary.damage = file.copy_to(self.path) or self.open_copy()
+        if summary.damage:
+            self.close()
+            self.connect()
+            salvage(file, self.db)
+            if not self.db.execute("SELECT 1 FROM current").fetchall():
+                raise Unreadable(f"{summary.damage}, and it lists no file")
+            (summary.last_change,) = self.db.execute("SELECT max(log_index) FROM version").fetchone()
+        if not file.has_checksums:
+            summary.caveat = "this catalog has no checksums, so damage could hide files without notice"
+        self.prepare_moves()
+        return summary
+
+    def open_copy(self) -> str:
+        """Open the copied catalog. Return a description of the damage that SQLite finds in it, or else "".
+
+        A page of zeros has a right checksum, and so has an outdated page.
+        """
+        self.connect()
+        try:
+            (application_id,) = self.db.execute("PRAGMA application_id").fetchone()
+            (verdict,) = self.db.execute("PRAGMA quick_check(1)").fetchone()
+        except (sqlite3.DatabaseError, UnicodeDecodeError) as error:
+            return f"its structure is damaged ({error})"
+        if application_id != CATALOG_APPLICATION_ID:
+            return "its header is damaged"
+        return "" if verdict == "ok" else "its structure is damaged"
+
+    # -- Loading a snapshot
+
+    def load_snapshot(self, snapshot: Snapshot) -> Summary:
+        root = open_root(self.store.sheet, self.store.sealed_chunk(snapshot.address), snapshot.number)
         if root["format"] not in FORMATS:
             raise Unreadable(NEWER_READER)
-        base, segments = (root["base"], [*root.get("segments", ()), root]) if root["format"] == SEGMENT else (root, [])
-        self.db.rollback()  # many snapshots share a base, and differ only in their segments
-        if base["hash"] != self.base_hash:
-            self.load_base(base)
+        base = root
+        segments = []
+        if root["format"] == SEGMENT:
+            base = root["base"]
+            segments = [*root.get("segments", ()), root]
+
+        if base["hash"] == self.base_hash:
+            self.db.rollback()  # many snapshots share a base, so only the segments of the last one are undone
+        else:
+            self.close()
+            write_catalog_of_root(self.store, base, self.path)
+            self.connect()
+            self.prepare_moves()
+            self.base_hash = base["hash"]
+
+        summary = Summary()
         for segment in segments:
             self.apply_segment(segment)
-        self.is_verified = all("effects" in segment for segment in segments)
-        query = "SELECT count(*) FROM current WHERE key NOT GLOB '‛uploads/*' AND '/' || key NOT GLOB '*/‛folder'"
-        return int(self.db.execute(query).fetchone()[0])
+            if "effects" not in segment:
+                summary.caveat = "its recent changes are unverified, because an older dfs did not record their effects"
+        return summary
 
-    def load_base(self, root: dict[str, Any]) -> None:
-        path = self.store.unpack(root, self.work / "part")
-        if root["format"] == DELTA:
-            base = self.store.unpack(root["base"], self.work / "base")
-            with path.open("rb") as delta, (path := self.work / "whole").open("wb") as whole:
-                while header := delta.read(16):
-                    start, length, frame = struct.unpack(">QII", header)
-                    whole.write(decompress(delta.read(frame), read(base, start, length)))
-        if hash_of(path) != root["hash"]:
-            raise Unreadable("its catalog has the wrong hash")
-        self.db.execute("DETACH catalog")
-        self.db.execute("ATTACH ? AS catalog", (os.fsencode(path.replace(self.work / "catalog")),))
-        self.db.execute("CREATE TABLE IF NOT EXISTS catalog.move (key, number, source, target, arrival, start)")
-        self.base_hash = root["hash"]
-
-    def apply_segment(self, segment: dict[str, Any]) -> None:
+    def apply_segment(self, segment: Root) -> None:
         """Apply the recorded effects of the commands in a segment of the log. Only older segments need a guess."""
-        effects = iter(zstd.decompress(segment["effects"])) if "effects" in segment else None
-        with self.store.unpack(segment, self.work / "part").open("rb") as file:
-            while header := file.read(21):
-                entry = file.read(int.from_bytes(header[17:]))
-                for command in msgpack.unpackb(entry)["commands"] if header[16] == 0 else ():
-                    assumed = ASSUMED_EFFECTS.get(command["type"], 0) | (SOURCE_GONE if command.get("moves") else 0)
-                    self.apply(command, next(effects) if effects else assumed)
-        for fields in segment.get("reverted", ()):
-            self.apply(dict(zip(Version._fields, fields, strict=True)), CURRENT | STORED)
+        path = self.path.with_name("segment")
+        write_root_content(self.store, segment, path)
+        recorded_effects = None
+        if "effects" in segment:
+            recorded_effects = iter(zstd.decompress(segment["effects"]))
+        with path.open("rb") as file:
+            for command in commands_in(file):
+                effects = next(recorded_effects) if recorded_effects else assumed_effects(command)
+                self.apply_command(command, effects)
+        for values in segment.get("reverted", ()):
+            self.apply_command(Version(*values)._asdict(), CURRENT | STORED)
 
-    def apply(self, command: dict[str, Any], effect: int) -> None:
-        if effect >= 2 * STORED:
+    def apply_command(self, command: dict[str, Any], effects: int) -> None:
+        if effects & ~KNOWN_EFFECTS:
             raise Unreadable(NEWER_READER)
-        self.number += 1
-        for page in command.get("pages", [command.get("page")]) if effect & PAGES else ():
-            row = {"id": command.get("upload") or command["version_id"], **page}
-            self.db.execute("REPLACE INTO page VALUES (:id, :number, :addresses, :chunk_bytes, 0, :sealed)", row)
-        version = ":key, :new, :version_id, :size, :mtime_ns, :mode, 0, 0, 0, :page_count, x'', x'', 0, 0"
-        is_purge = command.get("purge") or command.get("type") == "purge_planned"
-        for applies, statement in (
-            (effect & STORED, f"REPLACE INTO version VALUES ({version})"),
-            (effect & STORED, "INSERT INTO head VALUES (:new, :head)"),
-            (effect & STORED and command.get("moves"), "INSERT INTO move VALUES (:source_key, :new, 0, :key, :new, 0)"),
-            (effect & CURRENT, "REPLACE INTO current VALUES (:key, :new)"),
-            (effect & GONE, "DELETE FROM current WHERE key = :key"),
-            (effect & SOURCE_GONE, "DELETE FROM current WHERE key = :source_key"),
-            (is_purge, "UPDATE version SET removed = 1 WHERE key = :key"),  # these two only shorten `versions`
-            (is_purge, "DELETE FROM move WHERE target = :key"),
-        ):
-            if applies:
-                self.db.execute(statement, {**command, "new": self.number})
+        self.last_number += 1
+        values = {**command, "new": self.last_number}
+        if effects & PAGES:
+            self.store_pages(command)
+        if effects & STORED:
+            self.store_version(values)
+        if effects & CURRENT:
+            self.db.execute("REPLACE INTO current VALUES (:key, :new)", values)
+        if effects & GONE:
+            self.db.execute("DELETE FROM current WHERE key = :key", values)
+        if effects & SOURCE_GONE:
+            self.db.execute("DELETE FROM current WHERE key = :source_key", values)
+        if command.get("purge") or command.get("type") == "purge_planned":  # only `versions` notices these two changes
+            self.db.execute("UPDATE version SET removed = 1 WHERE key = :key", values)
+            self.db.execute("DELETE FROM move WHERE target = :key", values)
 
-    def files(self, key: str) -> Iterator[Version]:
-        """Yield the current versions at and below `key`, in order, without the parts of unfinished S3 uploads."""
-        query = f"""SELECT {COLUMNS} FROM current JOIN version USING (key, number) WHERE key NOT GLOB '‛uploads/*'
-            AND key BETWEEN :key AND :folder || x'ff' AND (key = :key OR key >= :folder) ORDER BY key"""
-        yield from map(Version._make, self.db.execute(query, {"key": key, "folder": key and f"{key}/"}))
+    def store_pages(self, command: dict[str, Any]) -> None:
+        if command["type"] == "refer":
+            version_id = command["upload"]
+            pages = [command["page"]]
+        else:
+            version_id = command["version_id"]
+            pages = command["pages"]
+        for page in pages:
+            self.db.execute(
+                "REPLACE INTO page VALUES (:version_id, :number, :addresses, :chunk_bytes, 0, :sealed)",
+                {**page, "version_id": version_id},
+            )
+
+    def store_version(self, values: dict[str, Any]) -> None:
+        self.db.execute(
+            """REPLACE INTO version
+            VALUES (:key, :new, :version_id, :size, :mtime_ns, :mode, 0, 0, 0, :page_count, x'', x'', 0, 0)""",
+            values,
+        )
+        self.db.execute("INSERT INTO head VALUES (:new, :head)", values)
+        if values.get("moves"):
+            self.db.execute("INSERT INTO move VALUES (:source_key, :new, 0, :key, :new, 0)", values)
+
+    # -- Queries
+
+    def files(self, top: str) -> Iterator[Version]:
+        """Yield the current versions at and below the key `top`, in the order of their keys. "" stands for all."""
+        query = f"SELECT {VERSION_COLUMNS} FROM {CURRENT_VERSIONS} WHERE {IS_VISIBLE} AND {IS_CHOSEN} ORDER BY key"
+        for row in self.db.execute(query, choice_of(top)):
+            yield Version(*row)
+
+    def file(self, key: str) -> Version | None:
+        row = self.db.execute(f"SELECT {VERSION_COLUMNS} FROM {CURRENT_VERSIONS} WHERE key = ?", (key,)).fetchone()
+        return Version(*row) if row else None
+
+    def is_folder(self, key: str) -> bool:
+        query = "SELECT 1 FROM current WHERE key BETWEEN :prefix AND :prefix || x'ff' LIMIT 1"
+        return bool(self.db.execute(query, choice_of(key)).fetchall())
+
+    def totals(self, top: str) -> Totals:
+        query = f"""SELECT count(*), total(size), total((size + {BLOCK_BYTES - 1}) / {BLOCK_BYTES}) * {BLOCK_BYTES}
+            FROM {CURRENT_VERSIONS} WHERE {IS_FILE} AND {IS_CHOSEN}"""
+        return Totals(*self.db.execute(query, choice_of(top)).fetchone())
 
     def versions(self, current: Version) -> Iterator[Version]:
-        """Yield a file's versions, newest first: also under former names, but not of a file that has left this one."""
+        """Yield the versions of a file, newest first, also those under its former names."""
         yield current
-        query = f"""WITH RECURSIVE name (key, start, end) AS (
-            SELECT :key, ifnull(max(number), 0), 9e18 FROM move WHERE key = :key AND target IN (SELECT key FROM current)
-            UNION SELECT move.key, move.start, number FROM name, move
-            WHERE target = name.key AND arrival BETWEEN name.start AND end
-        ) SELECT {COLUMNS} FROM name JOIN version USING (key)
-        WHERE number > start AND number <= end AND NOT removed AND version_id != :version_id ORDER BY number DESC"""
-        yield from map(Version._make, self.db.execute(query, current._asdict()))
+        numbers_and_keys: set[tuple[int, str]] = set()
+        for key, start, end in self.former_names(current.key):
+            query = "SELECT number, key FROM version WHERE key = ? AND number > ? AND number <= ? AND NOT removed"
+            numbers_and_keys.update(self.db.execute(query, (key, start, end)))
+        for number, key in sorted(numbers_and_keys, reverse=True):
+            query = f"SELECT {VERSION_COLUMNS} FROM version WHERE key = ? AND number = ?"
+            version = Version(*self.db.execute(query, (key, number)).fetchone())
+            if version.version_id != current.version_id:
+                yield version
 
-    def part(self, version: Version, number: int = 0, page: bytes = b"") -> bytes:
-        """Decrypt a part of a version's manifest: the head, which has the number 0, or a page."""
-        fields = version.key.encode(), version.version_id, number.to_bytes(4)
-        return self.store.sheet.unseal(page or version.head, "manifest", *fields)
+    def former_names(self, key: str) -> set[tuple[str, int, int]]:
+        """Return each key that a file has had, with the version numbers after which and up to which it had it."""
+        # The versions up to a rename away from this key belong to another file, if that still exists.
+        query = "SELECT ifnull(max(number), 0) FROM move WHERE key = ? AND target IN (SELECT key FROM current)"
+        (start,) = self.db.execute(query, (key,)).fetchone()
+        names = set()
+        waiting = [(key, start, LAST_VERSION)]
+        while waiting:
+            name = waiting.pop()
+            if name not in names:
+                names.add(name)
+                query = "SELECT key, start, number FROM move WHERE target = ? AND arrival BETWEEN ? AND ?"
+                waiting += self.db.execute(query, name)
+        return names
 
-    def content(self, version: Version) -> Iterator[bytes]:
-        """Yield a version's content in pieces. It is verified only after the last one."""
-        head = self.part(version)
-        if head[:5] not in (b"dfsM1", b"dfsM2"):
-            raise Unreadable(NEWER_READER)
-        whole = blake3(piece := head[51 : 51 + version.size] if head[50] else b"")  # a small file is in its head
-        yield piece
-        query = "SELECT * FROM page WHERE version_id = :version_id AND number <= :page_count ORDER BY number"
-        for _, number, addresses, chunk_bytes, _, sealed in self.db.execute(query, version._asdict()):
-            sizes = 0 if chunk_bytes else len(addresses) // 8  # a page with compressed chunks begins with their sizes
-            for chunk in self.store.chunks_in(addresses, self.part(version, number, sealed[sizes:])):
-                whole.update(piece := self.store.content(chunk))
-                yield piece
-        if whole.digest() != head[18:50]:
-            raise Unreadable("its content has the wrong hash")
+    def pages(self, version: Version) -> Iterator[tuple[int, bytes, int, bytes]]:
+        yield from self.db.execute(
+            """SELECT number, addresses, chunk_bytes, sealed FROM page
+            WHERE version_id = ? AND number BETWEEN 1 AND ? ORDER BY number""",
+            (version.version_id, version.page_count),
+        )
 
-    def recover(self, current: Version, destination: "Destination | None") -> bool:
-        """Write or only verify the newest intact version of a file. Return whether the current one is incomplete."""
-        reason = ""
-        for version in self.versions(current):
-            try:
-                destination.write(current.key, version) if destination else sum(map(len, self.content(version)))
-                if reason:
-                    say(f"earlier version, of {date(version.mtime_ns / 1e9)}: {current.key}: {reason}", is_problem=True)
-            except Unreadable as error:
-                reason = reason or str(error)
+    def earlier_roots(self) -> set[bytes]:
+        """Return the addresses of the roots of some snapshots that are older than this state."""
+        return {root for (root,) in self.db.execute("SELECT root FROM snapshot")}
+
+
+def choice_of(top: str) -> dict[str, str]:
+    """Return the parameters of IS_CHOSEN."""
+    return {"top": top, "prefix": f"{top}/" if top else ""}
+
+
+def commands_in(segment: BinaryIO) -> Iterator[dict[str, Any]]:
+    while header := segment.read(LOG_ENTRY_HEADER.size):
+        kind, length = LOG_ENTRY_HEADER.unpack(header)
+        data = segment.read(length)
+        if kind == COMMANDS_KIND:
+            yield from msgpack.unpackb(data)["commands"]
+
+
+def assumed_effects(command: dict[str, Any]) -> int:
+    effects = ASSUMED_EFFECTS.get(command["type"], 0)
+    if command.get("moves"):
+        effects |= SOURCE_GONE
+    return effects
+
+
+# ======================================================================================================================
+# Choosing among the snapshots and catalogs (format.md, section 4, "Choosing a snapshot or a catalog")
+# ======================================================================================================================
+
+GENERATION_GAP = 10**9  # a recovery from a disaster continues the log at the next multiple of this
+FAR_FEWER = 0.9  # of the files of an earlier state
+LISTED_WITH_COUNTS = 16  # the newest snapshots in the list of --snapshots
+
+
+class States:
+    """All snapshots and catalogs, newest first. `spare` is a catalog for looking into those that are not chosen."""
+
+    def __init__(self, store: Store, catalogs: list[OwnCatalog], spare: Catalog) -> None:
+        snapshots, self.unopened_roots = find_snapshots(store)
+        self.all: list[State] = [*catalogs, *sorted(snapshots, reverse=True)]
+        self.all.sort(key=lambda state: state.log_index, reverse=True)  # on a tie, a catalog stays first
+        self.spare = spare
+        self.summaries: dict[State, Summary] = {}
+        self.errors: dict[State, str] = {}  # why a state is unreadable
+
+    def load(self, state: State, catalog: Catalog) -> Summary | None:
+        """Load a state into `catalog`, and remember the outcome. Returns None if it is unreadable."""
+        try:
+            self.summaries[state] = catalog.load(state)
+        except Unreadable as error:
+            self.errors[state] = with_remedy(error)
+            return None
+        return self.summaries[state]
+
+    def summary(self, state: State) -> Summary | None:
+        """Return the summary of a state, or None if it is unreadable."""
+        if state not in self.summaries and state not in self.errors:
+            self.load(state, self.spare)
+        return self.summaries.get(state)
+
+    def before(self, state: State) -> list[State]:
+        return self.all[self.all.index(state) + 1 :]
+
+    def choose(self, catalog: Catalog, name: str | None) -> State | None:
+        """Load the state with this name, or else the newest intact one, or else the damaged one with most files."""
+        damaged = []
+        for state in self.all:
+            if name not in (None, state.name):
                 continue
-            except (OSError, ValueError) as error:
-                if getattr(error, "errno", 0) in (errno.ENOSPC, errno.EDQUOT):
-                    raise Unreadable("the destination is full. Make room, and run the same command again") from None
-                say(f"not written: {current.key}: {error}", is_problem=True)
-            return bool(reason)
-        say(f"lost: {current.key}: {reason}", is_problem=True)
-        return True
+            summary = self.load(state, catalog)
+            if summary is None:
+                report.problem(f"the {state} is unreadable: {self.errors[state]}")
+            elif summary.damage:
+                damaged.append(state)
+            else:
+                return state
+        if not damaged:
+            return None
+        fullest = max(damaged, key=lambda state: self.summaries[state].files)
+        is_still_loaded = name is not None or fullest is self.all[-1]
+        if not is_still_loaded:
+            catalog.load(fullest)
+        return fullest
+
+    def report_unopened_roots(self, earlier_roots: set[bytes]) -> None:
+        """Name the reason why a root does not open, unless the root is known to be older than the chosen state."""
+        reasons = []
+        for root in self.unopened_roots:
+            if root.may_be_newest and root.address not in earlier_roots:
+                reasons.append(root.reason)
+        for reason in dict.fromkeys(reasons):
+            report.problem(f"a snapshot that may be newer is unreadable: {reason}")
+
+    def report_damaged_catalogs(self, chosen: State) -> None:
+        """Name the other catalogs that are damaged. That is a problem only if one may have newer files."""
+        for state in self.all:
+            if isinstance(state, Snapshot) or state is chosen or state in self.errors:  # `choose` has named the last
+                continue
+            summary = self.summary(state)
+            if summary is None and state.log_index == 0:  # its real log index may be the highest
+                report.problem(f"the {state} may be newer, and is unreadable: {self.errors[state]}")
+            elif summary is None:
+                report.warn(f"the {state} is unreadable: {self.errors[state]}")
+            elif summary.last_change > chosen.log_index:
+                report.problem(
+                    f"warning: the {state} is not used, because {summary.damage}. It may have newer files. To add"
+                    f" those that it still lists, run the same command again with --snapshot {state.name}"
+                )
+            elif summary.damage:
+                report.warn(f"the {state} is not used, because {summary.damage}")
+
+    def report_far_more_files(self, chosen: State) -> None:
+        """Point out an earlier state with far more files, as after a removal by accident or by an attacker."""
+        counts = {}
+        for state in sample(self.before(chosen), newest=1):
+            summary = self.summary(state)
+            if summary:
+                counts[state] = summary.files
+        if not counts:
+            return
+        fullest = max(counts, key=counts.__getitem__)
+        if self.summaries[chosen].files < FAR_FEWER * counts[fullest]:
+            count = files_text(counts[fullest])
+            report.warn(f"the earlier {fullest} has {count}. Choose it with --snapshot {fullest.name}")
+
+    def report_other_generations(self, chosen: State) -> None:
+        """Name each catalog, and the newest snapshot, of each history that a recovery has parted from this one."""
+        named_generations = set()
+        for state in self.all:
+            generation = self.generation_of(state)
+            if generation == self.generation_of(chosen):
+                continue
+            if isinstance(state, Snapshot) and generation in named_generations:
+                continue
+            summary = self.summary(state)
+            if summary is None or not state.log_index:
+                continue
+            named_generations.add(generation)
+            report.warn(
+                f"the {state}, with {files_text(summary.files)}, is of another generation: the cluster was recovered"
+                f" from a disaster, and may have lost some of these files. Choose it with --snapshot {state.name}"
+            )
+
+    def generation_of(self, state: State) -> tuple[int, bytes]:
+        """Identify a generation by its range of log indexes, and by its id, because two restores may share a range.
+
+        A state that was not loaded gets the id of the newest one in its range that was.
+        """
+        log_range = state.log_index // GENERATION_GAP
+        for candidate in (state, *self.summaries):
+            summary = self.summaries.get(candidate)
+            if summary and not summary.damage and candidate.log_index // GENERATION_GAP == log_range:
+                return log_range, summary.generation_id
+        return log_range, b""
+
+    def print_list(self) -> None:
+        counted = sample(self.all, LISTED_WITH_COUNTS)
+        for state in counted:
+            self.summary(state)
+        report.erase_progress()
+        for state in reversed(self.all):
+            words = [f"{state.name} of {date_text(state.time)}"]
+            if isinstance(state, OwnCatalog):
+                is_damaged = state in self.summaries and self.summaries[state].damage
+                words.append(f"{'damaged catalog' if is_damaged else 'catalog'} in {printable(str(state.path))}")
+            if state in self.summaries:
+                words.append(f"{self.summaries[state].files:12,} files")
+            elif state in self.errors:
+                words.append("unreadable")
+            print(*words)
+
+
+def sample(states: list[State], newest: int) -> list[State]:
+    """Return all catalogs, the `newest` snapshots, the oldest, and ever fewer between them. There may be thousands."""
+    chosen: list[State] = [state for state in states if isinstance(state, OwnCatalog)]
+    snapshots = [state for state in states if isinstance(state, Snapshot)]
+    for position, snapshot in enumerate(snapshots, 1):
+        is_power_of_two = position.bit_count() == 1
+        if position <= newest or is_power_of_two or position == len(snapshots):
+            chosen.append(snapshot)
+    return chosen
+
+
+# ======================================================================================================================
+# The content of a file (format.md, section 7)
+# ======================================================================================================================
+
+HEAD_PART_NUMBER = 0
+HEAD_FIELDS = struct.Struct(">5s5xQ32s?")  # marker, size of the file, its BLAKE3, whether the file follows
+SIZE_BYTES = 4  # of each chunk's size, in a page that lists them
+
+
+class Head(NamedTuple):
+    file_hash: bytes
+    content: bytes  # of a small file, which has no chunks
+
+
+def open_manifest_part(sheet: Sheet, version: Version, number: int, sealed: bytes) -> bytes:
+    if not sealed:
+        raise Unreadable("the manifest is damaged")
+    identity = [version.key.encode(), version.version_id, number.to_bytes(4)]
+    return open_part(sheet, sealed, "manifest", identity)
+
+
+def open_head(sheet: Sheet, version: Version) -> Head:
+    head = open_manifest_part(sheet, version, HEAD_PART_NUMBER, version.head)
+    if not head.startswith((b"dfsM1", b"dfsM2")):
+        raise Unreadable(NEWER_READER)
+    _, size, file_hash, has_content = HEAD_FIELDS.unpack_from(head)
+    content = head[HEAD_FIELDS.size : HEAD_FIELDS.size + size] if has_content else b""
+    return Head(file_hash, content)
+
+
+def file_content(catalog: Catalog, version: Version) -> Iterator[bytes]:
+    """Yield a version's content in pieces. It is verified only after the last one."""
+    sheet = catalog.store.sheet
+    head = open_head(sheet, version)
+    hasher = blake3(head.content)
+    yield head.content
+    for number, addresses, chunk_bytes, sealed in catalog.pages(version):
+        sizes_bytes = 0
+        if chunk_bytes == 0:  # the sizes of the chunks come before the sealed part
+            sizes_bytes = len(addresses) // ADDRESS_BYTES * SIZE_BYTES
+        page = open_manifest_part(sheet, version, number, sealed[sizes_bytes:])
+        for chunk in chunks_in_page(page, addresses):
+            piece = chunk_content(catalog.store, chunk)
+            hasher.update(piece)
+            yield piece
+    if hasher.digest() != head.file_hash:
+        raise Unreadable("its content has the wrong hash")
+
+
+def has_intact_version(catalog: Catalog, key: str) -> bool:
+    current = catalog.file(key)
+    if current is None:
+        return False
+    for version in catalog.versions(current):
+        with suppress(Unreadable):
+            for _ in file_content(catalog, version):
+                report.progress("looking for the lost files in an earlier snapshot")
+            return True
+    return False
+
+
+# ======================================================================================================================
+# Writing the files (format.md, section 8)
+# ======================================================================================================================
+
+ESCAPED_BYTE = re.compile("‛x([89A-F][0-9A-F])".encode())
+UNPORTABLE = re.compile(
+    r"""[\x00-\x1f\x7f"*:<>?\\|\ud800-\udfff]      # characters that Windows forbids, and bytes that are not UTF-8
+    | [. ]$                                        # endings that it drops
+    | ^(con|prn|aux|nul|com\d|lpt\d)(?=\.|$)       # the names of its devices
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+PATH_BYTES_MAX = {"win32": 32_000, "linux": 4000}.get(sys.platform, 1000)
+SAFE_NAME_LENGTH = 143  # every file system allows this many ASCII characters
+SUBSTITUTE_STEM_BYTES = 100
+SUBSTITUTE_ENDING_LENGTH = 11
+SYMLINK_BYTES_MAX = 4095
+FILE_PERMISSIONS = 0o777
+FOLDER_PERMISSIONS = 0o7777
+PRIVATE_FOLDER = 0o700
+ORDINARY_FOLDER = 0o777  # the system takes the user's umask away
+
+
+class OpenFolder(NamedTuple):
+    prefix: str  # of the keys in it
+    path: Path
+    final_mode: int  # 0 if it keeps its mode
+
+
+def is_folder_entry(version: Version) -> bool:
+    return version.key.rpartition("/")[2] == FOLDER_ENTRY
+
+
+def is_symlink(version: Version) -> bool:
+    return stat.S_ISLNK(version.mode) and 0 < version.size <= SYMLINK_BYTES_MAX
+
+
+def substitute_name(name: str, distinction: bytes) -> str:
+    """Return a name that every file system allows. It has a hash of `distinction`, which keeps it apart from others."""
+    portable = Path(UNPORTABLE.sub("_", name))
+    stem = portable.stem
+    ending = portable.suffix
+    if len(ending) > SUBSTITUTE_ENDING_LENGTH:
+        stem = portable.name
+        ending = ""
+    short_stem = stem.encode()[:SUBSTITUTE_STEM_BYTES].decode(errors="ignore")
+    return f"{short_stem}~{short_name(blake3(distinction).digest())}{ending}"
 
 
 class Destination:
-    """Writes files, in the order of their keys, beside the catalog's directory. It replaces nothing."""
+    """Writes files, in the order of their keys, into the folder that contains `work`. It replaces nothing."""
 
-    def __init__(self, catalog: Catalog) -> None:
-        self.catalog, self.db, self.work, self.root = catalog, catalog.db, catalog.work, catalog.work.parent
-        self.folders = [("", self.root, 0)]  # the open folder and its parents: key prefix, path, final mode
-        self.key_bytes_max = {"win32": 32_000, "linux": 4000}.get(sys.platform, 1000) - len(bytes(self.root))
-        self.ignores_case = (self.work / "CATALOG").exists()
-        catalog.db.execute("CREATE TABLE taken (folded PRIMARY KEY, key)")
+    def __init__(self, catalog: Catalog, work: Path) -> None:
+        self.catalog = catalog
+        self.index = catalog.store.index
+        self.work = work
+        self.root = work.parent
+        self.open_folders = [OpenFolder("", self.root, 0)]  # the folder of the last file, after its parents
+        self.key_bytes_max = PATH_BYTES_MAX - len(bytes(self.root))
+        self.ignores_case = (work / INDEX_NAME.upper()).exists()
+        self.index.execute("CREATE TABLE taken (lower_case PRIMARY KEY, key)")
 
-    def place(self, parent: Path, key: str, *, is_taken: bool = False) -> Path:
-        """Return the path for the last part of `key`, with a substitute name if it cannot have its own."""
-        raw = re.sub("‛x([89A-F][0-9A-F])".encode(), lambda it: bytes([int(it[1], 16)]), key.split("/")[-1].encode())
-        name = raw.decode(errors="surrogateescape")
-        is_possible = len(key.encode()) <= self.key_bytes_max and self.is_possible(name, key)
-        if is_possible and not is_taken:
-            return parent / name
-        plain = Path(UNPORTABLE.sub("_", name))
-        stem, ending = (plain.stem, plain.suffix) if len(plain.suffix) <= 11 else (plain.name, "")
-        mark = blake3(f"/{key}".encode() if is_taken and not is_possible else raw).hexdigest()[:8]  # keeps them apart
-        path = parent / f"{stem.encode()[:100].decode(errors='ignore')}~{mark}{ending}"
-        say(f"a name that is impossible here was changed: {key} is now {path}")
-        return path
-
-    def is_possible(self, name: str, key: str) -> bool:
-        if name in ("", ".", "..") or (os.name == "nt" and UNPORTABLE.search(name)):
-            return False
-        if len(name) > 143 or not name.isascii() or UNPORTABLE.search(name):  # only the file system can tell
-            try:
-                (self.work / "names" / name).mkdir(parents=True)
-                (self.work / "names" / name).rmdir()
-            except (OSError, ValueError):
-                return False
-        claim = "INSERT INTO taken VALUES (?, ?) ON CONFLICT DO UPDATE SET key = key WHERE key = excluded.key"
-        return not self.ignores_case or self.db.execute(claim, (key.lower(), key)).rowcount > 0
-
-    def open_folder(self, wanted: str) -> Path:
-        """Return the path of the folder with the key prefix `wanted`. A folder gets its mode when it is left."""
-        while not wanted.startswith(self.folders[-1][0]):
-            _, path, mode = self.folders.pop()
-            if mode:
-                with suppress(OSError):
-                    path.chmod(mode & 0o7777)
-        while self.folders[-1][0] != wanted:
-            prefix = wanted[: wanted.index("/", len(self.folders[-1][0])) + 1]
-            path, mode = self.place(self.folders[-1][1], prefix[:-1]), 0
-            if not os.path.lexists(path):
-                mode = next((entry.mode for entry in self.catalog.files(prefix + FOLDER_ENTRY)), 0)
-                path.mkdir(0o700 if mode else 0o777)
-            elif path.resolve() != path or not path.is_dir():  # a symlink could lead out of the destination
-                raise FileExistsError(f"{path} is in the way, and is not replaced")
-            self.folders.append((prefix, path, mode))
-        return self.folders[-1][1]
-
-    def write(self, key: str, version: Version) -> None:
+    def write(self, key: str, version: Version, content: Iterator[bytes]) -> None:
+        """Write a version as the file `key`, unless it is already there. Raises OSError if something else is."""
         folder, slash, name = key.rpartition("/")
         if name == FOLDER_ENTRY and not version.size:
             self.open_folder(folder + slash)
             return
-        is_too_deep = len(key.encode()) > self.key_bytes_max
-        is_taken = is_too_deep or any(each.key != key for each in self.catalog.files(key))  # by a folder
-        path = self.place(self.root if is_too_deep else self.open_folder(folder + slash), key, is_taken=is_taken)
-        new, content = self.work / "new", self.catalog.content(version)  # it gets its name once it is verified
-        kind = stat.S_IFLNK if stat.S_ISLNK(version.mode) and 0 < version.size < 4096 else stat.S_IFREG
+        if len(key.encode()) > self.key_bytes_max:
+            path = self.path_for(self.root, key, is_taken=True)
+        else:
+            parent = self.open_folder(folder + slash)
+            path = self.path_for(parent, key, is_taken=self.catalog.is_folder(key))
+
         if not os.path.lexists(path):
-            new.unlink(missing_ok=True)
-            if kind == stat.S_IFLNK:
-                new.symlink_to(os.fsdecode(b"".join(content)))
-            else:
-                with new.open("xb") as file:
-                    file.writelines(content)
-            with suppress(OSError, NotImplementedError):  # not every file system has dates and modes
-                os.utime(new, ns=(version.mtime_ns, version.mtime_ns), follow_symlinks=kind == stat.S_IFREG)
-                if version.mode and not stat.S_ISLNK(version.mode):
-                    new.chmod(version.mode & 0o777)
-        if not os.path.lexists(path):  # again, because a large file takes long
-            new.rename(path)
-        elif stat.S_IFMT(path.lstat().st_mode) != kind or hash_of(path) != self.catalog.part(version)[18:50]:
+            verified = self.write_temporary(version, content)
+            if not os.path.lexists(path):  # again, because a large file takes long
+                verified.rename(path)
+                return
+        if not self.has_content(path, version):
             raise FileExistsError(f"{path} has other content, and is not replaced. Use a new folder for --to")
 
+    def write_temporary(self, version: Version, content: Iterator[bytes]) -> Path:
+        """Write a file under a temporary name, so that only a verified file gets its own."""
+        path = self.work / "new"
+        path.unlink(missing_ok=True)
+        if is_symlink(version):
+            path.symlink_to(os.fsdecode(b"".join(content)))
+        else:
+            with path.open("xb") as file:
+                file.writelines(content)
+        with suppress(OSError, NotImplementedError):  # not every file system has dates and modes
+            os.utime(path, ns=(version.mtime_ns, version.mtime_ns), follow_symlinks=not is_symlink(version))
+            if version.mode and not stat.S_ISLNK(version.mode):
+                path.chmod(version.mode & FILE_PERMISSIONS)
+        return path
 
-def run(options: argparse.Namespace, catalog: Catalog) -> None:
-    if not (snapshots := catalog.store.snapshots()):
-        raise Unreadable("found no snapshot that this sheet opens" + ("" if counts["problems"] else f". {ADD_DISKS}"))
-    if options.snapshots:
-        counted = catalog.count_files(snapshots, 16)
-        for each in reversed(snapshots):
-            print(each, f"{counted[each]:12,} files" if each in counted else "unreadable" * (each in snapshots[:16]))
-        return
-    earlier, folder = catalog.choose(snapshots, options.snapshot), options.folder.strip("/")
-    if folder and not any(catalog.files(folder)):
-        raise Unreadable(f"this snapshot has no folder {folder}. Omit --to and --folder to list its files")
-    destination = Destination(catalog) if options.to else None
-    for file in () if destination else catalog.files(folder):
-        mode = stat.filemode(file.mode if stat.S_IFMT(file.mode) else file.mode | stat.S_IFREG)
-        print(mode, f"{file.size:15,}", date(file.mtime_ns / 1e9), printable(file.key.removesuffix(FOLDER_ENTRY)))
-    say(f"writing the files to {options.to}" if destination else "verifying the files; --to DESTINATION writes them")
-    incomplete = sum(catalog.recover(file, destination) for file in catalog.files(folder))
+    def has_content(self, path: Path, version: Version) -> bool:
+        wanted_kind = stat.S_IFLNK if is_symlink(version) else stat.S_IFREG
+        if stat.S_IFMT(path.lstat().st_mode) != wanted_kind:
+            return False
+        return hash_of_file(path) == open_head(self.catalog.store.sheet, version).file_hash
+
+    def open_folder(self, prefix: str) -> Path:
+        """Return the path of the folder whose keys begin with `prefix`, which is created if necessary."""
+        while not prefix.startswith(self.open_folders[-1].prefix):
+            self.leave_folder()
+        while self.open_folders[-1].prefix != prefix:
+            parent = self.open_folders[-1]
+            end_of_name = prefix.index("/", len(parent.prefix))
+            self.enter_folder(parent.path, prefix[:end_of_name])
+        return self.open_folders[-1].path
+
+    def enter_folder(self, parent: Path, key: str) -> None:
+        path = self.path_for(parent, key, is_taken=False)
+        final_mode = 0
+        if not os.path.lexists(path):
+            entry = self.catalog.file(f"{key}/{FOLDER_ENTRY}")
+            if entry:
+                final_mode = entry.mode
+            path.mkdir(PRIVATE_FOLDER if final_mode else ORDINARY_FOLDER)
+        elif path.resolve() != path or not path.is_dir():  # a symlink could lead out of the destination
+            raise FileExistsError(f"{path} is in the way, and is not replaced")
+        self.open_folders.append(OpenFolder(f"{key}/", path, final_mode))
+
+    def leave_folder(self) -> None:
+        """Give the innermost folder its mode. That comes last, because it may forbid writing."""
+        folder = self.open_folders.pop()
+        if folder.final_mode:
+            with suppress(OSError):
+                folder.path.chmod(folder.final_mode & FOLDER_PERMISSIONS)
+
+    def finish(self) -> None:
+        self.open_folder("")
+
+    def path_for(self, parent: Path, key: str, *, is_taken: bool) -> Path:
+        """Return the path for the last name in `key`, with a substitute if that name is impossible or taken."""
+        escaped_name = key.rpartition("/")[2].encode()
+        name_bytes = ESCAPED_BYTE.sub(lambda match: bytes.fromhex(match[1].decode()), escaped_name)
+        name = name_bytes.decode(errors="surrogateescape")
+        is_possible = len(key.encode()) <= self.key_bytes_max and self.is_possible(name) and self.claim(key)
+        if is_possible and not is_taken:
+            return parent / name
+        distinction = name_bytes
+        if is_taken and not is_possible:  # a folder, or another file that is too deep, may have the same substitute
+            distinction = f"/{key}".encode()
+        path = parent / substitute_name(name, distinction)
+        report.say(f"a name that is impossible here was changed: {key} is now {path}")
+        return path
+
+    def is_possible(self, name: str) -> bool:
+        if name in ("", ".", ".."):
+            return False
+        is_portable = not UNPORTABLE.search(name)
+        if os.name == "nt" and not is_portable:
+            return False
+        if is_portable and name.isascii() and len(name) <= SAFE_NAME_LENGTH:
+            return True
+        trial = self.work / "names" / name  # only the file system can tell
+        try:
+            trial.mkdir(parents=True)
+            trial.rmdir()
+        except (OSError, ValueError):
+            return False
+        return True
+
+    def claim(self, key: str) -> bool:
+        """Reserve a path. Returns False if the disk cannot tell it from an earlier one that differs only in case."""
+        if not self.ignores_case:
+            return True
+        self.index.execute("INSERT OR IGNORE INTO taken VALUES (?, ?)", (key.lower(), key))
+        (owner,) = self.index.execute("SELECT key FROM taken WHERE lower_case = ?", (key.lower(),)).fetchone()
+        return bool(owner == key)
+
+
+class Recovery:
+    """Writes or only verifies the files of a catalog, and counts them."""
+
+    def __init__(self, catalog: Catalog, destination: Destination | None, totals: Totals) -> None:
+        self.catalog = catalog
+        self.destination = destination
+        self.totals = totals
+        self.index = catalog.store.index
+        self.recovered_files = 0
+        self.outdated_files = 0  # these are among the recovered ones
+        self.read_bytes = 0
+        self.lacks_chunks = False
+        self.index.execute("CREATE TABLE lost (key)")
+
+    def count_text(self) -> str:
+        verb = "written" if self.destination else "verified"
+        return f"{self.recovered_files:,} of {files_text(self.totals.files)} {verb}"
+
+    def recover(self, current: Version) -> None:
+        """Write or verify the newest intact version of a file."""
+        self.show_progress()
+        reason = ""  # why the current version is unreadable
+        for version in self.catalog.versions(current):
+            try:
+                self.recover_version(current.key, version)
+            except Unreadable as error:
+                reason = reason or str(error)
+                if isinstance(error, MissingChunk):
+                    self.lacks_chunks = True
+                continue
+            except (OSError, ValueError) as error:
+                if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+                    raise Stop("the destination is full. Make room, and run the same command again") from None
+                report.problem(f"not written: {current.key}: {error}")
+                return
+            if not is_folder_entry(current):
+                self.recovered_files += 1
+            if reason:
+                self.outdated_files += 1
+                report.problem(f"earlier version, of {date_text(version.mtime_ns / 1e9)}: {current.key}: {reason}")
+            return
+        report.problem(f"lost: {current.key}: {reason}")
+        self.index.execute("INSERT INTO lost VALUES (?)", (current.key,))
+
+    def recover_version(self, key: str, version: Version) -> None:
+        content = self.content_with_progress(version)
+        if self.destination:
+            self.destination.write(key, version, content)
+        else:
+            for _ in content:
+                pass  # reading verifies it
+
+    def content_with_progress(self, version: Version) -> Iterator[bytes]:
+        for piece in file_content(self.catalog, version):
+            self.read_bytes += len(piece)
+            self.show_progress()
+            yield piece
+
+    def show_progress(self) -> None:
+        report.progress(f"{self.count_text()} so far, {size_text(self.read_bytes)} read")
+
+    def lost_keys(self) -> Iterator[str]:
+        for (key,) in self.index.execute("SELECT key FROM lost"):
+            yield key
+
+
+# ======================================================================================================================
+# Room for the files
+# ======================================================================================================================
+
+MOUNTS = Path("/proc/self/mounts")  # only Linux has it
+MEMORY_FILE_SYSTEMS = ("tmpfs", "ramfs", "devtmpfs")
+UBUNTU_LIVE_CHANGES = "/cow"  # a live Ubuntu hides this mount, which is in memory
+LARGE_TEMPORARY_DIRECTORY = Path("/var/tmp")
+
+
+class Mount(NamedTuple):
+    kind: str
+    options: str
+
+
+def mount_of(path: Path) -> Mount:
+    """Return the file system that contains `path`, as far as the system tells."""
+    mount = Mount("", "")
+    depth = 0
+    with suppress(OSError, ValueError):
+        for line in os.fsdecode(MOUNTS.read_bytes()).splitlines():
+            _, escaped_point, kind, options, *_ = line.split(" ")
+            point = Path(re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), escaped_point))
+            if path.is_relative_to(point) and len(point.parts) >= depth:
+                mount = Mount(kind, options)
+                depth = len(point.parts)
+    return mount
+
+
+def is_in_memory(directory: Path) -> bool:
+    """Return whether files in a directory vanish at shutdown, as in the folders of a Linux from a USB stick."""
+    mount = mount_of(directory.resolve())
+    overlay = re.search("upperdir=([^,]+)", mount.options)
+    if overlay:  # the changes to such a file system are kept in another directory
+        changes = Path(overlay[1])
+        if changes.is_relative_to(UBUNTU_LIVE_CHANGES):
+            return True
+        mount = mount_of(changes)
+    return mount.kind in MEMORY_FILE_SYSTEMS
+
+
+def temporary_parent(destination: Path | None) -> Path:
+    """Return the place for the temporary folder, which gets catalogs of about 1 GB for a million files."""
     if destination:
-        destination.open_folder("")
-    say(f"finished, but see the problems above: {counts['problems']:,}" if counts["problems"] else "all files verified")
-    if incomplete and earlier:
-        named = {"sheet": options.sheet, "folder": folder, "to": options.to and f"{options.to.resolve()}-earlier"}
-        words = [sys.executable, __file__, *map(str, options.directories), "--snapshot", earlier[0].address.hex()[:8]]
-        words += [f"--{name}={value}" for name, value in named.items() if value]
-        say(f"With no more disks, try an earlier snapshot: {(list2cmdline if os.name == 'nt' else shlex.join)(words)}")
+        destination.mkdir(parents=True, exist_ok=True)
+        return destination
+    usual = Path(tempfile.gettempdir())
+    if "TMPDIR" in os.environ or not is_in_memory(usual):
+        return usual
+    if os.access(LARGE_TEMPORARY_DIRECTORY, os.W_OK) and not is_in_memory(LARGE_TEMPORARY_DIRECTORY):
+        return LARGE_TEMPORARY_DIRECTORY
+    return usual
 
 
-def main(arguments: list[str] | None = None) -> int:
+def warn_if_in_memory(destination: Path) -> None:
+    if is_in_memory(destination):
+        report.warn(
+            f"{destination} is in memory, so its files vanish when the computer is turned off."
+            " Give --to a folder on a real disk"
+        )
+
+
+def warn_if_too_small(destination: Path, catalog: Catalog, top: str, totals: Totals) -> None:
+    free = shutil.disk_usage(destination).free
+    needed = totals.size_on_disk
+    if needed <= free:
+        return
+    for version in catalog.files(top):
+        if os.path.lexists(destination / version.key):  # from an earlier run
+            needed -= version.size + -version.size % BLOCK_BYTES
+    if needed > free:
+        report.warn(
+            f"the files do not fit: they need {size_text(needed)}, and {destination} has {size_text(free)} free."
+            " Give --to a folder on a larger disk, or get one part at a time with --folder"
+        )
+
+
+# ======================================================================================================================
+# Advice if files are missing (format.md, section 2, "The other machines")
+# ======================================================================================================================
+
+ROLE_NAMES = {"full": "full node", "vault": "vault (backup machine)"}
+NAME_PUBLIC_KEY = slice(5, 37)  # in a name record
+NAME_TEXT = slice(45, -64)
+PUBLIC_KEY_PREFIX = bytes.fromhex("302a300506032b6570032100")  # a node's id is the hash of this and its public key
+
+
+def advise_other_disks(disks: Disks) -> None:
+    sources = [f"the disk that had the folder {directory}" for directory in disks.missing]
+    machines: dict[bytes, str] = {}
+    for directory in disks.directories:
+        sources += storage_elsewhere(directory, disks)
+        with suppress(OSError, LookupError, TypeError, AttributeError, *NONSENSE):  # its list is missing or damaged
+            machines.update(machines_known_in(directory))
+    present_nodes = {owner_id(directory, "node") for directory in disks.directories}
+    for node, description in machines.items():
+        if node not in present_nodes:
+            sources.append(f"the disks of {description}")
+    if not machines:
+        sources.append("the disks of the owner's other machines, and of the vaults that the sheet names, if any")
+
+    if sources:
+        report.say("What is missing may be on:")
+        for source in dict.fromkeys(sources):
+            report.say(f"  - {source}")
+        report.say(f"{ADD_DISKS}, and run it again. It writes no file twice.")
+    else:
+        report.say("These disks know of no other machine that could have what is missing.")
+    report.say("With dfs itself, 'dfs-core recovery files' can also get files from machines that still run.")
+
+
+def machines_known_in(data_directory: Path) -> dict[bytes, str]:
+    """Describe each machine that keeps chunks, by its node id, from the list that a node has saved."""
+    path = data_directory / "state.sqlite"
+    if not path.is_file() or read(path, 0, len(SQLITE_MARKER)) != SQLITE_MARKER:
+        return {}
+    with ExitStack() as open_files:
+        tables = RawTables(DatabaseFile(path, open_files))
+        documents = dict(tables.rows("kept", only_intact=True))
+
+    names = {}
+    if "names" in documents:
+        for record in msgpack.unpackb(documents["names"]):
+            node = blake3(PUBLIC_KEY_PREFIX + record[NAME_PUBLIC_KEY]).digest()
+            names[node] = record[NAME_TEXT].decode()
+    machines = {}
+    for member in msgpack.unpackb(documents["members"])["members"]:
+        if member["role"] in ROLE_NAMES and member["state"] != "removed":
+            machines[member["node"]] = member_text(member, names)
+    return machines
+
+
+def member_text(member: dict[str, Any], names: dict[bytes, str]) -> str:
+    text = f"the {ROLE_NAMES[member['role']]} {short_name(member['node'])}"
+    name = names.get(member["node"])
+    if name:
+        text += f" named '{name}'"
+    if member["zone"] not in ("", name):
+        text += f" in the zone '{member['zone']}'"
+    if member["addresses"]:
+        text += f" at {', '.join(member['addresses'])}"
+    return text
+
+
+def storage_elsewhere(directory: Path, disks: Disks) -> Iterator[str]:
+    """Yield the other places in which the node that used `directory` kept data."""
+    if re.fullmatch(ADDED_DISK_NAME, directory.name):
+        listed_names = {disk.name for other in disks.directories for disk in added_disks(other)}
+        if directory.name not in listed_names:
+            yield f"the other disks of the machine that had {directory}, above all the one with var/lib/dfs"
+    for link in entries(directory, "chunks|packs"):
+        if link.is_symlink() and not link.exists():
+            yield f"the disk that had the folder {link.readlink()}"
+    with suppress(OSError):
+        settings = read(directory / "node.toml").decode(errors="replace")
+        bucket = re.search(r"""(?m)^chunks *= *["'](.+)["']""", settings)
+        has_bucket = any(entries(other, r"dfs-owner\.json") for other in disks.directories)
+        if bucket and not has_bucket:
+            yield f"the storage {bucket[1]}; download all of it into a folder"
+
+
+def advise_earlier_snapshot(states: States, chosen: State, recovery: Recovery) -> None:
+    """Suggest the snapshot just before the chosen state, if it has a file that is lost in this one."""
+    if not any(recovery.lost_keys()):
+        return
+    for state in states.before(chosen):
+        if isinstance(state, Snapshot) and states.load(state, states.spare):
+            break
+    else:
+        return
+    intact_count = 0
+    example = ""
+    for key in recovery.lost_keys():
+        if has_intact_version(states.spare, key):
+            intact_count += 1
+            example = example or key
+    if intact_count:
+        report.say(
+            f"The earlier {state} has an intact version of {intact_count:,} of the lost files, such as {example}."
+            f" To add them, run the same command again with --snapshot {state.name}"
+        )
+
+
+# ======================================================================================================================
+# The steps
+# ======================================================================================================================
+
+INDEX_NAME = "index"
+# These end the run with a message instead of a traceback.
+FATAL_ERRORS = (Stop, Unreadable, OSError, ValueError, sqlite3.Error, KeyboardInterrupt)
+
+
+def run(options: argparse.Namespace, cleanup: ExitStack) -> None:
+    sheet = read_sheet(options.sheet)
+    work = make_work_directory(options.to, cleanup)
+    index = cleanup.enter_context(closing(sqlite3.connect(work / INDEX_NAME)))
+
+    disks = find_disks(options.directories, sheet.cluster)
+    store = Store(disks.directories, sheet, index)
+    own_catalogs = find_catalogs(disks.directories, sheet.cluster, cleanup)
+    spare = cleanup.enter_context(closing(Catalog(store, work / "spare")))
+    states = States(store, own_catalogs, spare)
+    if options.snapshots and states.all:
+        list_states(states)
+        return
+
+    catalog = cleanup.enter_context(closing(Catalog(store, work / "chosen")))
+    chosen = choose_state(states, catalog, disks, options.snapshot)
+
+    top = options.folder.strip("/")
+    if top and not any(catalog.files(top)):
+        raise Stop(f"this {kind_of(chosen)} has no folder {top}. Omit --to and --folder to list its files")
+    recovery = prepare_recovery(catalog, top, options.to, work)
+    try:
+        for version in catalog.files(top):
+            recovery.recover(version)
+        if recovery.destination:
+            recovery.destination.finish()
+        if recovery.lacks_chunks or states.summaries[chosen].damage:
+            advise_other_disks(disks)
+        advise_earlier_snapshot(states, chosen, recovery)
+    except FATAL_ERRORS as error:
+        report_stop(error)
+    conclude(recovery, options.to)
+
+
+def make_work_directory(destination: Path | None, cleanup: ExitStack) -> Path:
+    temporary = tempfile.TemporaryDirectory(prefix=".read_dfs-", dir=temporary_parent(destination))
+    path = os.path.realpath(cleanup.enter_context(temporary))
+    if re.match(r"\w:\\", path):  # on Windows, this prefix allows long paths
+        path = "\\\\?\\" + path
+    return Path(path)
+
+
+def kind_of(state: State) -> str:
+    return "snapshot" if isinstance(state, Snapshot) else "catalog"
+
+
+def list_states(states: States) -> None:
+    newest_summary = states.load(states.all[0], states.spare)
+    states.report_unopened_roots(states.spare.earlier_roots() if newest_summary else set())
+    states.print_list()
+
+
+def choose_state(states: States, catalog: Catalog, disks: Disks, name: str | None) -> State:
+    """Load the state to recover into `catalog`, and say which it is and what speaks for another."""
+    chosen = states.choose(catalog, name)
+    if chosen is None:
+        states.report_unopened_roots(set())
+        if name and states.all:
+            raise Stop(f"--snapshots lists no readable snapshot {name}")
+        if disks.directories:
+            advise_other_disks(disks)
+        if states.all:
+            raise Stop("no snapshot is readable, and no catalog")
+        raise Stop("found no snapshot that this sheet opens, and no catalog")
+
+    summary = states.summaries[chosen]
+    report.say(f"using the {chosen}, with {files_text(summary.files)}")
+    if summary.caveat:
+        report.warn(summary.caveat)
+    if summary.damage:
+        report.problem(f"warning: files may be missing from this catalog, because {summary.damage}")
+    states.report_unopened_roots(catalog.earlier_roots())
+    if name is None:
+        states.report_damaged_catalogs(chosen)
+    states.report_far_more_files(chosen)
+    states.report_other_generations(chosen)
+    states.spare.close()  # the files need its space
+    return chosen
+
+
+def prepare_recovery(catalog: Catalog, top: str, destination: Path | None, work: Path) -> Recovery:
+    """Announce the number and size of the files. Without a destination, list them."""
+    totals = catalog.totals(top)
+    amount = f"{files_text(totals.files)} ({size_text(totals.size)})"
+    if destination is None:
+        print_files(catalog.files(top))
+        report.say(f"verifying {amount}; --to DESTINATION writes them")
+        return Recovery(catalog, None, totals)
+    report.say(f"writing {amount} to {destination}")
+    warn_if_too_small(destination, catalog, top, totals)
+    warn_if_in_memory(destination)
+    return Recovery(catalog, Destination(catalog, work), totals)
+
+
+def print_files(versions: Iterable[Version]) -> None:
+    report.erase_progress()
+    for version in versions:
+        mode = version.mode
+        if not stat.S_IFMT(mode):
+            mode |= stat.S_IFREG
+        name = printable(version.key.removesuffix(FOLDER_ENTRY))
+        print(stat.filemode(mode), f"{version.size:15,}", date_text(version.mtime_ns / 1e9), name)
+    sys.stdout.flush()  # the messages that follow go to standard error
+
+
+def conclude(recovery: Recovery, destination: Path | None) -> None:
+    if destination and recovery.recovered_files:
+        warn_if_in_memory(destination)  # again, because the first warning may have left the screen
+    if recovery.outdated_files:
+        report.say(f"For {files_text(recovery.outdated_files)}, only an earlier version was intact.")
+    elif report.problems and recovery.recovered_files == recovery.totals.files:
+        report.say("There may be more files than these: see the problems above.")
+    report.say(recovery.count_text())
+
+
+def report_stop(error: BaseException) -> None:
+    report.problem(f"stopped: {str(error) or 'interrupted'}")
+
+
+def parse_options(arguments: list[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description="List or write the files that are on the disks of a dfs cluster.")
     parser.add_argument("directories", metavar="DIRECTORY", nargs="+", type=Path, help="of a node, a disk or a bucket")
     parser.add_argument("--sheet", metavar="FILE", type=Path, help="the recovery sheet; otherwise you type its code")
     parser.add_argument("--to", metavar="DESTINATION", type=Path, help="write the files there, instead of listing them")
     parser.add_argument("--folder", default="", help="only this folder or file")
-    parser.add_argument("--snapshots", action="store_true", help="list the snapshots")
+    parser.add_argument("--snapshots", action="store_true", help="list the snapshots and catalogs")
     parser.add_argument("--snapshot", metavar="CHOICE", help="the first word of a line in that list")
-    options, counts["problems"] = parser.parse_args(arguments), 0
+    return parser.parse_args(arguments)
+
+
+def main(arguments: list[str] | None = None) -> int:
+    """Run the reader. Return the exit code: 1 if there was any problem, and otherwise 0."""
+    options = parse_options(arguments)
+    report.start()
     try:
-        sheet = read_sheet(options.sheet)
-        if options.to:
-            options.to.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=".read_dfs-", dir=options.to) as name:
-            work = Path(re.sub(r"^(?=\w:\\)", r"\\\\?\\", os.path.realpath(name)))  # allows long paths on Windows
-            with closing(sqlite3.connect(work / "index")) as db:
-                run(options, Catalog(Store(options.directories, sheet, db), work))
-    except (Unreadable, OSError, ValueError, sqlite3.Error, KeyboardInterrupt) as error:
-        say(f"stopped: {str(error) or 'interrupted'}", is_problem=True)
-    return 1 if counts["problems"] else 0
+        with ExitStack() as cleanup:
+            run(options, cleanup)
+    except FATAL_ERRORS as error:
+        report_stop(error)
+    return 1 if report.problems else 0
 
 
 if __name__ == "__main__":

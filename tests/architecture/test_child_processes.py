@@ -7,7 +7,6 @@ from .source_tree import sources_with
 
 _OTHER_WAYS = r"multiprocessing|(Process|Interpreter)PoolExecutor|sys\.(_base_)?executable|orig_argv"
 _ALLOWED = {
-    "dfs_core/reader/read_dfs.py",  # it only prints commands
     "dfs_core/util/child_python.py",
     "dfs_core/util/installation.py",  # it only prints commands
     "dfs_core/util/process_setup.py",  # it repeats the command line of this process

@@ -55,7 +55,7 @@ class StoredCluster:
     chunks: dict[str, list[str]]  # of the current versions, by key
 
     def copy(self, place: Path) -> "StoredCluster":
-        shutil.copytree(self.vault, place, ignore=shutil.ignore_patterns("*.sock", "*.sqlite*"))
+        shutil.copytree(self.vault, place, ignore=shutil.ignore_patterns("*.sock", "held.sqlite*"))
         return StoredCluster(place, self.sheet, self.roots, self.chunks)
 
     def root(self, number: int) -> dict:

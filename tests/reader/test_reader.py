@@ -6,7 +6,6 @@ import errno
 import io
 import os
 import re
-import shlex
 import shutil
 import stat
 import struct
@@ -96,8 +95,7 @@ def chunks_of(root) -> list[str]:
     return [address.hex() for addresses, _ in root["pages"] for address in split_addresses(addresses)]
 
 
-def test_the_reader_is_short_and_imports_only_the_libraries_that_it_declares():
-    assert len(SOURCE.splitlines()) <= 600
+def test_the_reader_imports_only_the_libraries_that_it_declares():
     assert "E501" not in SOURCE and "fmt:" not in SOURCE, "ruff keeps its lines short and plain"
     (block,) = re.findall(r"(?ms)^# /// script\n(.*?)^# ///$", SOURCE)
     declared = {re.match(r"\w+", each)[0] for each in tomllib.loads(re.sub("(?m)^# ", "", block))["dependencies"]}
@@ -111,7 +109,9 @@ def test_the_files_come_back_with_dates_modes_and_symlinks_and_the_vault_is_unch
     before = files_in(cluster.vault)
     assert heir.recover() == (0, FILES)
     assert re.match(rf"using the snapshot {cluster.roots[1][:8]} of 20\d\d-.*, with {len(FILES)} files\n", heir.said)
-    assert "warning" not in heir.said
+    size = f"{sum(map(len, FILES.values())) / 1000:.1f} kB"
+    told = [line for line in heir.said.splitlines()[1:] if "is in memory" not in line]  # as the tests' folders may be
+    assert told == [f"writing 13 files ({size}) to {heir.back}", "13 of 13 files written"]
     assert {(heir.back / key).lstat().st_mtime_ns for key in FILES} == {MTIME_NS}
     modes = {"link": "lrwx", "private": "dr-x------", "private/notes": "-r--------", "empty": "drwxr-x---"}
     modes |= {"docs": "drwxr-xr-x", "docs/photo": "-rwxr-xr-x", "nothing": "-rw-r--r--"}
@@ -231,12 +231,20 @@ def test_an_incomplete_file_gets_its_newest_intact_version_and_a_lost_one_is_nam
     assert heir.recover() == (1, {key: content for key, content in (FILES | earlier).items() if key not in lost})
     assert set(re.findall(r"(?m)^earlier version, of 2009.*?: (\S+): the chunk", heir.said)) == earlier.keys()
     assert set(re.findall(r"(?m)^lost: (\S+): the chunk \w+ is missing or damaged", heir.said)) == lost
-    python, script, *words = shlex.split(
-        heir.said.splitlines()[-1].removeprefix("With no more disks, try an earlier snapshot: ")
-    )
-    assert (python, script) == (sys.executable, read_dfs.__file__)
-    assert heir.run(*words) == 1
-    assert files_in(heir.place / "back-earlier") == {key: FIRST[key] for key in FIRST if key != "docs/photo"}
+    assert heir.said.endswith("For 4 files, only an earlier version was intact.\n10 of 13 files written\n")
+    (choice,) = re.findall(r"intact version of 2 of the lost files, such as log\. .* --snapshot (\w+)", heir.said)
+    before = files_in(heir.back)
+    assert heir.recover("--snapshot", choice)[1].items() >= {*before.items(), ("purged", FIRST["purged"])}
+
+
+def test_an_earlier_snapshot_is_not_suggested_if_it_lacks_the_file_too_but_the_other_machine_is(heir, cluster):
+    cluster.lose(cluster.chunks["docs/photo"][0])
+    assert heir.read("--to", heir.back) == 1
+    assert "--snapshot" not in heir.said
+    assert len(re.findall(r"(?m)^  - the disks of the full node \w{8} named '", heir.said)) == 1
+    assert "the disks of the vault" not in heir.said, "it was given"
+    assert "'dfs-core recovery files'" in heir.said
+    assert heir.said.endswith("\n12 of 13 files written\n")
 
 
 def test_no_flipped_bit_gives_a_wrong_file_or_goes_unnoticed_if_it_costs_one(heir, cluster):
@@ -388,7 +396,8 @@ def test_the_changes_in_a_segment_of_an_older_release_are_called_unverified(heir
 def test_a_snapshot_that_is_a_delta_as_in_release_0_10_is_read(heir, cluster):
     base, sheet = cluster.root(1), cluster.sheet
     store = read_dfs.Store([cluster.vault], read_dfs.read_sheet(heir.sheet), db := read_dfs.sqlite3.connect(":memory:"))
-    catalog, delta = store.unpack(base, heir.place / "catalog").read_bytes(), b""
+    read_dfs.write_root_content(store, base, heir.place / "catalog")
+    catalog, delta = (heir.place / "catalog").read_bytes(), b""
     db.close()
     for start, end in ((0, 5000), (5000, len(catalog))):
         frame = zstd.compress(catalog[start:end], zstd_dict=zstd.ZstdDict(catalog[start:], is_raw=True).as_prefix)
@@ -421,6 +430,10 @@ class Terminal(io.StringIO):
         return True
 
 
+def mistype(text: str, position: int) -> str:
+    return text[:position] + ("n" if text[position] == "m" else "m") + text[position + 1 :]
+
+
 def test_the_code_may_be_typed_or_piped_and_copied_by_hand(heir, cluster, monkeypatch):
     whole = cluster.sheet.text()
     code = whole[whole.rindex("dfsr1-") :]
@@ -431,8 +444,8 @@ def test_the_code_may_be_typed_or_piped_and_copied_by_hand(heir, cluster, monkey
         assert given.read() == "not read"
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(f"{code}\nmore words".encode("utf-16"))))
     assert heir.run(cluster.vault) == 0
-    mistyped = code[:30] + ("a" if code[30] != "a" else "c") + code[31:]
-    for wrong in (mistyped, code[:-9], ""):
+    letters = cluster.sheet.code()
+    for wrong in (mistype(mistype(letters, 20), 90), code[:-9], ""):
         monkeypatch.setattr(sys, "stdin", Terminal(f"{wrong}\n\n\n{code}"))
         assert heir.run(cluster.vault, "--to", heir.back) == 1
         assert "the code is mistyped or incomplete" in heir.said

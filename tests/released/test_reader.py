@@ -46,9 +46,9 @@ def test_the_reader_gets_the_files_of_recovery_files(tmp_path, name):
     assert bool(homes) == (name in WITH_SNAPSHOTS)
     for home, stores in homes.items():
         sheet, ours, theirs = str(sheet_of(home)), home / "ours", home / "theirs"
-        assert read_dfs.main([*map(str, stores), "--sheet", sheet, "--to", str(ours)]) == 0
-        for path in [*home.rglob("catalog.sqlite*")]:  # `recovery files` would prefer them to the snapshots
+        for path in [*home.rglob("catalog.*sqlite*")]:  # both programs would prefer them to the snapshots
             path.unlink()
+        assert read_dfs.main([*map(str, stores), "--sheet", sheet, "--to", str(ours)]) == 0
         places = [word for store in stores for word in ("--from", str(store))]
         assert main(["recovery", "files", sheet, *places, "--at", "2100-01-01", "--to", str(theirs)]) == 0
         if name == "format-1":  # one path is too long for most programs, and the reader puts its file at the top
