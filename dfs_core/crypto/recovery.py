@@ -74,16 +74,23 @@ _LOOKALIKES = (str.maketrans("0189", "olbg"), str.maketrans("0189", "oibg"))
 # The "r" of any text that the reader, or `parse` of some release, could take for the prefix of a code.
 _FALSE_PREFIX = re.compile(r"(d[^a-z0-9]*f[^a-z0-9]*s[^a-z0-9]*)(r)(?=[^a-z0-9]*[1liİ])", re.ASCII | re.IGNORECASE)
 _LINE_WIDTH = 78
-_PURPOSE_TEXT = "This sheet opens all files that the program dfs keeps, encrypted, on the disks of this cluster."
-_README_TEXT = (
-    f"To get the files without dfs, follow {README_NAME} in the dfs folder of such a disk, often /var/lib/dfs. Opening"
-    f" it may take administrator rights. The reader there, {READER_NAME}, needs Python and only these libraries:"
-    f" {', '.join(LIBRARIES)} (before Python 3.14)."
-)
-_WARNING_TEXT = (
+_PURPOSE_TEXT = "This sheet opens all files that the program dfs keeps, encrypted, on the disks of its machines."
+# Desktops mount a disk below one of these two directories, and only root may open a data directory. The options are
+# quoted because commands accept the words of a sheet as arguments, so no word may begin with a hyphen.
+_SHOW_README_COMMAND = f'sudo find /media /run/media "-name" {README_NAME} "-exec" cat {{}} + "-quit"'
+_INSTRUCTIONS = (
+    "These are Linux disks. If Windows or macOS offers to format or initialize one, REFUSE: that would erase it. To get"
+    " the files without dfs:",
+    '1. Start a computer with Linux from a USB stick; ubuntu.com explains how. Choose "Try", never "Install".',
+    '2. Connect the disks. In the program "Files", click on each disk.',
+    '3. In the program "Terminal", type this line. It finds the instructions on the disks, often in var/lib/dfs, and'
+    " shows them:",
+    _SHOW_README_COMMAND,
+    f"The instructions use the reader, {READER_NAME}. It needs Python, and only these libraries with their"
+    f" dependencies: {', '.join(LIBRARIES)} (before Python 3.14).",
     "Warning: a vault's machine could have changed the reader. Prefer a copy that was kept with this sheet, or is on a"
-    " full node (the owner's machine). Otherwise install the libraries, go offline before running it, and never give"
-    " the disk back to its host: a changed reader could write the code onto it."
+    " full node (the owner's machine). Otherwise install the libraries, stay offline from then until you shut Linux"
+    " down, and never give the disk back to its host: a changed reader could write the code onto it.",
 )
 
 
@@ -133,7 +140,7 @@ class RecoverySheet:
         """
         without = f", WITHOUT {epochs_text(self.gaps)}" if self.gaps else ""
         lines = [f"{TITLE} of cluster {self.cluster}, epoch {self.secrets.current}{without}"]
-        for paragraph in (f"{_PURPOSE_TEXT} {self._vaults_text()}", _README_TEXT, _WARNING_TEXT):
+        for paragraph in (f"{_PURPOSE_TEXT} {self._vaults_text()}", *_INSTRUCTIONS):
             lines += textwrap.wrap(paragraph, _LINE_WIDTH, break_long_words=False, break_on_hyphens=False)
         return lines
 

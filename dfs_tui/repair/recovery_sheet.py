@@ -5,7 +5,6 @@ It shows the sheet and its QR code on request, and lets the user confirm that th
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import ClassVar
@@ -172,6 +171,14 @@ class SheetDialog(Question[str]):
 def _parts_of(sheet: Sheet) -> tuple[str, list[str], list[str]]:
     """Return the title, the paragraphs of the explanation without their line breaks, and the lines of the code."""
     title, *lines = sheet.text.splitlines()
-    explanation = "\n".join(line for line in lines if not line.startswith(" "))
-    paragraphs = [part.replace("\n", " ") for part in re.split(r"(?<=\.)\n", explanation)]
-    return title, paragraphs, [line for line in lines if line.startswith(" ")]
+    code_lines = [line for line in lines if line.startswith(" ")]
+    paragraphs, unfinished = [], []
+    for line in lines:
+        if line in code_lines:
+            continue
+        unfinished.append(line)
+        is_command = line.startswith("sudo ")
+        if is_command or line.endswith((".", ":")):
+            paragraphs.append(" ".join(unfinished))
+            unfinished = []
+    return title, paragraphs, code_lines

@@ -1,6 +1,7 @@
 """The recovery sheet is shown only on request, with a QR code that a camera can read."""
 
 import os
+import re
 from pathlib import Path
 from unittest import mock
 
@@ -56,11 +57,15 @@ async def test_without_space_for_the_code_the_text_is_complete(glyphs, size, why
         assert "It is kept safe" in dialog.text and "esc Close" in dialog.text
 
 
-@pytest.mark.parametrize(("size", "keys"), [((120, 36), "y"), ((80, 24), "y e")])
+@pytest.mark.parametrize(("size", "keys"), [((120, 50), "y"), ((120, 36), "y e"), ((80, 24), "y e")])
 async def test_the_explanation_is_shown_with_the_code_or_on_a_page_of_its_own(size, keys):
     async with shown(lambda: SheetDialog(read, UNICODE), size) as dialog:
         await dialog.press(*keys.split())
-        assert set(" ".join(REAL.heading()[1:]).split()) <= set(dialog.text.split())
+        seen = dialog.text
+        await dialog.press(*["down"] * 10)
+        seen += dialog.text
+        assert set(" ".join(REAL.heading()[1:]).split()) <= set(seen.split())
+        assert re.search(r"│ +sudo find /media", seen) and re.search(r"│ +The instructions use", seen)
         assert "esc Close" in dialog.text
         await dialog.press(*keys.split()[1:])
         assert shows_letters(dialog)

@@ -9,6 +9,7 @@ from xml.etree import ElementTree
 
 import pytest
 import zxingcpp
+from PIL import Image, ImageChops
 
 from dfs_core.cli.commands.recovery import BYTES_MAX, QUIET_ZONE, is_image, qr_image, qr_lines, qr_matrix
 from dfs_core.crypto.recovery import RecoverySheet
@@ -205,6 +206,33 @@ def test_the_qr_code_on_a_terminal_contains_the_sheet():
         assert set(cells) <= set(" ▀▄█")
         rows += [[cell in "▀█" for cell in cells], [cell in "▄█" for cell in cells]]
     assert RecoverySheet.parse(read(rows)) == SHEET
+
+
+def test_the_png_has_each_letter_in_a_cell_of_fixed_width():
+    def columns_of_ink(line: str) -> tuple[int, int]:
+        blank = Image.open(io.BytesIO(qr_image("DFSR1-A", "png", [" " * len(line)])))
+        written = Image.open(io.BytesIO(qr_image("DFSR1-A", "png", [line])))
+        assert written.size == blank.size
+        left, _, right, _ = ImageChops.difference(blank, written).getbbox()
+        return left, right
+
+    ends = {columns_of_ink(f"{group} x")[1] for group in ("wwwww", "vvvvv", "iilll", "mm222")}
+    assert len(ends) == 1
+    (left, end_of_w), (_, end_of_vv) = columns_of_ink("w"), columns_of_ink("vv")
+    assert end_of_vv - left > 1.7 * (end_of_w - left)
+
+
+@pytest.mark.slow
+def test_a_sheet_with_five_secrets_and_three_vaults_fits_one_page_and_its_png_can_be_scanned():
+    secrets = ClusterSecrets({epoch: bytes([epoch]) * 32 for epoch in range(1, 6)}, 5)
+    vaults = [(f"vault-{number}", ["shed.example:7420", "192.168.178.20:7420"]) for number in range(3)]
+    sheet = RecoverySheet(SHEET.cluster, secrets, vaults)
+    lines = sheet.text().splitlines()
+    assert len(lines) <= 60 and max(map(len, lines)) <= 80
+    picture = Image.open(io.BytesIO(qr_image(sheet.qr_text(), "png", lines)))
+    assert picture.height / picture.width <= 11 / 8.5
+    (scanned,) = zxingcpp.read_barcodes(picture)
+    assert RecoverySheet.parse(scanned.text) == sheet
 
 
 def test_the_qr_code_has_a_quiet_zone_and_a_maximum_length_and_can_be_an_image():
