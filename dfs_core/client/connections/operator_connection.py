@@ -111,13 +111,14 @@ class Operator:
         for all known nodes. Raises PeerUnreachable if no node responds, NotAdmitted if the node is not a member or does
         not know this operator, and InvalidInput if an address is not HOST:PORT.
         """
-        tried = self.candidates(address, others=others)
+        record_before = self._record
         try:
-            return await self._dial_any(tried, timeout_s)
+            return await self._dial_any(self.candidates(address, others=others), timeout_s)
         except PeerUnreachable:
+            await self._reload()
             if others:  # a vault may know full nodes that have joined since
                 await self._update_members(self._addresses_of("vault"), timeout_s)
-            if self.candidates(address, others=others) == tried:
+            if self._record == record_before:
                 raise
         return await self._dial_any(self.candidates(address, others=others), timeout_s)
 
@@ -150,6 +151,21 @@ class Operator:
         while True:
             await asyncio.sleep(MEMBERS_REFRESH_S)
             await self._refresh(link(), timeout_s)
+
+    async def _reload(self) -> None:
+        """Take over what another process has saved in the directory, such as `status --connect` or a new `join`.
+
+        A sync service or a mount runs for months, and has no other way to a cluster whose addresses have all changed.
+        """
+        try:
+            saved = await asyncio.to_thread(Operator.load, self._directory)
+        except DfsError:  # the identity in memory is still valid
+            return
+        if saved._record.cluster != self._record.cluster:
+            return
+        has_joined_again = saved.node_id != self.node_id
+        if has_joined_again or saved.members.revision >= self.members.revision:
+            self._identity, self._record = saved._identity, saved._record
 
     async def _update_members(self, addresses: list[str], timeout_s: float) -> None:
         with contextlib.suppress(PeerUnreachable):

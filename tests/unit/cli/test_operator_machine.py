@@ -2,10 +2,11 @@
 
 import asyncio
 import json
+import shutil
 
 import pytest
 
-from dfs_core.client import Client, NotAdmitted
+from dfs_core.client import Client, NotAdmitted, PeerUnreachable
 from dfs_core.client.connections.operator_connection import IDENTITY_PATH, Operator
 from dfs_core.client.sync_service.config import NodeTarget, default_config_dir, load_folders
 from dfs_core.client.sync_service.connections import connect
@@ -16,8 +17,9 @@ from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.creation.cluster_join import join
 from dfs_tui.__main__ import clusters_of, options_of
 from dfs_tui.cluster.connect import dial
+from tests.cluster.problems.cluster_setup import restore_as, start_again, vault_with_restore_point
 from tests.support.sync_machines import Machine
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until
 
 from .command import run
 
@@ -77,6 +79,35 @@ async def test_a_client_learns_of_new_nodes_from_a_vault_and_does_not_stay_with_
     await world.stop(world.node)
     async with Client.connect_tls(operator_dir(), old, moves=True) as client:
         assert (await client.status()).node == str(new.node_id)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_in_snapshot", [True, False], ids=["status --connect", "joining again"])
+async def test_a_running_client_follows_its_owner_to_a_restored_cluster(own_world, is_in_snapshot):
+    world = own_world
+    vault = await vault_with_restore_point(world)
+    await become_operator(world)
+    if is_in_snapshot:
+        await world.client.take_snapshot()
+        await advance(3)
+    async with Client.connect_tls(operator_dir(), moves=True) as client:
+        await world.stop(vault)
+        await world.stop(world.node)
+        vault = await start_again(world, vault)  # at a new address
+        await restore_as(world, "restored", address(vault))
+        world.node = await world.start("restored")
+        world.client = await world.client_of(world.node)
+        await advance_until(lambda: world.node.node_id in vault.context.peers.alive())
+        await advance(3)
+        with pytest.raises(PeerUnreachable):
+            await client.status()
+
+        if is_in_snapshot:
+            assert (await dfs("status", "--connect", address(vault))).code == 0
+        else:
+            shutil.rmtree(operator_dir())
+            await become_operator(world)
+        assert (await client.status()).node == str(world.node.node_id)
 
 
 async def test_a_new_node_is_accepted_but_one_of_another_cluster_is_not(own_world, tmp_path):
