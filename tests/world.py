@@ -14,7 +14,7 @@ import os
 import shutil
 import sys
 from collections import defaultdict
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, redirect_stderr, redirect_stdout
 from dataclasses import replace
 from functools import partial
@@ -74,14 +74,18 @@ def back_up_running(data_dir: Path, backup: Path) -> None:
     shutil.copytree(data_dir, backup, ignore=shutil.ignore_patterns("*.sock", "*.new"))
 
 
-class _Yes(io.StringIO):
-    """A fake terminal that answers yes to every question."""
+class _Keyboard(io.StringIO):
+    """A fake terminal that gives `answers` to the first questions, and yes to all later ones."""
+
+    def __init__(self, answers: Sequence[str]) -> None:
+        super().__init__()
+        self._answers = iter(answers)
 
     def isatty(self) -> bool:
         return True
 
     def readline(self, *_: object) -> str:
-        return "yes\n"
+        return f"{next(self._answers, 'yes')}\n"
 
 
 class MachineClock(SystemClock):
@@ -265,11 +269,11 @@ class World:
         """Start a stopped node. `name` is the name of its data directory, which is `n1` for the first node."""
         return await self._start(name)
 
-    async def run(self, *arguments, node=None, folder="", given=""):
+    async def run(self, *arguments, node=None, folder="", given="", answers=()):
         """Run a `dfs-core` command on `node`, by default the first one. Return its exit code and output.
 
         `folder` selects a node by the name of its data directory, for one that is not running. `given` is the standard
-        input; without it, all questions are answered with yes.
+        input; without it, the first questions get `answers` at a terminal, and all others yes.
         """
         place = self.place / (folder or self.folders[(node or self.node).node_id])
         home, listen = str(self.place / "home"), "127.0.0.1:0"
@@ -277,7 +281,7 @@ class World:
         with (
             patch.dict(os.environ, DFS_DATA_DIR=str(place), DFS_HOME=home, DFS_LISTEN=listen),
             patch.dict(os.environ, self.variables),
-            patch.object(sys, "stdin", io.StringIO(given) if given else _Yes()),
+            patch.object(sys, "stdin", io.StringIO(given) if given else _Keyboard(answers)),
             redirect_stdout(out),
             redirect_stderr(out),
         ):

@@ -184,7 +184,7 @@ RESTORE_LOST = Advice(
     " --version N --from FILE' repairs an older version from a local copy; if you have no copy, 'dfs-core lost"
     " --give-up-all' deletes what cannot be read"
 )
-LIFT = Advice("if no files are missing, 'dfs-core recovery lift' resumes garbage collection")
+LIFT = Advice("if no files are missing, 'dfs-core recovery lift' resumes deleting")
 RECOVER_FILES = Advice(
     "on {node}, 'dfs-core recovery files SHEET --from {folder} --from NODE', with the address of a running node as"
     " NODE, shows how to get them back; store them again, or give them up with 'dfs-core recovery lift'"
@@ -214,14 +214,18 @@ REPLACE_AUTHORITY = Advice("run 'dfs-core shared-address replace-authority'")
 REPORT_LOST = Advice(
     "if so, run 'dfs-core remove --stolen {node}', which covers them all; otherwise 'dfs-core dismiss lost_machines'"
 )
-REPEAT_CHANGES = Advice(
-    "read 'dfs-core access list' and 'dfs-core peers', repeat what is undone, then run 'dfs-core dismiss lost_changes'"
+REPEAT_CHANGES = Advice("repeat what is undone")
+RESTART_GATEWAYS = Advice(
+    "set 's3' and 'drive' in node.toml of a full node again, with their other settings, and give each device that"
+    " machine's address and authority"
 )
 REPLACE_LOST = Advice("let a machine join in place of each lost one: 'dfs-core invite'")
 RECONNECT_OPERATORS = Advice(
-    "on each of their machines, run 'dfs-core status --connect VAULT' with a vault's address, then 'dfs-core status'"
+    "on each of their machines, run 'dfs-core status --connect VAULT' with a vault's address, then 'dfs-core status';"
+    " if that fails, delete its operator directory and let it join again"
 )
-UPLOAD_NEWER = Advice("upload them with 'sync' or 'put -r', then run 'dfs-core dismiss newer_files'")
+UPLOAD_NEWER = Advice("synced folders upload them by themselves; upload others with 'sync' or 'put -r'")
+END_STEP = Advice("then 'dfs-core recovery lift' or 'dfs-core dismiss {kind}' ends this step")
 SKIP_STEP = Advice("'dfs-core dismiss {kind}' skips this step")
 
 # access from other machines and programs

@@ -51,7 +51,7 @@ FILES_ABANDONED = Kind(
     "files_abandoned",
     ERROR,
     "node",
-    "A full node or a vault knows files that the cluster lost in a recovery or a rollback, so garbage collection is"
+    "A full node or a vault knows files that the cluster lost in a recovery or a rollback, so deleting is"
     " paused. Get them back as the message says. The alarm ends when all are stored again, or with `recovery lift`.",
     names_files=True,
     public_remedy=True,
@@ -61,7 +61,7 @@ FILES_INCOMPLETE = Kind(
     WARNING,
     "node",
     "A recovery has lost files whose chunks are not all on reachable machines. Start the machines that are off, or"
-    " store the files again from your own copies. Garbage collection is paused until `recovery lift`, after"
+    " store the files again from your own copies. Deleting is paused until `recovery lift`, after"
     " which they are not named again.",
     command="recovery lift",
     names_files=True,
@@ -71,8 +71,8 @@ GC_PAUSED = Kind(
     "gc_paused",
     ERROR,
     "node",
-    "Garbage collection is paused after a forced recovery or a rollback. Resume it last, once you have checked that"
-    " no files are missing.",
+    "The cluster deletes no old versions and no unused data after a recovery or a rollback. Resume that last, once you"
+    " have checked that no files are missing.",
     command="recovery lift",
 )
 SNAPSHOT_STUCK = Kind(

@@ -46,8 +46,8 @@ LOST_MACHINES = Kind(
     "lost_machines",
     WARNING,
     "recovery",
-    "A [recovery](../emergencies.md#disasters) has removed full nodes. Dismiss this if they are destroyed or in your"
-    " hands. Otherwise report one of them as stolen.",
+    "A [recovery](../emergencies.md#disasters) has removed full nodes. If they are destroyed or in your hands, say so"
+    " to `recovery lift`, or dismiss this. Otherwise report one of them as stolen.",
     command="remove --stolen {}",
 )
 LOST_CHANGES = Kind(
@@ -55,7 +55,8 @@ LOST_CHANGES = Kind(
     WARNING,
     "recovery",
     "A recovery may have undone the latest `access revoke`, `remove`, `rotate` or `shared-address`, and a restore loses"
-    " the expected backups. Repeat them, and confirm that.",
+    " the expected backups. S3 and the drive stop with the machines that served them. Repeat or set up all that again,"
+    " and confirm it, also with `recovery lift` at a terminal.",
     command="dismiss lost_changes",
 )
 NODES_NOT_REPLACED = Kind(
@@ -69,14 +70,15 @@ OPERATORS_UNAWARE = Kind(
     WARNING,
     "recovery",
     "An operator has not reached the restored cluster. On its machine, run `dfs-core status --connect VAULT`, from"
-    " which it learns the new address, and then `dfs-core status`.",
+    " which it learns the new address, and then `dfs-core status`. If that fails, delete its operator directory, and"
+    " let it join again.",
 )
 NEWER_FILES = Kind(
     "newer_files",
     WARNING,
     "recovery",
-    "Your computers may have files that are newer than the restored state. Upload them with `sync` or `put -r`, and"
-    " confirm that.",
+    "Your computers may have files that are newer than the restored state. Synced folders upload them by themselves."
+    " Upload others with `sync` or `put -r`, and confirm that, also with `recovery lift` at a terminal.",
     command="dismiss newer_files",
 )
 ALERTS_LOST = Kind(

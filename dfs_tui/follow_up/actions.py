@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from dfs_core.client import problems_of
 from dfs_core.problems import follow_up_kinds as kinds
 from dfs_core.problems.cluster_kinds import GC_PAUSED
+from dfs_core.problems.kind import Kind
 from dfs_core.problems.kinds import kind_of
 from dfs_core.problems.problem import Problem
 from dfs_core.util.format import shell_line
@@ -64,9 +65,11 @@ class FollowUpActions(Controller):
         return progress_of(plan, self.open_steps())
 
     def may_lift(self) -> bool:
-        """Return whether the earlier steps are known to have ended. Without a majority, a node does not list them."""
-        is_open = any(kind_of(each) in kinds.BEFORE_LIFT for each in self.open_steps())
-        return self.bridge.view.can_store and not is_open
+        """Return whether no theft is known to await its review. Without a majority, a node lists no steps."""
+        return self.bridge.view.can_store and not self._is_open(kinds.THEFT_REVIEW)
+
+    def _is_open(self, *steps: Kind) -> bool:
+        return any(kind_of(problem) in steps for problem in self.open_steps())
 
     @property
     def lost_files(self) -> LostFiles:
@@ -97,7 +100,7 @@ class FollowUpActions(Controller):
             return fmt.sentence(first.statement)[:-1]
         if first.kind != GC_PAUSED.name:
             return fmt.sentence(first.statement)
-        later = "" if self.may_lift() else " Deleting can be resumed after the other steps, and the review of a theft."
+        later = "" if self.may_lift() else " Deleting can be resumed after the review of the theft."
         return fmt.sentence(first.summary) + later
 
     def choices(self, step: Progress) -> list[Choice]:
@@ -207,9 +210,9 @@ class FollowUpActions(Controller):
         self.confirm(f"Revoke {fmt.plural(len(keys), 'access key')}?", text, revoke, danger=True)
 
     def ask_to_lift(self) -> None:
-        """Ask for the owner's word that the files were checked. The command then asks if it knows of missing ones."""
+        """Run `recovery lift`. It asks for the owner's word while a step is open; otherwise this dialog does."""
         title, command = "Let the cluster delete again?", CoreCommand(("recovery", "lift"))
-        if not self.app.terminal.can_hand_over:
+        if self._is_open(*kinds.BEFORE_LIFT) or not self.app.terminal.can_hand_over:
             self.app.terminal.offer(title, _LIFT, command)
             return
         files, tone = self.missing_files.summary(RECOVERY)

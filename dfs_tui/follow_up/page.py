@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 _COLUMNS = (Column("label", "", 38), Column("state", "", 10, flex=1))
 _WIDTH_MAX = 96  # longer lines are hard to read
 _FRAME_WIDTH = 4
-_STATEMENT_LINES, _FILE_LINES = 3, 2
+_STATEMENT_LINES, _FILE_LINES = 4, 2
 _CHECK_EVERY_S = 3.0
 
 
@@ -119,7 +119,8 @@ class StepsPage(ListDialog[Callable[[], object]]):
             return {"label": cell(label, "dim"), "state": cell(f"after step {step.waits_for}", "dim")}
         if not self._follow_up.bridge.view.can_store:
             return {"label": cell(label, "dim")}
-        return {"label": cell(label, "dim"), "state": ((self.glyphs.done, "good"), (" nothing to do", "dim"))}
+        # No tick: the cluster does not remember whether the step was taken, skipped or never needed.
+        return {"label": cell(label, "dim"), "state": cell("closed", "dim")}
 
     def _text_lines(self, width: int) -> list[Cell]:
         """Return the lines below the steps. Their number is fixed, so that the page keeps its size."""

@@ -99,7 +99,7 @@ def _check_files(app: DfsApp, _: Problem) -> Choice:
 def _lift(app: DfsApp, _: Problem) -> Choice | None:
     if not app.follow_up.may_lift():
         return None
-    return Choice("Resume deleting", app.follow_up.ask_to_lift, "once you have checked the files")
+    return Choice("Resume deleting", app.follow_up.ask_to_lift, "asks about the open steps, and finishes")
 
 
 _REVIEW = _choice("Review the cluster", lambda app, problem: Review(app).begin(problem))

@@ -11,8 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import DfsError
-from dfs_core.client.texts.change_preview_text import describe_access
-from dfs_core.client.texts.link_issuers import is_issuer
+from dfs_core.client.texts.cluster_review import access_key_lines, node_lines, operator_lines
 from dfs_core.problems.follow_up_kinds import LOST_CHANGES, THEFT_REVIEW
 from dfs_core.problems.problem import Problem
 from dfs_tui.cluster.controller_base import Controller
@@ -32,13 +31,14 @@ if TYPE_CHECKING:
 _ADVICE = {
     THEFT_REVIEW.name: "Remove or reset all that you do not know, and end each access whose key the thief has.",
     LOST_CHANGES.name: "Repeat each recent change that is undone here. After a restore, also set the expected backups"
-    " again.",
+    " again. If a lost machine served S3 or the drive, start them again in Sharing, and give each device the new"
+    " address and authority.",
 }
 # The label, action and advice of each way to change something.
 _CHANGES = (
     ("Report a theft", "stolen", "an unknown node or operator would get new secrets too"),
     ("Open Nodes", "view_nodes", "remove a node again"),
-    ("Open Sharing", "view_gateways", "access keys and the shared address"),
+    ("Open Sharing", "view_gateways", "access keys, S3, the drive and the shared address"),
     ("Open Settings", "settings", "reset a setting"),
     ("Open Alerts", "alerts", "a thief knows the addresses of the receivers"),
     ("New secrets", "new_secrets", "this also ends the open invitations"),
@@ -89,12 +89,11 @@ class Review(Controller):
 
 async def _sections(client: Client) -> dict[str, list[str]]:
     """Return the rows of the review, by their heading."""
-    peers = [each for each in await client.peers() if each.member_state != "removed"]
     return {
-        "Nodes": [f"{each.name}: {each.role} node at {next(iter(each.addresses), 'no address')}" for each in peers],
-        "Operators": [f"{each.name}: can {each.can}" for each in await client.operators()],
+        "Nodes": await node_lines(client),
+        "Operators": await operator_lines(client),
         "Invitations": await _invitations(client),
-        "Access keys": await _access_keys(client),
+        "Access keys": await access_key_lines(client),
         "Alerts go to": [label_of(each) for each in (await client.alerts()).receivers],
         "Settings": await _changed_settings(client),
         "Secret": [f"version {(await client.secret_epochs()).epochs[-1].number}"],
@@ -112,14 +111,6 @@ async def _invitations(client: Client) -> list[str]:
         if node.unchecked:
             rows.append(f"{node.name} is not checked: {node.unchecked}")
         rows += [f"{count} open from {node.name}, role {role}" for role, count in Counter(node.roles).items()]
-    return rows
-
-
-async def _access_keys(client: Client) -> list[str]:
-    rows = []
-    for key in await client.list_access():
-        allows = "signs links" if is_issuer(key) else " in ".join(describe_access(key))
-        rows.append(f"{key.name}: {allows}, since {fmt.when(key.created_ms / 1000)}")
     return rows
 
 

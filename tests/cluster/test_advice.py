@@ -490,7 +490,8 @@ async def test_a_node_that_missed_a_forced_recovery_rejoins_and_lift_warns_of_it
         (place / "backup").rename(place / "n1")
         force = f"dfs-core recovery force-quorum --destroyed {lost.node_id} --last-voter"
         await run_command(own_world, force, folder="n1")
-    assert "is offline. If it has not rejoined" in await run_command(own_world, "dfs-core recovery lift")
+    warnings = await run_command(own_world, "dfs-core recovery lift", answers=["no"])
+    assert "is offline. If it has not rejoined" in warnings
     settings, address = place / "n3/node.toml", own_world.node.ready_line["listen"]
     settings.write_text(re.sub(r"(?m)^bootstrap.*$", f'bootstrap = ["{address}"]', settings.read_text()))
     for _ in range(2):  # as its process does, it restarts to move its log aside, and again with the new catalog
@@ -504,7 +505,7 @@ async def test_a_node_that_missed_a_forced_recovery_rejoins_and_lift_warns_of_it
         db_repair.DatabaseRepairs(place / "n3").prepare(db_repair.restart_cause(restart.value))
     await own_world.start("n3")
     _, lift = await until_advice(own_world, advice.RECOVER_FILES, "status")
-    assert re.search("knows 1 file .* makes their chunks deletable", await run_command(own_world, lift))
+    assert re.search("knows 1 file .* makes their data deletable", await run_command(own_world, lift))
     assert "forced recovery" not in await run_command(own_world, "dfs-core status")
 
 

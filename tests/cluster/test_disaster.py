@@ -140,7 +140,7 @@ def test_a_forced_survivor_keeps_acknowledged_data_and_refuses_the_old_side(tmp_
         (lost, _) = survivor.ready.full.catalog.counts().lost
         assert (lost.kept, lost.last) == (len(contents), later.version - 1), "it skips numbers of lost nodes"
         # GC is paused until an operator lifts the pause.
-        assert "'dfs-core recovery lift' resumes garbage collection" in await alarms(survivor)
+        assert "'dfs-core recovery lift' resumes deleting" in await alarms(survivor)
         condemn = Condemn(cluster.random.randbytes(16), b"a" * 32, [4096])
         assert (await cluster.ask(survivor, survivor.ready.full.consensus.propose(condemn))).reason == "held"
         # The vault learns of the new generation and follows it.

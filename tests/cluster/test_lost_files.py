@@ -140,7 +140,7 @@ async def test_the_files_that_only_a_vault_lists_are_named_and_the_remedy_ends_t
     assert await kinds(world) == {"files_incomplete"}
     code, output = await world.run("recovery", "lift", given="no terminal")
     assert code == 2 and "has lost 3 files" in output, output
-    await succeed(world, "recovery", "lift")
+    await succeed(world, "recovery", "lift", "--yes")
     await restart(world)
     assert await kinds(world) == set()
 
@@ -190,7 +190,7 @@ async def test_a_silent_vault_blocks_nothing_and_is_compared_when_it_answers(wor
     await world.stop(vault)
     await restart(world)
     assert await kinds(world) == {"files_abandoned"}, "it stays counted while its chunks are out of reach"
-    await succeed(world, "recovery", "lift")
+    await succeed(world, "recovery", "lift", "--yes")
     await start_again(world, vault)
     await restart(world)
     assert await kinds(world) == set() and not world.node.full.recovery.gc_pause_reason
@@ -206,7 +206,7 @@ async def test_a_peer_that_does_not_say_which_chunks_it_has_cannot_keep_files_fr
     restore_backup(world.node)
     await succeed(world, "recovery", "force-quorum", "--destroyed", other.node_id, "--last-voter")
     await restart(world)
-    await succeed(world, "recovery", "lift")
+    await succeed(world, "recovery", "lift", "--yes")
     call = Mesh.call
 
     async def failing(mesh, node, request, **how):
@@ -233,7 +233,7 @@ async def test_the_incomplete_files_that_lift_has_given_up_raise_no_alarm_again(
         await world.client.take_snapshot()
         await advance(3)
     assert await missing(world) == {"edited": "recoverable", "partial": "lost"}
-    await succeed(world, "recovery", "lift")
+    await succeed(world, "recovery", "lift", "--yes")
     await world.node.store("elsewhere", content("partialnew"))
     found = [await kinds(world)]
     await restart(world)

@@ -18,6 +18,7 @@ ALL_THAT_IS_LEFT = "If the rejected directory is all that is left of the cluster
 @follows("Emergencies")
 @follows("Every full node is lost", blocks=1)
 @follows("After a recovery", blocks=1)
+@follows("Laptops and other operators")
 @also_with_autolock
 def test_every_full_node_is_lost(site):
     *full_nodes, vault = site.cluster("vault")
@@ -30,22 +31,24 @@ def test_every_full_node_is_lost(site):
     for machine in full_nodes:
         machine.crash()
     new = site.machine("new")
-    assert "Type 'yes'" in new.follow_block("Every full node is lost", VAULT=vault.address)
+    messages = new.follow_block("Every full node is lost", VAULT=vault.address)
+    assert "Type 'yes'" in messages
     new.start()
     eventually_sync(new.reads)
     await_connected(vault, new)
-    steps = new.follow("health", code=1)
-    laptop.run(advised(steps, "status --connect").replace("VAULT", vault.address))
+    laptop.follow("status --connect", VAULT=vault.address)
     assert new.address in Operator.load(laptop.home / "operator").addresses()
-    laptop.run("dfs-core status")
+    laptop.follow("status")
     for name in ("second", "third"):
-        site.machine(name).join(invitation_in(new.run("dfs-core invite")))
+        site.machine(name).join(invitation_in(new.follow("invite")))
     await_connected(vault, *site.machines[-3:])
     (new.home / "photos").mkdir()
     (new.home / "photos/newer").write_bytes(content("photos/newer"))
     new.run("dfs-core store -r photos")
-    assert "an earlier step is open" in new.follow("recovery lift")
-    new.run("dfs-core dismiss lost_machines lost_changes newer_files alerts_lost")
+    messages += new.follow_block("After a recovery")
+    assert not re.search(r"(?i)\d keys?\b|generation|log index|garbage", messages)
+    assert "sends no alerts" in new.run("dfs-core status")
+    new.run("dfs-core dismiss alerts_lost")
     assert not re.search("recovery has|the recovery may|restored cluster|before the recovery", new.await_health())
     assert site.machines[-1].reads() and site.machines[-1].reads("photos/newer")
 

@@ -38,5 +38,4 @@ def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
     shed.run(shed.run(listing.splitlines()[-1]).splitlines()[-1])
     assert desk.reads("newer")
     eventually_sync(lambda: not any("knows" in alarm for each in (desk, shed) for alarm in each.status()["alarms"]))
-    desk.follow("recovery lift")
-    desk.await_output("dfs-core health", "the recovery has removed attic, cellar")
+    assert "the recovery has removed attic, cellar" in desk.follow("recovery lift")

@@ -2,10 +2,14 @@
 
 import re
 import shutil
+import time
 
+from tests.emergencies.dashboard.table import cluster
 from tests.support.autolock import also_with_autolock
 from tests.support.emergencies import FILM, await_connected, follows, invitation_in
 from tests.support.waiting import eventually_sync
+
+RANSOMWARE = "Ransomware or a mass deletion"
 
 
 @follows("A machine is unreachable")
@@ -41,6 +45,22 @@ def test_a_dead_machine_is_replaced(site):
     desk.follow("remove", NAME="attic")
     eventually_sync(lambda: "attic" not in desk.await_health())  # the last report may be from before the removal
     assert new.reads() and "attic" not in desk.run("dfs-core peers")
+
+
+@follows("Files were overwritten or deleted, for example by ransomware")
+@follows(RANSOMWARE, blocks=1)
+def test_a_folder_that_ransomware_has_encrypted_is_put_back(site):
+    (desk,) = cluster(site)
+    desk.store("photos/renamed")
+    time.sleep(1)  # the next time has whole seconds
+    before = time.strftime("%Y-%m-%d %H:%M:%S")
+    time.sleep(1)
+    desk.run(f"echo pay | dfs-core put - --key {FILM} && dfs-core mv photos/renamed photos/renamed.locked")
+    desk.await_health()
+    desk.follow("folder list --all")
+    desk.follow_block(RANSOMWARE, FOLDER="photos", BEFORE=before)
+    assert desk.reads() and desk.reads("photos/renamed")
+    assert "locked" not in desk.run("dfs-core ls photos/")
 
 
 @follows("`health` reports LOST")

@@ -11,6 +11,7 @@ import functools
 import json
 import os
 import re
+import shlex
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -19,6 +20,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+import pexpect
 import psutil
 import pytest
 
@@ -39,6 +41,7 @@ _ROLLBACKS = "## Older copies of a node's files"  # from here on, the page expla
 FILM = "photos/film"  # the key of the file that every cluster has
 ADMIT = "sudo dfs-core service admit $USER"  # it would change this computer, so `make systemd` runs it
 _CREATES_NODE = re.compile(r"dfs-core (init|join|recovery restore) ")
+_LIFT_ANSWERS = {"Type 'no' if not: ": "no\n", r"\? \[y/N\]: ": "y\n"}
 _NEEDS_KEY = re.compile(r"systemctl start|dfs-core (node|service install|recovery (rejoin|force-quorum))")
 
 
@@ -104,7 +107,7 @@ class Machine:
         self.environment |= {"DFS_LISTEN": self.address, "DFS_MDNS": "off"}
 
     def attempt(self, command: str, **variables: object) -> tuple[int, str]:
-        """Run a shell command, answer its questions with yes, and return its exit code and output."""
+        """Run a shell command, agree to its questions, and return its exit code and output."""
         if _NEEDS_KEY.search(command) and self._needs_autolock():
             self._reboot()
             assert_encrypted(self.data_dir)
@@ -126,6 +129,8 @@ class Machine:
             reboot(self.data_dir)
 
     def _execute(self, command: str, variables: dict[str, object]) -> tuple[int, str]:
+        if "recovery lift" in command:
+            return self._lift(command)
         sheet = (self.home / "sheet.txt").read_text() if "recovery restore --" in command else ""
         with answering_yes(sheet) as terminal:
             done = subprocess.run(
@@ -142,6 +147,21 @@ class Machine:
         print(f"{time.strftime('%X')} {self.name}$ {command}\n{done.stdout[: 0 if '--json' in command else None]}")
         assert "Traceback" not in done.stdout
         return done.returncode, done.stdout
+
+    def _lift(self, command: str) -> tuple[int, str]:
+        """Run `recovery lift` on a terminal, and give the answers of the page."""
+        output, exit_code = pexpect.run(
+            f"sh -uc {shlex.quote(command)}",
+            events=_LIFT_ANSWERS,
+            cwd=self.home,
+            env=self.environment,
+            timeout=DEADLINE_S,
+            encoding="utf-8",
+            withexitstatus=True,
+        )
+        print(f"{time.strftime('%X')} {self.name}$ {command}\n{output}")
+        assert "Traceback" not in output
+        return exit_code, output
 
     def run(self, command: str, *, code: int = 0, **variables: object) -> str:
         """Run a shell command that must exit with `code`, and return its output."""

@@ -1,12 +1,11 @@
-"""`dfs-core recovery force-quorum` and `recovery lift`: recover after a majority of the voters was lost.
+"""`dfs-core recovery force-quorum`: let one node continue after a majority of the voters was lost.
 
-`force-quorum` lets one node continue without them, and pauses garbage collection. `lift` resumes it.
+It pauses garbage collection until `recovery lift`.
 """
 
 from __future__ import annotations
 
 import json
-import sys
 from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,27 +14,22 @@ import click
 
 from dfs_core.cli.commands.node import data_dir_option, how_to_start
 from dfs_core.cli.commands.unlock import enter_stopped_node
-from dfs_core.cli.options import json_option, label_of, with_node, yes_option
-from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
-from dfs_core.cli.terminal import confirm_with_yes, confirmed, out, printable, say
-from dfs_core.client.texts.problem_list import problems_of
-from dfs_core.errors import PeerTooOld
-from dfs_core.model.members.member import require_permission
-from dfs_core.problems.cluster_kinds import FILES_INCOMPLETE
-from dfs_core.problems.follow_up_kinds import BEFORE_LIFT
-from dfs_core.problems.kinds import kind_of
+from dfs_core.cli.options import json_option
+from dfs_core.cli.progress import PeriodicProgress
+from dfs_core.cli.terminal import confirm_with_yes, out, printable, say
 from dfs_core.util.format import counted, short_id
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client
     from dfs_core.model.ids import NodeId
     from dfs_core.server.quorum_recovery.force_quorum import ForceResult, Plan
 
 REPEAT_REVOCATIONS = (
-    "warning: the lost changes may include revocations. Check 'dfs-core access list' and 'dfs-core peers', and repeat"
-    " any recent 'access revoke', 'remove' or 'rotate'"
+    "warning: the lost changes may include revocations: repeat any recent 'access revoke', 'remove' or 'rotate'"
 )
-FOLLOW_UP = "'dfs-core health' lists the remaining steps; check your files before the last, 'dfs-core recovery lift'"
+FOLLOW_UP = (
+    "next: let a new machine join in place of each lost one ('dfs-core invite'), check your files, and finish with"
+    " 'dfs-core recovery lift'"
+)
 
 
 @click.command("force-quorum")
@@ -54,8 +48,7 @@ def force_majority(
     Run this on a stopped voter, and leave all other surviving nodes running. The command asks them what they have,
     lists the files that no reachable node can supply, and asks for confirmation. Only the nodes named with --destroyed
     are removed; the others rejoin by themselves and keep their chunks. Changes that only the lost nodes had are gone.
-    Garbage collection and expiry are paused until 'dfs-core recovery lift'. If a majority may return, start those nodes
-    instead.
+    The cluster deletes nothing until 'dfs-core recovery lift'. If a majority may return, start those nodes instead.
     """
     from dfs_core.server.quorum_recovery.force_quorum import force_quorum
 
@@ -147,64 +140,3 @@ def _as_json(forced: ForceResult) -> dict[str, object]:
             for each in plan.unreadable
         ],
     }
-
-
-@click.command()
-@yes_option
-@with_node
-async def lift(client: Client, yes: bool) -> None:
-    """Resume deleting garbage and old versions, which 'recovery force-quorum' and 'recovery restore' have paused.
-
-    First check that all files are present ('dfs-core ls', 'status'). Unreferenced chunks may belong to files that only
-    the lost nodes knew about, and they are deleted after this command. If a surviving node or a vault knows such
-    files, is offline or is not checked, or if other steps of the recovery are open, the command says so, and on a
-    terminal it asks for confirmation. If such files are known, it needs --yes without a terminal.
-    """
-    require_permission(client.permission, "manage")
-    lost = await _lost_file_warnings(client)
-    warnings = lost + await _offline_warnings(client) + await _vault_warnings(client) + await _open_steps(client)
-    for warning in warnings:
-        say(f"warning: {warning}")
-    question = "Have you checked the files, so that garbage collection may resume?"
-    if (lost or (warnings and sys.stdin.isatty())) and not yes and not confirmed(question):
-        out("not confirmed: nothing was changed")
-        return
-    await with_wait_notice(client, client.lift_hold())
-    out("garbage collection and expiry are enabled again")
-
-
-async def _lost_file_warnings(client: Client) -> list[str]:
-    """Return a warning for each node or vault whose old catalog lists files that the cluster has lost."""
-    status = await client.status()
-    labels = {peer.node: label_of(peer) for peer in status.peers}
-    incomplete = (each for each in problems_of(status) if kind_of(each) == FILES_INCOMPLETE)
-    return [f"{each.summary}. This makes the remaining parts deletable" for each in incomplete] + [
-        f"{labels.get(node, short_id(node))} knows {counted(files, 'file')} that the cluster has lost. This"
-        " makes their chunks deletable: 'dfs-core status' shows how to get them back"
-        for node, files in status.abandoned_files.items()
-    ]
-
-
-async def _offline_warnings(client: Client) -> list[str]:
-    """Return a warning for each offline full node, because its catalog may list files that the cluster has lost."""
-    return [
-        f"{label_of(peer)} is offline. If it has not rejoined since the recovery, it may know files that the cluster"
-        " lacks, and this makes their chunks deletable: start it first"
-        for peer in await client.peers()
-        if peer.role == "full" and peer.member_state != "removed" and peer.liveness not in ("self", "up")
-    ]
-
-
-async def _vault_warnings(client: Client) -> list[str]:
-    """Return a warning for each reason why files may be missing unnoticed, such as a vault that was not compared."""
-    try:
-        found = await client.missing_files()
-    except PeerTooOld:
-        return []
-    return [f"{printable(why)}. The cluster may lack files" for why in found.unchecked]
-
-
-async def _open_steps(client: Client) -> list[str]:
-    """Return a warning for each step after the recovery that should come before this one."""
-    steps = (each for each in problems_of(await client.status()) if kind_of(each) in BEFORE_LIFT)
-    return [f"an earlier step is open: {each.summary}" for each in steps]

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 import click
 
 from dfs_core.cli.autolock_input import UnlockOptions, report_new_node, unlock_options
-from dfs_core.cli.commands.force_quorum import FOLLOW_UP, REPEAT_REVOCATIONS, force_majority, lift
+from dfs_core.cli.commands.force_quorum import FOLLOW_UP, REPEAT_REVOCATIONS, force_majority
 from dfs_core.cli.commands.node import (
     autolock_option,
     capacity_option,
@@ -37,6 +37,7 @@ from dfs_core.cli.commands.recovery_files import (
     restore_point_text,
     undecrypted_text,
 )
+from dfs_core.cli.commands.recovery_lift import lift
 from dfs_core.cli.commands.recovery_missing import missing
 from dfs_core.cli.commands.unlock import ask_for_key
 from dfs_core.cli.data_dir_access import enter_data_dir

@@ -74,10 +74,7 @@ def recovery_problems(steps: Sequence[Step], facts: Facts) -> Iterator[Problem]:
         summary = f"the recovery has removed {names or 'the lost full nodes'}: does somebody else have such a machine?"
         yield kinds.LOST_MACHINES(summary, advice.REPORT_LOST(node=node), arguments=[node])
     if changes := _of(kinds.LOST_CHANGES, steps):
-        summary = "the recovery may have undone your latest changes"
-        details = f"{summary}: a revoked access key, a removed member, an old secret or shared address may be back"
-        details += ", and no backup is expected any more" * any(each.is_restore for each in changes)
-        yield kinds.LOST_CHANGES(summary, advice.REPEAT_CHANGES(), details=details)
+        yield _lost_changes(changes, facts)
     if before := max((each.full_nodes for each in _of(kinds.NODES_NOT_REPLACED, steps)), default=0):
         summary = f"the cluster has {counted(facts.full_nodes, 'full node')}, and had {before} before the recovery"
         yield kinds.NODES_NOT_REPLACED(summary, advice.REPLACE_LOST(), _skip(kinds.NODES_NOT_REPLACED))
@@ -87,7 +84,7 @@ def recovery_problems(steps: Sequence[Step], facts: Facts) -> Iterator[Problem]:
         yield kinds.OPERATORS_UNAWARE(summary, advice.RECONNECT_OPERATORS(), _skip(kinds.OPERATORS_UNAWARE))
     if _of(kinds.NEWER_FILES, steps):
         summary = "your computers may have newer files than the restored cluster"
-        yield kinds.NEWER_FILES(summary, advice.UPLOAD_NEWER())
+        yield kinds.NEWER_FILES(summary, advice.UPLOAD_NEWER(), advice.END_STEP(kind=kinds.NEWER_FILES.name))
     if lost := _of(kinds.ALERTS_LOST, steps):
         summary = "the restored cluster sends no alerts, because vaults do not keep their receivers"
         if not lost[0].is_restore:
@@ -96,6 +93,21 @@ def recovery_problems(steps: Sequence[Step], facts: Facts) -> Iterator[Problem]:
                 " and open steps after an emergency are gone"
             )
         yield kinds.ALERTS_LOST(summary, advice.ADD_ALERTS(), _skip(kinds.ALERTS_LOST))
+
+
+def _lost_changes(steps: Sequence[Step], facts: Facts) -> Problem:
+    """Return the step that names what a recovery may have brought back, and the settings that it has lost."""
+    summary = "the recovery may have undone your latest changes"
+    details = f"{summary}: a revoked access key, a removed member, an old secret or shared address may be back"
+    remedies = [advice.REPEAT_CHANGES()]
+    if any(step.is_restore for step in steps):
+        details += ", and no backup is expected any more"
+    if facts.has_gateway_users and any(step.machines for step in steps):
+        summary += ", and stopped S3 and the drive"
+        details += ". S3 and the drive (WebDAV and links) have stopped if a lost machine served them"
+        remedies.append(advice.RESTART_GATEWAYS())
+    remedies.append(advice.END_STEP(kind=kinds.LOST_CHANGES.name))
+    return kinds.LOST_CHANGES(summary, *remedies, details=details)
 
 
 def _of(kind: Kind, steps: Sequence[Step]) -> list[Step]:

@@ -93,6 +93,7 @@ class Facts(NamedTuple):
     authority_epochs: Sequence[int]  # of the secrets that encrypt the authorities of the shared address
     full_nodes: int
     unseen_operators: Sequence[NodeId]
+    has_gateway_users: bool  # an access key or public access exists; each link has the access key that issued it
     has_alerts: bool = False
 
     @classmethod
@@ -102,14 +103,16 @@ class Facts(NamedTuple):
         generation, epochs = catalog.generation(), catalog.secret_epochs()
         layout, shared = catalog.layout(), catalog.shared_address()
         kept = msgspec.msgpack.decode(shared.authorities, type=list[KeptAuthority]) if shared.log_index else []
+        access_keys = catalog.access_keys()
         return cls(
             generation=generation.number,
             epoch=epochs[-1].number if epochs else 0,
             is_sheet_confirmed=bool(epochs) and epochs[-1].confirmed,
-            keys=[key for key in catalog.access_keys() if not key.access_key_id.startswith(PUBLIC_PREFIX)],
+            keys=[key for key in access_keys if not key.access_key_id.startswith(PUBLIC_PREFIX)],
             authority_epochs=[epoch_of_part(each.sealed) for each in kept],
             full_nodes=_full_nodes(layout),
             unseen_operators=[each.node for each in layout.members if each.role == "operator" and each.listed],
+            has_gateway_users=bool(access_keys),
         )
 
     def keys_until(self, epoch: int) -> list[AccessKeyRecord]:

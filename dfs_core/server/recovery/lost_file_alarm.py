@@ -103,7 +103,7 @@ class LostFileAlarm:
         folder = shell_word(str(self._data_dir)) if node == self._context.node else "DATA_DIR"
         summary = (
             f"{source} knows {counted(files.count, 'file')} that the cluster lost in a forced recovery or a rollback,"
-            " so garbage collection is paused"
+            " so deleting is paused"
         )
         details = f"{summary}. Missing: {files}" if files.names else ""
         advice = RECOVER_FILES(node=node.short, folder=folder)

@@ -286,11 +286,11 @@ _log = logging.getLogger(__name__)
 
 _NOTHING_DELETED = "nothing is deleted until you have checked your files"
 
-GC_PAUSED = "after the forced recovery (generation {} of the log), garbage collection and expiry are paused"
+GC_PAUSED = "since the recovery, the cluster deletes no old versions and no unused data"
 
 GC_PAUSED_AFTER_ROLLBACK = (
-    "the newest changes may be missing, because the log was copied, restored from a backup or damaged. Garbage"
-    " collection and expiry are paused, since other nodes may still have those files"
+    "the newest changes may be missing, because the log was copied, restored from a backup or damaged. The cluster"
+    " deletes nothing, since other nodes may still have those files"
 )
 
 
@@ -408,7 +408,7 @@ class RecoveryService:
         self._update(self._catalog.secret_epochs(), self._catalog.generation())
 
     def _update(self, epochs: Sequence[SecretEpochRecord], log: GenerationRecord) -> None:
-        paused = GC_PAUSED_AFTER_ROLLBACK if log.is_rolled_back else GC_PAUSED.format(log.number)
+        paused = GC_PAUSED_AFTER_ROLLBACK if log.is_rolled_back else GC_PAUSED
         self._pause = cluster_kinds.GC_PAUSED(_NOTHING_DELETED, LIFT(), details=paused) if log.held else None
         self.vault_comparison.follow(log)
         before = self.keyring.current
@@ -488,14 +488,14 @@ class RecoveryService:
         await self._context.consensus.catch_up()
         log = await asyncio.to_thread(self._catalog.generation)
         if not log.held and not self.abandoned_files.awaits_lift:
-            raise InvalidInput("there is nothing to lift: garbage collection and expiry are not paused")
+            raise InvalidInput("there is nothing to lift: deleting is not paused")
         if log.held:
             self.vault_comparison.follow(log)
             await self.vault_comparison.begin()
             await self._writer.propose(LiftHold(self._writer.command_id(), log.number))
         await self.abandoned_files.dismiss()
         await self.refresh()
-        self._context.events.record("warning", "garbage collection and expiry were resumed")
+        self._context.events.record("warning", "deleting old versions and unused data was resumed")
 
     @answers(GetSecretEpochs)
     async def _epochs(self, exchange: Exchange, _: GetSecretEpochs) -> None:

@@ -97,7 +97,7 @@ async def forced_recovery_from_a_backup(world, monkeypatch):
         restore_backup(world.node)
         await force_quorum(world, world.node, other)
     yield Caused(about=await rejoin(world, other))
-    await succeed(world, "recovery", "lift")
+    await succeed(world, "recovery", "lift", answers=["no"])
 
 
 @row("files_incomplete", advice.GIVE_UP_FILES)
@@ -112,13 +112,13 @@ async def forced_recovery_without_the_chunks(world, monkeypatch):
     for store in world.chunks.values():
         store.chunks.clear()
     await rejoin(world, other)
-    yield Caused()
+    yield Caused(answers=("no",))
 
 
 @row("gc_paused")
 async def forced_recovery(world, monkeypatch):
     await lose_voter_and_force(world)
-    yield Caused(seen_on=await world.join("full"))
+    yield Caused(seen_on=await world.join("full"), answers=("no",))
 
 
 @row("snapshot_stuck")

@@ -53,8 +53,9 @@ async def machine_named_as_destroyed(world, monkeypatch):
     yield Caused()
 
 
-@row("lost_changes", advice.REPEAT_CHANGES)
+@row("lost_changes", advice.REPEAT_CHANGES, advice.RESTART_GATEWAYS, advice.END_STEP)
 async def forced_recovery(world, monkeypatch):
+    await world.client.create_access("phone")
     await lose_voter_and_force(world)
     yield Caused(seen_on=await world.join("full"))
 

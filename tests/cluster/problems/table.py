@@ -23,6 +23,7 @@ class Caused(NamedTuple):
     about: Node | None = None  # the node that the problem must name
     seen_on: Node | None = None  # by default the first node, which should not be the one with the problem
     given: str = ""  # the standard input of the remedy's command
+    answers: tuple = ()  # to its first questions at a terminal; all others get yes
     before_remedy: object = None  # a coroutine function for what the owner does first, such as repairing a disk
     after_remedy: object = None  # one for the next step; it gets the output of the command, such as an invitation
     in_dashboard: object = None  # a coroutine function that lists the problems, if only the dashboard knows them

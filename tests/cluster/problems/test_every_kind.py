@@ -147,7 +147,8 @@ async def follow(world, problem, caused, observer):
     if caused.before_remedy:
         await caused.before_remedy()
     there = [node for node in world.nodes.values() if node.node_id.short == problem.remedy.node]
-    code, output = await world.run(*problem.remedy.command, node=there[0] if there else observer, given=caused.given)
+    node = there[0] if there else observer
+    code, output = await world.run(*problem.remedy.command, node=node, given=caused.given, answers=caused.answers)
     assert code == 0, output
     if caused.after_remedy:
         await caused.after_remedy(output)

@@ -1,9 +1,12 @@
 """The rows in which this machine's node runs, and the cluster is in trouble."""
 
+import time
+
 from tests.emergencies.dashboard.follow_up_steps import finish_recovery
 from tests.emergencies.dashboard.machine_rows import start
 from tests.emergencies.dashboard.screen import ESC, MENU
 from tests.emergencies.dashboard.table import cluster, row
+from tests.support.emergencies import FILM
 
 
 def start_them(screen, *machines):
@@ -107,6 +110,22 @@ def a_failing_disk_has_the_only_copies(site, dashboard):
     screen.type(str(old_disk), "recovery import")
     screen.enter()
     screen.comes_back("every file can be read")
+    return screen
+
+
+@row("Files were overwritten or deleted, for example by ransomware")
+def ransomware_has_encrypted_a_folder(site, dashboard):
+    (desk,) = cluster(site)
+    time.sleep(1)  # the next time has whole seconds
+    before = time.strftime("%Y-%m-%d %H:%M:%S")
+    time.sleep(1)
+    desk.run(f"echo pay | dfs-core put - --key {FILM}")
+    screen = dashboard(desk)
+    screen.press("4", "photos/")
+    screen.search("as of", "As of", "enter")
+    screen.type(before, f"as of {before[:16]}")
+    screen.press("U", "Restore")
+    screen.press("y", "Restored")
     return screen
 
 

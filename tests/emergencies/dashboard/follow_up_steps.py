@@ -2,7 +2,7 @@
 
 import re
 
-from tests.emergencies.dashboard.screen import ESC, MENU, RETURN, Screen
+from tests.emergencies.dashboard.screen import MENU, RETURN, Screen
 from tests.support.waiting import eventually_sync
 
 
@@ -75,19 +75,21 @@ def _owners_word(screen: Screen, number: int, step: str, label: str, problem: st
 
 
 def finish_recovery(screen: Screen, *, restored: bool = False, is_replaced: bool = True) -> None:
-    """Take the steps after `force-quorum` or a restore that need only the owner's word, and then lift."""
+    """Take the steps after `force-quorum` or a restore, and lift.
+
+    After a restore, `lift` asks for the owner's word. Otherwise the owner gives it step by step, on the page.
+    """
+    if restored:
+        _lift_with_open_steps(screen)
+        _owners_word(screen, 6, "Set up alerts", "Skip this step", "sends no alerts")
+        return
     review(screen, "Recovery, step 1 of 7", "may have undone", shows="set the expected backups again")
-    screen.step("Recovery, step 1 of 7", "Check the files", "Open Files")  # without a menu, so without lift
-    screen.press(ESC)
     screen.step("Recovery, step 1 of 7", "Locate", "Where are the lost machines")
     answer(screen, "Destroyed", "nobody else has them")
     screen.leave_page()
     finished(screen, "the recovery has removed")
     if not is_replaced:
         _owners_word(screen, 3, "Replace the lost machines", "Skip this step", "and had")
-    if restored:
-        _owners_word(screen, 5, "Upload newer files", "They are uploaded", "newer files")
-        _owners_word(screen, 6, "Set up alerts", "Skip this step", "sends no alerts")
     screen.to_do("Recovery, step 7 of 7", "enter: Check the files / Resume deleting .* nothing is missing")
     screen.enter("▸ Check the files")
     screen.choose("Resume deleting", "Type checked")
@@ -97,3 +99,13 @@ def finish_recovery(screen: Screen, *, restored: bool = False, is_replaced: bool
         screen.type("y")
     screen.comes_back()
     finished(screen, "nothing is deleted")
+
+
+def _lift_with_open_steps(screen: Screen) -> None:
+    screen.step("Recovery, step 1 of 7", "Check the files")
+    screen.choose("Resume deleting", "recovery lift")
+    screen.enter("Type 'no' if not")
+    screen.type("no", r"access keys:.*\[y/N\]")
+    screen.type("y")
+    screen.comes_back()
+    finished(screen, "the recovery has removed", "may have undone", "newer files", "nothing is deleted")

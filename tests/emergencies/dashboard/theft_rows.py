@@ -96,7 +96,6 @@ def files_that_a_forced_recovery_has_lost(site, dashboard):
     screen = dashboard(attic)
     screen.to_do("Recovery, step 1 of 7: files are missing", "1 file missing: newer")
     screen.choose("Check the files", "Get the files back")
-    assert "Resume deleting" not in screen.text
     screen.choose("Get the files back", "Have the recovery sheet ready")
     screen.enter("paste the recovery sheet")
     screen.paste((attic.home / "sheet.txt").read_text())

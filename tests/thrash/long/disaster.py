@@ -52,7 +52,8 @@ async def rebuild(cluster: Cluster, backups: Backups) -> None:
 
     # Until then, the node has the vault's snapshots unpacked, with the traces of purged files.
     await until("the vault is checked, and nothing is missing", misses_nothing)
-    await new.type(next(command for command in _AFTERWARDS.inline if "lift" in command))
+    ((lift,),) = _AFTERWARDS.blocks
+    await new.type(f"{lift} --yes")  # the owner takes the open steps later
     await until_healthy(new, 3 * PATIENCE_S)
     cluster.diary.end(Trouble(REBUILDING))
     say(await new.dfs("health"))

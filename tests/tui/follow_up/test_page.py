@@ -1,5 +1,7 @@
 """A recovery or a theft is one row of "To do", which opens a page with its steps."""
 
+import re
+
 import pytest
 
 from dfs_core.problems import follow_up_kinds as kinds
@@ -49,19 +51,18 @@ async def test_the_top_line_warns_of_any_error_and_keeps_its_word():
             assert f"{sign} HEALTHY" in drive.text.splitlines()[0]
 
 
-async def test_the_page_selects_the_next_step_and_offers_lift_only_after_the_others():
+async def test_the_page_selects_the_next_step_and_offers_lift_only_after_the_review_of_a_theft():
     async with dashboard(size=(80, 24)) as drive:
         await report(drive, PAUSED, kinds.LOST_MACHINES("lost"), kinds.ALERTS_LOST("silent"))
         await drive.press("C", "enter")
         assert "▸ 1  Locate" in drive.text
         await report(drive, PAUSED, kinds.ALERTS_LOST("silent"))
         assert "enter: Set up alerts / Skip this step" in drive.text
+        assert re.search(r"1  Locate the lost machines +closed", drive.text), "it may have been skipped, so no tick"
         await drive.press("down")
+        assert "enter: Check the files / Resume deleting" in drive.text
+        await report(drive, PAUSED, REVIEW)
         assert "enter: Check the files" in drive.text
         assert "Resume deleting" not in drive.text
-        await report(drive, PAUSED, REVIEW)
-        assert "Resume deleting" not in drive.text
-        await report(drive, PAUSED)
-        assert "enter: Check the files / Resume deleting" in drive.text
         await drive.press("escape")
         assert len(drive.app.screen_stack) == 1

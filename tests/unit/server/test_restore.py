@@ -436,7 +436,7 @@ async def test_the_snapshot_of_a_restore_is_kept_for_a_full_vault_and_restored_a
     assert list(catalog.chunks_of(listed.snapshot_id)) == chunks
     assert catalog.snapshot_note(listed).taken_ms == note.taken_ms
     assert catalog.generation(listed.log_index).number == 0, "or its pointer would outrank those of newer snapshots"
-    assert (await cluster.run("recovery", "lift"))[0] == 0
+    assert (await cluster.run("recovery", "lift", "--yes"))[0] == 0
     await snapshots_that_the_vault_cannot_store(cluster)
     assert await old_snapshots_after_cleanup(cluster.full) == [used.number]
     for address in [each for each in cluster.vault_chunks if not any(catalog.references([each.digest]).values())]:
