@@ -26,16 +26,9 @@ class Batcher(Generic[Request, Response]):
         *,
         concurrency: int = 1,
         batch_size_max: int = 1024,
-        holds_smaller: bool = False,
     ) -> None:
-        """Allow up to `concurrency` concurrent calls of `handler`, each with at most `batch_size_max` requests.
-
-        With `holds_smaller`, a batch waits for as long as a larger one is running. A steady stream of requests then
-        needs fewer calls, and two alternating callers still do not wait for each other.
-        """
+        """Allow up to `concurrency` concurrent calls of `handler`, each with at most `batch_size_max` requests."""
         self._handler, self._concurrency, self._batch_size_max = handler, concurrency, batch_size_max
-        self._holds_smaller = holds_smaller
-        self._running_sizes: list[int] = []
         self._waiting: list[tuple[Request, asyncio.Future[Response]]] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._task_starting = False  # a new task has not taken its batch yet
@@ -47,16 +40,20 @@ class Batcher(Generic[Request, Response]):
         """
         future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
         self._waiting.append((request, future))
-        if not self._task_starting and len(self._tasks) < self._concurrency and not self._is_held():
-            self._task_starting = True
-            task = asyncio.create_task(self._work(), name="questions")
-            self._tasks.add(task)
-            task.add_done_callback(self._on_task_done)
+        self._start_task_if_due()
         return await future
 
-    def _is_held(self) -> bool:
-        """Return whether the waiting requests are left to the task of a running call, unless more of them arrive."""
-        return self._holds_smaller and len(self._waiting) < max(self._running_sizes, default=0)
+    def _start_task_if_due(self) -> None:
+        if self._task_starting or len(self._tasks) >= self._concurrency or self._postpone_batch():
+            return
+        self._task_starting = True
+        task = asyncio.create_task(self._work(), name="questions")
+        self._tasks.add(task)
+        task.add_done_callback(self._on_task_done)
+
+    def _postpone_batch(self) -> bool:
+        """Return whether to hold the waiting requests back. A subclass that does must call `_start_task_if_due`."""
+        return False
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
@@ -70,15 +67,11 @@ class Batcher(Generic[Request, Response]):
         while True:
             self._task_starting = False
             self._waiting = [one for one in self._waiting if not one[1].done()]
-            if not self._waiting or self._is_held():
+            if not self._waiting or self._postpone_batch():
                 self._tasks -= {asyncio.current_task()}  # now: a caller may submit again before `_on_task_done` runs
                 return
             batch, self._waiting = self._waiting[: self._batch_size_max], self._waiting[self._batch_size_max :]
-            self._running_sizes.append(len(batch))
-            try:
-                await self._run_batch(batch)
-            finally:
-                self._running_sizes.remove(len(batch))
+            await self._run_batch(batch)
 
     async def _run_batch(self, batch: Sequence[tuple[Request, asyncio.Future[Response]]]) -> None:
         try:

@@ -34,34 +34,6 @@ async def test_waiting_requests_are_handled_by_one_call(at_once):
     assert [await together.submit(number) for number in (7, 8)] == [-7, -8]
 
 
-async def test_a_batch_is_held_only_while_a_larger_one_runs():
-    running: dict[str, asyncio.Event] = {}
-    tasks = []
-
-    async def answer(asked):
-        await running.setdefault("".join(asked), asyncio.Event()).wait()
-        return asked
-
-    async def running_after(*, submits="", ends=""):
-        tasks.extend(asyncio.create_task(together.submit(one)) for one in submits)
-        if ends:
-            running.pop(ends).set()
-        for _ in range(10):
-            await asyncio.sleep(0)
-        return list(running)
-
-    together = Batcher(answer, concurrency=2, holds_smaller=True)
-    assert await running_after(submits="a") == ["a"]
-    assert await running_after(submits="b") == ["a", "b"]
-    assert await running_after(submits="cd", ends="a") == ["b", "cd"]
-    assert await running_after(submits="e", ends="b") == ["cd"]
-    assert await running_after(submits="f") == ["cd", "ef"]
-    assert await running_after(submits="g", ends="cd") == ["ef"]
-    assert await running_after(ends="ef") == ["g"]
-    assert await running_after(ends="g") == []
-    assert [task.result() for task in tasks] == list("abcdefg")
-
-
 async def test_errors_reach_their_own_requests_and_no_later_ones():
     fails = [True]
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import accumulate
 from typing import TYPE_CHECKING, TypeVar, cast
@@ -65,6 +66,7 @@ from dfs_core.limits import (
     SMALL_FILES_MAX,
 )
 from dfs_core.util.batcher import Batcher
+from dfs_core.util.gathering_batcher import GatheringBatcher
 
 if TYPE_CHECKING:
     from dfs_core.transport.link import Link
@@ -108,27 +110,26 @@ class RequestBatchers:
         self.reads: Batcher[str, FilesFound] = Batcher(
             partial(find, small=True), concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
         )
-        self._inline_uploads: Batcher[SmallFile, FileStored | None] = Batcher(
-            store_together, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX, holds_smaller=True
+        self._inline_uploads: Batcher[SmallFile, FileStored] = GatheringBatcher(
+            store_together, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
         )
-        self._chunked_uploads: Batcher[SmallFile, FileStored | None] = Batcher(
-            store_together, batch_size_max=LOOKUP_KEYS_MAX
+        self._chunked_uploads: Batcher[SmallFile, FileStored] = GatheringBatcher(
+            store_together, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
         )
-        self._removals: Batcher[str, bool | None] = Batcher(
+        self._removals: Batcher[str, bool] = Batcher(
             remove_together, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
         )
 
     async def store(self, file: SmallFile) -> FileStored:
         """Upload one small file as part of a batch.
 
-        Tiny files are stored inline in the catalog, and several such batches may be in flight. A smaller batch waits
-        for a larger one, because each costs every node a log entry and a flush. Larger files have chunks that must be
-        replicated, and for them one large batch is faster than several small ones. They therefore use a separate
-        batcher that sends one request at a time.
+        Each batch costs every node a log entry and a flush, so concurrent uploads wait briefly for each other. Tiny
+        files are stored inline in the catalog. They have a batcher of their own, so that they do not wait until the
+        chunks of larger files are replicated.
         """
         batcher = self._inline_uploads if len(file.content) <= INLINE_BYTES_MAX else self._chunked_uploads
-        if (in_batch := await batcher.submit(file)) is not None:
-            return in_batch
+        with suppress(_RefusedInBatch):
+            return await batcher.submit(file)
         renewed = msgspec.structs.replace(file, id=new_upload_id())  # a lost connection may have barred the first id
         (stored,) = await self._store([renewed])
         if isinstance(stored, DfsError):
@@ -137,25 +138,29 @@ class RequestBatchers:
 
     async def remove(self, key: str) -> bool:
         """Remove one key as part of a batch, and return whether it existed."""
-        existed = await self._removals.submit(key)
-        if existed is None:
-            (existed,) = await self._remove([key])
+        with suppress(_RefusedInBatch):
+            return await self._removals.submit(key)
+        (existed,) = await self._remove([key])
         return existed
 
 
+class _RefusedInBatch(Exception):
+    """The node has refused a request that shared its batch with others, perhaps because of one of them."""
+
+
 async def _send_together(
-    send: Callable[[Sequence[Request]], Awaitable[Sequence[Response]]],
+    send: Callable[[Sequence[Request]], Awaitable[Sequence[Response | Exception]]],
     refusals: tuple[type[DfsError], ...],
     requests: Sequence[Request],
-) -> Sequence[Response | None]:
-    """Return the responses to `requests`. If there are several, None takes the place of each of `refusals`."""
+) -> Sequence[Response | Exception]:
+    """Return the responses to `requests`. If there are several, _RefusedInBatch replaces each of `refusals`."""
     if len(requests) == 1:
         return await send(requests)
     try:
         responses = await send(requests)
     except refusals:
-        return [None] * len(requests)
-    return [None if isinstance(response, refusals) else response for response in responses]
+        return [_RefusedInBatch() for _ in requests]
+    return [_RefusedInBatch() if isinstance(response, refusals) else response for response in responses]
 
 
 async def find_files(link: Link, keys: Sequence[str], *, small: bool) -> FilesFound:

@@ -49,15 +49,15 @@ async def test_the_drive_stores_a_file_whose_batch_has_one_that_is_refused(own_w
         await own_world.client.store(f"{folder}/first", b"")
     key = await own_world.client.create_access("everybody")
     await cause(own_world)
-    sizes = {"good/ahead": 5 * KIB, "bad/large": 60 * KIB, "good/small": 5 * KIB}
+    sizes = {"good/ahead": 5 * KIB, "good/next": 5 * KIB, "bad/large": 60 * KIB, "good/small": 5 * KIB}
     async with visiting(own_world) as visitor:
-        release = own_world.hold(StoreFiles)  # the other two then wait for the first, and share the next batch
+        release = own_world.hold(StoreFiles)  # two batches run at once, so the last two files share the third
         saves = []
         for path, size in sizes.items():
             saves.append(asyncio.create_task(visitor(key).status("PUT", path, os.urandom(size))))
             await advance(0.01)
         release.set()
-        assert await asyncio.gather(*saves) == [201, refusal, 201]
+        assert await asyncio.gather(*saves) == [201, 201, refusal, 201]
     assert ["bad/large", "good/small"] in [[file.key for file in batch.files] for batch in own_world.asked(StoreFiles)]
 
 
