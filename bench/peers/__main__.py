@@ -24,7 +24,7 @@ from pathlib import Path
 import psutil
 
 from bench.endpoint import PROGRAM
-from bench.peers import idle, loopback, network, real_tree, restic_backup, systems
+from bench.peers import idle, interpreter, loopback, network, real_tree, restic_backup, systems
 from bench.peers.systems import MINIO_HOST, run, version
 from tests.released.program import RELEASES
 
@@ -32,6 +32,7 @@ IN_NAMESPACE = "--in-namespace"
 TABLES = ("network", *loopback.COMPARISONS, "tree", "idle")
 PEERS = ("minio", "garage", "weed", "restic")
 SIZES = (*loopback.WORKLOADS, restic_backup.NAME)
+S3_SIZES = ("four", restic_backup.NAME)  # only S3 clients can do these
 
 
 def setting(programs: Sequence[str]) -> str:
@@ -39,7 +40,7 @@ def setting(programs: Sequence[str]) -> str:
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     file_system = run("findmnt", "--noheadings", "--output", "FSTYPE", "--target", tempfile.gettempdir()).split()[-1]
     clients = [f"{name} {version(name, '--version')}" for name in ("curl", "rclone") if name in programs]
-    software = [f"dfs {version(*PROGRAM, '--version')}", f"Python {platform.python_version()}", *clients]
+    software = [f"dfs {version(*PROGRAM, '--version')}", interpreter.description(), *clients]
     return (
         f"- Hardware: {os.cpu_count()} cores ({model[1] if model else platform.machine()}), "
         f"{psutil.virtual_memory().total / 2**30:.0f} GiB of memory, one disk with {file_system}.\n"
@@ -62,8 +63,9 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--idle-seconds", type=float, default=60, help="the table idle waits, then measures, this long")
     parser.add_argument(IN_NAMESPACE, action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if options.table == "native" and restic_backup.NAME in (options.sizes or ()):
-        parser.error(f"only the table s3 has the row {restic_backup.NAME}")
+    for size in S3_SIZES:
+        if options.table == "native" and size in (options.sizes or ()):
+            parser.error(f"only the table s3 has the rows of {size}")
     return options
 
 
@@ -131,6 +133,8 @@ def main() -> None:
         del os.environ[name]  # no proxy can be reached from here
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the servers and delete their data
     print(setting(programs), flush=True)
+    if not interpreter.is_optimized():
+        print(f"\n{interpreter.WARNING}", flush=True)
     for name in chosen:
         print(f"\n{measure(name, options)}", flush=True)
 

@@ -35,8 +35,10 @@ WORKLOADS = {
     "1GiB": Workload("a file of 1 GiB", [GIB]),
     # S3 is several times slower, and four systems take turns.
     "few": Workload("2,000 files of 4 KiB", [4 * KIB] * 2000),
+    "four": Workload("1,000 files of 4 KiB with four transfers", [4 * KIB] * 1000),
     "256MiB": Workload("a file of 256 MiB", [GIB // 4]),
 }
+RCLONE_DEFAULT_TRANSFERS = 4
 LISTINGS = 5  # one takes only a second, so each round counts the median of several
 
 
@@ -55,7 +57,7 @@ COMPARISONS = {
         systems.dfs_s3,
         {"minio": systems.minio, "garage": systems.garage, "weed": systems.seaweed_s3},
         "rclone",
-        ("few", "256MiB"),
+        ("few", "four", "256MiB"),
     ),
 }
 
@@ -72,6 +74,10 @@ class Step(NamedTuple):
 
 def steps(system: System, workload: Workload, source: Path, data: Path) -> Iterator[Step]:
     """Transfer and list `source`, and yield each step. `data` holds the servers' files."""
+    has_four_transfers = workload is WORKLOADS["four"]
+    if has_four_transfers:
+        assert system.with_transfers is not None
+        system = system.with_transfers(RCLONE_DEFAULT_TRANSFERS)
     single = len(workload.sizes) == 1
     moved = ("MiB/s", workload.mib) if single else ("files/s", len(workload.sizes))
     target, timed = source.with_name("downloaded"), partial(timed_with_cpu, system)
@@ -80,6 +86,8 @@ def steps(system: System, workload: Workload, source: Path, data: Path) -> Itera
     yield Step(f"download {workload.name}", *moved, *timed(partial(system.download, source, target)))
     check(system, source, files_below(target), target)
     shutil.rmtree(target)
+    if has_four_transfers:
+        return  # the other steps would only repeat those with 16 transfers
     if (list_names := system.names) and not single:
         check(system, source, list_names(source))
         yield Step(

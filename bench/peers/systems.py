@@ -37,7 +37,8 @@ class System:
     """A running system. Each function starts a new client process.
 
     `upload(source)` stores a directory under its name. `download(source, target)` fetches it again into `target`.
-    `names(source)` lists its files. `store` is the S3 endpoint, for other clients.
+    `names(source)` lists its files. `store` is the S3 endpoint, for other clients. `with_transfers(count)` returns the
+    system with a client that transfers so many files at a time.
     """
 
     name: str
@@ -46,6 +47,7 @@ class System:
     download: Callable[[Path, Path], object]
     names: Callable[[Path], list[str]] | None = None
     store: Store | None = None
+    with_transfers: Callable[[int], System] | None = None
 
 
 Start = Callable[[Path], AbstractContextManager[System]]
@@ -193,19 +195,21 @@ def with_rclone(
     environment = rclone_environment(store.url, {"access_key_id": store.key, "secret_access_key": store.secret})
     environment |= {"RCLONE_CONFIG_S3_PROVIDER": provider, "RCLONE_CONFIG_S3_REGION": store.region}
 
-    def rclone(*words: str | Path) -> str:
-        options = ("--transfers", TRANSFERS, "--checkers", TRANSFERS, "--fast-list", "--s3-no-check-bucket")
-        return run(*prefix, "rclone", *options, *words, environment=environment)
+    def with_transfers(count: int) -> System:
+        options = ("--transfers", str(count), "--checkers", TRANSFERS, "--fast-list", "--s3-no-check-bucket")
+        rclone = partial(run, *prefix, "rclone", *options, environment=environment)
+        return System(
+            name,
+            servers,
+            lambda source: rclone("copy", "--no-check-dest", "--s3-no-head", source, f"s3:bench/{source.name}"),
+            lambda source, target: rclone("copy", "--no-check-dest", f"s3:bench/{source.name}", target),
+            lambda source: rclone("lsf", "-R", "--files-only", f"s3:bench/{source.name}").splitlines(),
+            store,
+            with_transfers,
+        )
 
     run("rclone", "mkdir", "--retries", "10", "s3:bench", environment=environment)
-    return System(
-        name,
-        servers,
-        lambda source: rclone("copy", "--no-check-dest", "--s3-no-head", source, f"s3:bench/{source.name}"),
-        lambda source, target: rclone("copy", "--no-check-dest", f"s3:bench/{source.name}", target),
-        lambda source: rclone("lsf", "-R", "--files-only", f"s3:bench/{source.name}").splitlines(),
-        store,
-    )
+    return with_transfers(int(TRANSFERS))
 
 
 def with_restic(folder: Path, repository: Mapping[str, str]) -> System:
