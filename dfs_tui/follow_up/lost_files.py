@@ -149,7 +149,7 @@ class LostFiles(Controller):
 
         text: list[str | Cell] = [
             f"Found {fmt.plural(count, 'lost file')}. Delete any that you have purged on purpose, in:",
-            cell(fmt.printable(str(target)), "accent"),
+            cell(fmt.printable(fmt.tilde(str(target))), "accent"),
             *remarks,
         ]
         answer = Answer("Store them", lambda: self.run(store(), "store"))
@@ -162,7 +162,7 @@ def _remarks(result: LostFilesWritten, target: Path) -> list[str | Cell]:
     if result.failed:
         lines.append(f"{fmt.plural(result.failed, 'file')} could not be written. Repeat these steps to try again.")
     if result.name_taken:
-        place = fmt.printable(str(target / TAKEN_DIRECTORY))
+        place = fmt.printable(fmt.tilde(str(target / TAKEN_DIRECTORY)))
         lines.append(f"Not stored, because the name is taken: {fmt.plural(result.name_taken, 'file')} in {place}")
     if result.in_history:
         lines.append(

@@ -53,15 +53,15 @@ def replace_secret_and_sheet(screen: Screen) -> None:
     finished(screen, "needs a new recovery sheet")
 
 
-def get_files_back(screen: Screen, only: str = "") -> None:
-    """Go from a chosen snapshot to the stored files."""
+def get_files_back(screen: Screen, only: str = "", shows: str = "") -> None:
+    """Go from a chosen snapshot to the stored files. The question before they are stored `shows` this pattern."""
     screen.sees("Which folder")
     screen.type(only, "new folder in this one")
     screen.enter("stores nothing yet")
     screen.enter("paste the recovery sheet")
     screen.paste((screen.machine.home / "sheet.txt").read_text())
     screen.enter("Done. Press enter")
-    screen.enter("Store the files again")
+    screen.enter(f"Store the files again.*{shows}")
     screen.press("y")
     screen.comes_back()
 

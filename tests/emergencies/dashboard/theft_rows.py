@@ -52,18 +52,22 @@ def a_stolen_full_node(site, dashboard):
 def purged_files_and_a_copied_sheet(site, dashboard):
     desk, _ = cluster(site, "vault", copies=2)
     desk.store("letter")
+    desk.run("echo old > draft && dfs-core put draft --key notes/edited && dfs-core put draft --key reused")
     desk.run("dfs-core recovery snapshot")
-    desk.await_output("dfs-core recovery drill sheet.txt", "OK: 1 vault and this sheet can restore 2 files")
+    desk.await_output("dfs-core recovery drill sheet.txt", "OK: 1 vault and this sheet can restore 4 files")
     before = time.strftime("%Y-%m-%d %H:%M:%S")
     time.sleep(1)  # that time has whole seconds
-    desk.run("dfs-core rm -r --purge photos letter && dfs-core recovery snapshot")
-    desk.await_output("dfs-core recovery drill sheet.txt", "can restore 0 files")
+    desk.run("dfs-core rm -r --purge photos letter reused")
+    desk.store("notes/edited")  # the table's test checks that these two keep their new content
+    desk.store("reused")
+    desk.run("dfs-core recovery snapshot")
+    desk.await_output("dfs-core recovery drill sheet.txt", "can restore 2 files")
 
     screen = dashboard(desk)
     screen.search("purged", "Purged files", "Have the recovery sheet ready")
     screen.enter("paste the recovery sheet")
     screen.paste((desk.home / "sheet.txt").read_text())
-    screen.enter(r"▸ [\d :-]+ 2 files")
+    screen.enter(r"▸ [\d :-]+ 4 files.{0,30}look here")
     screen.enter()
     get_files_back(screen, only="photos")
 
@@ -71,9 +75,9 @@ def purged_files_and_a_copied_sheet(site, dashboard):
     answer(screen, "Begin", f"Theft, step 1 of 5 .* not checked .* {PAGE}")
     screen.press("f", "When did it happen")
     screen.type("some day", "nvalid time")
-    screen.type(before, "1 file changed .* purged: letter")
+    screen.type(before, "3 files changed .* purged: letter")
     answer(screen, "Recover them", "")
-    get_files_back(screen, only="letter")
+    get_files_back(screen, shows="1 lost file.* name is taken: 1 file .* dfs-core restore -r .*notes")
     review(screen, "Theft, step 1 of 5", "somebody else may have the cluster's secrets")
     replace_secret_and_sheet(screen)
     assert "out of date" in desk.run("dfs-core recovery check sheet.txt", code=2)
