@@ -106,9 +106,9 @@ REJOIN = Advice(
 )
 CHOOSE_RESTORE = Advice(
     "if that restore was a rehearsal or a mistake, stop the restored node, let the vault rejoin this cluster"
-    " ('{invite}' on a full node, 'dfs-core recovery rejoin' on the stopped vault), then run 'dfs-core remove {node}'."
-    " If it was a real restore, let this node rejoin ('dfs-core invite' on the restored node, 'dfs-core recovery"
-    " rejoin' on this node once it is stopped)"
+    " ({invite} on a full node, 'dfs-core recovery rejoin' on the stopped vault), then run 'dfs-core remove {node}'."
+    f" If it was a real restore, let this node rejoin ('dfs-core invite' on the restored node, {SAME_ROLE}; 'dfs-core"
+    " recovery rejoin' on this node once it is stopped)"
 )
 REJOIN_HERE = Advice(
     f"to make it a new member that keeps its chunks, run 'dfs-core invite' on a full node ({SAME_ROLE}),"

@@ -530,7 +530,8 @@ def rejected_node(member: Member) -> Problem:
 def vault_of_other_restore(member: Member) -> Problem:
     """Return the description of a vault that follows a restore other than this cluster, with advice."""
     node = member.node
-    advice = CHOOSE_RESTORE(node=node.short, invite=invite_command(member.role, member.capacity))
+    invite = invite_command(member.role, member.capacity)
+    advice = CHOOSE_RESTORE(node=node.short, invite=f"'{invite}'")
     fact = f"the vault {node.short} belongs to another restore of this cluster"
     return OTHER_RESTORE(fact, advice, nodes=[node])
 
