@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from dfs_core.cli.progress import PeriodicProgress
 from dfs_core.cli.run import OK, PARTIAL
 from dfs_core.cli.terminal import confirmed, out, printable, say
+from dfs_core.client.api.administration import all_readable
 from dfs_core.client.operations.lost_files import (
     LostFiles,
     give_up_lost_files,
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 async def give_up_all(client: Client, *, yes: bool) -> int:
     """Run `lost --give-up-all`, and return its exit code."""
     await require_deletions_allowed(client)
-    lost = await survey(client)
+    lost = await survey_lost_files(client)
     if not lost.versions:
         out(texts.nothing_lost_text(lost))
         return PARTIAL if lost.is_uncertain else OK
@@ -42,6 +43,9 @@ async def require_deletions_allowed(client: Client) -> None:
 
 
 async def survey(client: Client) -> LostFiles:
+    """Count the lost files for an offer that nobody has asked for. The slow search is skipped in a readable cluster."""
+    if all_readable((await client.health()).report):
+        return LostFiles()
     return await survey_lost_files(client)
 
 

@@ -772,12 +772,11 @@ async def test_a_node_whose_last_copy_has_rotted_can_be_removed(own_world, way):
     code, output = await own_world.run("drain", old.node_id.short, "--yes")
     assert (code, "can be removed" in output, "sound" in output) == (1, False, False)
     assert "'rotten' (version 1) cannot be moved" in output
-    rm, give_up, _ = await until_advice(own_world, advice.REPLACE_OR_GIVE_UP, "drain", old.node_id.short)
+    give_up, _ = await until_advice(own_world, advice.REPLACE_OR_GIVE_UP, "drain", old.node_id.short)
     (remove,) = await until_advice(own_world, advice.REMOVE_AFTERWARDS, "remove", old.node_id.short)
     if way == "store again":
         await own_world.client.store("rotten", FILES["file 0"])
     elif way == "give up":
-        await run_command(own_world, rm.replace("KEY", "rotten"))
         await run_command(own_world, give_up)
     else:
         remove += " --force"

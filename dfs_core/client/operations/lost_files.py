@@ -13,7 +13,6 @@ from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from dfs_core.client.api.administration import all_readable
 from dfs_core.client.api.version_notes import note_given_up
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connections.read_scope import confirmed_reads
@@ -100,10 +99,8 @@ async def is_deletion_paused(client: Client) -> bool:
 
 
 async def survey_lost_files(client: Client) -> LostFiles:
-    """Count the lost versions and files. Changes nothing."""
+    """Count the lost versions and files, by asking the nodes about every chunk. Changes nothing."""
     lost = LostFiles()
-    if all_readable((await client.health()).report):
-        return lost
     with confirmed_reads():
         async for lost_items, spared in _unreadable_batches(client):
             lost.spared += spared
