@@ -23,6 +23,10 @@ _TITLE = "Missing files"
 _NAMED_MAX = 200
 
 
+def _summary(found: MissingFilesFound) -> str:
+    return missing_summary(found, min(len(found.files), _NAMED_MAX))
+
+
 class MissingFiles(Controller):
     """The controller that keeps the last comparison for each plan."""
 
@@ -57,7 +61,9 @@ class MissingFiles(Controller):
             self.run(update(), "missing files")
 
     async def _compare(self, bridge: Bridge, plan: Plan, since_ms: int | None) -> None:
-        found = await bridge.result_or_error(bridge.source.call(lambda client: client.missing_files(since_ms)))
+        # Only the first page is kept, because a thief may have changed a million files.
+        call = bridge.source.call(lambda client: client.missing_files(since_ms, on_page=lambda files: None))
+        found = await bridge.result_or_error(call)
         if isinstance(found, str):
             found = MissingFilesFound(unchecked=[f"the files are not checked: {found}"])
         self._found[plan] = bridge, found
@@ -69,7 +75,7 @@ class MissingFiles(Controller):
             return f"{_TITLE}: not checked {'until you say when it happened' if plan is THEFT else 'yet'}.", "warn"
         if found.total:
             names = ", ".join(each.key for each in found.files[:_NAMED_MAX])
-            return f"{missing_summary(found)}: {names}", "bad"
+            return f"{_summary(found)}: {names}", "bad"
         if found.unchecked:
             return f"{_TITLE}: {'; '.join(found.unchecked)}.", "warn"
         return f"{_TITLE}: {missing_summary(found)}.", "good"
@@ -111,7 +117,7 @@ class MissingFiles(Controller):
         if (found := self._result(plan)) is None:
             return
         follow_up = self.app.follow_up
-        text: list[str | Cell] = [fmt.sentence(each) for each in (missing_summary(found), *found.unchecked)]
+        text: list[str | Cell] = [fmt.sentence(each) for each in (_summary(found), *found.unchecked)]
         text += [cell(fmt.printable(f"  {each.state}: {each.key}"), "strong") for each in found.files[:_NAMED_MAX]]
         if len(found.files) > _NAMED_MAX:
             text.append("'dfs-core recovery missing' lists the others.")

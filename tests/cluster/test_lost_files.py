@@ -338,6 +338,7 @@ async def test_the_review_of_a_theft_asks_when_it_happened_and_names_what_has_ch
     code, output = await world.run("recovery", "missing")
     assert code == 0 and "When did it happen" in asked[0]
     assert re.findall(r"(?m)^(\w+): \1$", output) == ["purged", "removed", "replaced"] and "3 files changed" in output
+    assert "are named" not in output, "all pages are printed"
     await succeed(world, *shlex.split(output.splitlines()[-1].replace("SHEET", "sheet.txt"))[1:])
     assert {path.name: path.read_bytes() for path in Path("back").iterdir()} == {"purged": content("purged")}
     for since, is_silent in (("900d", False), (theft, True)):

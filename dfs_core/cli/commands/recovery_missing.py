@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from datetime import datetime
 from typing import TYPE_CHECKING
 
@@ -20,6 +21,7 @@ from dfs_core.util.format import shell_line
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
+    from dfs_core.encoding.admin_messages import MissingFile
 
 
 @click.command()
@@ -49,13 +51,18 @@ async def _name_missing_files(client: Client, since: datetime | None, where: Nod
             since = click.prompt(THEFT_TIME, type=POINT_IN_TIME, err=True)
         else:
             unchecked.append("the thief's changes are not checked: say with --since when it happened")
-    found = await client.missing_files(last_ms(since) if since else None)
+    states: Counter[str] = Counter()
+
+    def print_page(files: list[MissingFile]) -> None:
+        for file in files:
+            out(f"{file.state}: {printable(file.key)}")
+            states[file.state] += 1
+
+    found = await client.missing_files(last_ms(since) if since else None, on_page=print_page)
     found = replace(found, unchecked=[*unchecked, *found.unchecked])
-    for each in found.files:
-        out(f"{each.state}: {printable(each.key)}")
     for why in found.unchecked:
         say(f"warning: {printable(why)}")
-    say(missing_summary(found))
+    say(missing_summary(found, states.total()))
     if found.files and found.arrived_ms:
         say(
             "next: this writes the files that the cluster has lost to 'back', and shows how to restore the others. It"
@@ -63,5 +70,5 @@ async def _name_missing_files(client: Client, since: datetime | None, where: Nod
         )
         options = [*recovery_arguments(found), "--lost", *where.arguments(), "--to", "back"]
         out(shell_line(["dfs-core", "recovery", "files", "SHEET", *options]))
-    elif any(each.state == "recoverable" for each in found.files):
+    elif states["recoverable"]:
         say("next: 'dfs-core status' shows how to get them back")

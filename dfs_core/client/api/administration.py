@@ -885,11 +885,14 @@ class AdministrationCalls(Calls):
         """Resume garbage collection and the expiry of old versions, which are paused after a forced recovery."""
         await self._call(messages.LiftForcedHold(), Done)
 
-    async def missing_files(self, since_ms: int | None = None) -> MissingFilesFound:
+    async def missing_files(
+        self, since_ms: int | None = None, *, on_page: Callable[[list[messages.MissingFile]], None] | None = None
+    ) -> MissingFilesFound:
         """Return the files that a recovery has lost. Of very many, only some are named.
 
         With `since_ms`, the Unix time of a theft, return the files of the last snapshot that reached a vault before
-        then which were since removed, purged or replaced. Raises PeerTooOld if the node is older than release 0.16.0.
+        then which were since removed, purged or replaced. As those may be all files, `on_page` can receive them page
+        by page; the result then has only the first page. Raises PeerTooOld if the node is older than release 0.16.0.
         """
         before_ms = 0 if since_ms is None else max(1, since_ms)
         files: list[messages.MissingFile] = []
@@ -897,7 +900,10 @@ class AdministrationCalls(Calls):
         while True:
             request = messages.FindMissingFiles(before_ms, after)
             found = await self._call(request, messages.MissingFilesFound, timeout_s=SNAPSHOT_TIMEOUT_S)
-            files += found.files
+            if on_page is not None:
+                on_page(found.files)
+            if on_page is None or not files:
+                files += found.files
             if not (after := found.after):
                 break
         unchecked = list(found.unchecked)

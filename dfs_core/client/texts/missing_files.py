@@ -31,11 +31,15 @@ def _arrival(found: MissingFilesFound) -> str:
     return f"{datetime.fromtimestamp(found.arrived_ms // 1000):%Y-%m-%d %H:%M:%S}"
 
 
-def missing_summary(found: MissingFilesFound) -> str:
-    """Return the line that counts the files. It says that nothing is missing only if everything was checked."""
+def missing_summary(found: MissingFilesFound, named: int | None = None) -> str:
+    """Return the line that counts the files. It says that nothing is missing only if everything was checked.
+
+    `named` is the number of files that the user sees, if those are not `found.files`.
+    """
+    named = len(found.files) if named is None else named
     since = f" since the snapshot of {_arrival(found)}" if found.arrived_ms else ""
     if found.total:
-        unnamed = f"; the first {len(found.files):,} are named" * (found.total > len(found.files))
+        unnamed = f"; the first {named:,} are named" * (found.total > named)
         return f"{counted(found.total, 'file')} {'changed' if since else 'missing'}{since}{unnamed}"
     return "not everything is checked, so files may be missing" if found.unchecked else f"nothing is missing{since}"
 
