@@ -26,6 +26,8 @@ _FOREIGN_WATCHER = "fsevents" if sys.platform == "linux" else "inotify"  # its l
 EXCLUDED_MODULES = ("dfs_tui.__main__", "dfs_tui.web", f"dfs_core.client.folders.{_FOREIGN_WATCHER}")
 
 YOUNG_OBJECTS_MAX = 20_000  # with the default of 700, the lines of a single frame start several garbage collections
+# Collections of one generation before the next is due. With the default of 10, dozens of closed dialogs would pile up.
+YOUNGER_COLLECTIONS_MAX = 1
 
 
 def run(app: DfsApp, splash: SplashScreen, shutdown: Shutdown) -> None:
@@ -35,7 +37,7 @@ def run(app: DfsApp, splash: SplashScreen, shutdown: Shutdown) -> None:
     user that they are still running.
     """
     gc.freeze()  # imported modules are never freed, so spare the garbage collector from scanning them
-    gc.set_threshold(YOUNG_OBJECTS_MAX)
+    gc.set_threshold(YOUNG_OBJECTS_MAX, YOUNGER_COLLECTIONS_MAX, YOUNGER_COLLECTIONS_MAX)
     gc.enable()
     asyncio.run(_run(app, splash, shutdown))
 

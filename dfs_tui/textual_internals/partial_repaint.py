@@ -8,14 +8,17 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Any
 
 from textual._compositor import ChopsUpdate, Compositor, LayoutUpdate, ReflowResult
 from textual._styles_cache import StylesCache
+from textual.color import Color
 from textual.content import Content
 from textual.css.styles import StylesBase
 from textual.geometry import Region, Size
 from textual.strip import Strip
+from textual.style import Style
 from textual.widget import Widget
 
 # The styles that change the content of a line, too.
@@ -158,6 +161,15 @@ class _SharedSides(StylesCache):
         if is_shared:
             self._sides = whole.crop(0, content.x), whole.crop(content.right)
         return whole
+
+
+@lru_cache(maxsize=256)
+def _inner_and_outer(base_background: Color, background: Color) -> tuple[Style, Style]:
+    return Style(background=base_background + background), Style(background=base_background)
+
+
+# Textual caches this by instance, which keeps the rendered lines of a thousand closed widgets in memory.
+StylesCache.get_inner_outer = staticmethod(_inner_and_outer)  # type: ignore[assignment]
 
 
 def share_sides(box: Widget) -> None:
