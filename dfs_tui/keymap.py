@@ -71,6 +71,10 @@ DISRUPTIVE = frozenset(
         *("uninstall_address", "replace_authority", "again", "undo", "redo", "give_up_lost"),
     )
 )
+# The actions for a theft or a loss, which the help lists last.
+EMERGENCIES = frozenset(
+    ("restore_cluster", "stolen", "autolock", "replace_authority", "new_secrets", "recover_files", "drill")
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +149,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("look", "i", "Preview", "show the text, image or archive's contents", _KEYS),
         Action("new_name", "f2", "Rename", "give the selected file or folder a new name", _KEYS),
         Action("new_folder", "f7", "New folder", "create a folder in the open folder", _KEYS),
-        Action("cut", "X ctrl+x", "Cut", "choose files to move; p then pastes them", _KEYS),
+        Action("cut", "X ctrl+x", "Cut", "choose files to move; p pastes them", _KEYS),
         Action("paste", "p ctrl+v", "Paste", "move the cut files into the open folder", _KEYS),
         Action("remove", "delete", "Delete", "delete the marked or selected files", _KEYS),
         ReadAction("file_actions", "a", "Actions", "list all actions for the selected files", _KEYS),
@@ -298,8 +302,8 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "General",
-        ReadAction("command", "colon", "Command", "open the command line"),
-        ReadAction("palette", "ctrl+p", "Find action", "open the help, and search it at once"),
+        ReadAction("command", "colon", "Command", "find an action, or type a command"),
+        ReadAction("palette", "ctrl+p", "Find action", "open the same list as :"),
         ReadAction("try_now", "R", "Retry now", "reconnect now, even if retries were stopped", _LOST),
         ReadAction("edit_place", "ctrl+l", "Edit address", "connect to the cluster at another address", _LOST),
         ReadAction("stop_trying", "x", "Cancel retries", "stop reconnecting until you press R", (RECONNECTING,)),

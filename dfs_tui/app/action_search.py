@@ -1,18 +1,18 @@
-"""Find actions by their label, their description, or the words that other programs use for them."""
+"""Find actions by their key, their label, their description, or the words that other programs use for them."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from dfs_tui.keymap import Action, in_view
+from dfs_tui.keymap import DISRUPTIVE, Action, in_view, key_name
 
 if TYPE_CHECKING:
     from dfs_tui.app.dashboard import DfsApp
 
 # By action id. A word is listed only if the action's label does not have it.
 SYNONYMS: Mapping[str, str] = {
-    "store": "upload put add import save backup send",
+    "store": "upload put add import save backup send drop drag",
     "store_these": "upload put add import send",
     "retrieve": "download get fetch export pull",
     "look": "view show look cat read quicklook",
@@ -57,8 +57,8 @@ SYNONYMS: Mapping[str, str] = {
     "join_cluster": "setup token practice rejoin again",
     "restore_cluster": "fire disaster recovery lost",
     "node_log": "journal journalctl",
-    "start": "run launch boot service systemd",
-    "stop": "shutdown halt",
+    "start": "run launch boot service systemd all nodes",
+    "stop": "shutdown halt all nodes",
     "kill": "crash terminate",
     "drain": "evacuate decommission retire",
     "add": "new node server computer host invite invitation vault witness operator replace",
@@ -105,7 +105,7 @@ SYNONYMS: Mapping[str, str] = {
     "view_keys": "keys ls browse list explorer",
     "view_transfers": "progress queue jobs",
     "view_folders": "folders conflicts",
-    "view_gateways": "gateways s3 credentials password links who access",
+    "view_gateways": "gateways credentials password links who access",
     "larger": "details info properties",
     "refresh": "reload",
     "theme": "color colour dark light",
@@ -119,17 +119,36 @@ def found_actions(app: DfsApp, text: str) -> list[Action]:
     """Return the available actions that match `text`, the best match first.
 
     Actions of other views follow those of this view, but precede actions that only their description matches.
+    Among those, the disruptive ones come last.
     """
     view = app.key_context
-    found = [action for action in search(app.settings.table.actions, text) if app.is_available(action.id)]
-    return sorted(found, key=lambda action: (not _is_named_by(action, text), not in_view(action, view)))
+
+    def order(action: Action) -> tuple[bool, ...]:
+        is_named = _is_named_by(action, text)
+        is_accident = action.id in DISRUPTIVE and not is_named
+        return not has_key(action, text), not is_named, is_accident, not in_view(action, view)
+
+    available = [action for action in search(app.settings.table.actions, text) if app.is_available(action.id)]
+    return sorted(available, key=order)
 
 
 def search(actions: Iterable[Action], text: str) -> list[Action]:
-    """Return the actions that match every word of `text`: first by label, then by synonym, then by description."""
+    """Return the actions that match every word of `text`: first by key, then by label, synonym and description."""
     words = text.casefold().split()
-    ranked = [(rank, action) for action in actions if (rank := _rank(action, words)) is not None]
-    return [action for _, action in sorted(ranked, key=lambda pair: pair[0])]
+    ranks = {action: 0 if has_key(action, text) else _rank(action, words) for action in actions}
+    matches = {action: rank for action, rank in ranks.items() if rank is not None}
+    return sorted(matches, key=matches.__getitem__)
+
+
+def has_key(action: Action, text: str) -> bool:
+    """Return whether `text` is a key of `action`, such as "S", "ctrl+k" or "F2"."""
+    written = text if len(text) == 1 else text.casefold().replace("ctrl-", "ctrl+")
+    return written in map(key_name, action.keys)
+
+
+def has_name(action: Action, text: str) -> bool:
+    """Return whether `text` is the whole label of `action`, or its name in the settings, such as "remove node"."""
+    return text.casefold() in (action.label.casefold(), action.id.replace("_", " "))
 
 
 def _is_named_by(action: Action, text: str) -> bool:

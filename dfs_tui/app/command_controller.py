@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client import IfExists
 from dfs_tui.app import command_parser
-from dfs_tui.app.action_search import found_actions
 from dfs_tui.app.command_parser import Command, CompletionSources, InvalidCommand, is_pattern, matching_keys
+from dfs_tui.app.command_search import ACTION_SIGN, offers_for
 from dfs_tui.app.saved_state_format import COMMANDS_MAX
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
@@ -19,7 +19,7 @@ from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.shared_value_types import Level, NewNode, address_of
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.state import COLUMNS, Order
-from dfs_tui.keymap import VIEW_NAMES, describe_scope, in_view, shown_keys
+from dfs_tui.keymap import VIEW_NAMES, in_view
 from dfs_tui.logs.action_history import CannotRepeat, activity_lines, repeating_command
 from dfs_tui.nodes.new_node_form import parse_add_arguments
 from dfs_tui.nodes.state import node_rows
@@ -40,18 +40,19 @@ class Commands(Controller):
     def do_command(self) -> None:
         self.begin()
 
+    do_palette = do_command
+
     def begin(self, line: str = "") -> None:
         """Open the command line. `line` is the initial text of the input field."""
         from dfs_tui.app.command_prompt import PromptDialog  # dialogs are imported when one is opened
 
         past = self.app.preferences.saved_state.commands
-        dialog = PromptDialog("Command", self._completions, self.glyphs, past=past, paths=self._paths, line=line)
+        dialog = PromptDialog("Search", self._offers, self.glyphs, past=past, paths=self._paths, line=line)
         bridge = self.bridge
         self.show_dialog(dialog, lambda line: self._after_prompt(line, bridge) if line is not None else None)
 
-    def _completions(self, text: str) -> list[CommandCompletion]:
-        actions = self._actions(text) if text.strip() else []
-        return [*actions, *command_parser.completions(text, self._completion_sources())]
+    def _offers(self, text: str) -> list[CommandCompletion]:
+        return offers_for(self.app, text, command_parser.completions(text, self._completion_sources()))
 
     async def _paths(self, line: str) -> Sequence[CommandCompletion]:
         """Return completions for the local path at the end of the line, if the line ends with a path."""
@@ -81,16 +82,7 @@ class Commands(Controller):
         found = dict.fromkeys([*self.app.clusters.known, *reversed(attached_before), *nodes, "demo"])
         return [location for location in found if location and location != self.app.clusters.shown]
 
-    def _actions(self, text: str) -> list[CommandCompletion]:
-        view = self.app.key_context
-        offers: list[CommandCompletion] = []
-        for action in found_actions(self.app, text):
-            label = self.app.label_of(action.id)
-            does = action.text if in_view(action, view) else f"{describe_scope(action)}: {action.text}"
-            offers.append(CommandCompletion(f"!{action.id} {label}", does, f"{shown_keys(action):<13} {label}"))
-        return offers
-
-    def run_found(self, name: str) -> None:
+    def _run_found(self, name: str) -> None:
         """Run an action that the user has found. For one of another view, open that view and name its key instead.
 
         The action would otherwise apply to a selection that the user has not seen.
@@ -111,7 +103,7 @@ class Commands(Controller):
         `bridge` identifies the cluster that was on screen when the prompt opened. If the dashboard has switched
         clusters since, nothing is run.
         """
-        command = command_parser.parse_command(line) if not line.startswith("!") else None
+        command = command_parser.parse_command(line) if not line.startswith(ACTION_SIGN) else None
         if command is not None:
             kept = [each for each in self.app.preferences.saved_state.commands if each != command.line]
             self.app.preferences.change(commands=(*kept, command.line)[-COMMANDS_MAX:])
@@ -120,7 +112,7 @@ class Commands(Controller):
         elif command is not None:
             self.run(self.execute(command), "command", "command")
         else:
-            self.run_found(line[1:])
+            self._run_found(line.removeprefix(ACTION_SIGN))
 
     async def execute(self, command: Command) -> None:
         """Run a parsed command, after switching to its cluster if it names one."""

@@ -195,10 +195,8 @@ def parse_command(text: str) -> Command:
     if spec is None:
         near = [each for each in BY_NAME if name and each.startswith(name)]
         if len(near) != 1:
-            hint = f"; did you mean {' or '.join(near[:3])}?" if near else "; tab lists all commands"
-            raise InvalidCommand(
-                f"There is no command '{name}'{hint}" if name else "Type a command; tab lists them all."
-            )
+            hint = f"; did you mean {' or '.join(near[:3])}?" if near else "; the empty line lists all commands"
+            raise InvalidCommand(f"There is no command '{name}'{hint}" if name else "Type a command, or choose a row.")
         spec = BY_NAME[near[0]]
     rest, cluster = _without_cluster(rest) if spec.name in VIEW_NAMES else (rest, "")
     rest, filtered = _without_filter(spec, rest) if spec.name in VIEW_NAMES else (rest, "")
@@ -234,6 +232,14 @@ def parse_command(text: str) -> Command:
     elif spec.takes == "" and words:
         raise InvalidCommand(f"{spec.name} takes no arguments.")
     return Command(spec, words, rest, cluster, filtered)
+
+
+def command_or_none(text: str) -> Command | None:
+    """Parse a command line. Returns None if it is not valid."""
+    try:
+        return parse_command(text)
+    except InvalidCommand:
+        return None
 
 
 _NEEDS_MORE: Mapping[str, tuple[str, ...]] = {

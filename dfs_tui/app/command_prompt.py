@@ -1,14 +1,12 @@
-"""The command line dialog: an input field above a list of completions.
+"""The dialog of the search and the command line: an input field above a list of commands and actions.
 
-Tab completes, up and down select, and enter runs the command. An invalid command stays in the field, with the error
-below it. The list also has the actions that match the text, after the commands.
-Enter takes the first action only if the text is no command and begins none.
+Tab completes, and up and down select. Enter runs the row with the bar, or else the line as typed. An invalid command
+stays in the field, with the error below it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import ClassVar
 
@@ -17,9 +15,10 @@ from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.widgets import Input
 
-from dfs_tui.app.command_parser import InvalidCommand, common_prefix, parse_command
+from dfs_tui.app.command_parser import InvalidCommand, command_or_none, common_prefix, parse_command
+from dfs_tui.app.command_search import ACTION_SIGN
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell
+from dfs_tui.widgets.cells import Column, Glyphs, Row, cell
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.input_events import RowChosen
@@ -27,22 +26,20 @@ from dfs_tui.widgets.path_completion import CommandCompletion
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
-_COMMANDS = (Column("line", "", 26, flex=4), Column("text", "", 40, flex=3, priority=1))
+_COMMANDS = (Column("line", "", 18, flex=2), Column("text", "", 35, flex=3))
+_PLACEHOLDER = "Search, such as upload or settings, or type a command"
 Offers = Callable[[str], Sequence[CommandCompletion]]
 Paths = Callable[[str], Awaitable[Sequence[CommandCompletion]]]
 
 
 def _is_action(offer: CommandCompletion) -> bool:
-    return offer.line.startswith("!")
+    return offer.line.startswith(ACTION_SIGN)
 
 
-def _commands_first(text: str, offers: Sequence[CommandCompletion]) -> list[CommandCompletion]:
-    """Return `offers` with the actions last. If enter would run `text` as a command, no action is on top."""
-    ordered = sorted(offers, key=_is_action)
-    if ordered and _is_action(ordered[0]):
-        with suppress(InvalidCommand):
-            ordered.insert(0, CommandCompletion(text.strip(), parse_command(text).spec.text))
-    return ordered
+def _is_meant_by(offer: CommandCompletion, text: str) -> bool:
+    """Return whether `offer` is a result of the search or the typed command, and not just one way to continue."""
+    command = command_or_none(text)
+    return offer.is_result or (command is not None and command == command_or_none(offer.line))
 
 
 class PromptDialog(Dialog[str]):
@@ -79,8 +76,7 @@ class PromptDialog(Dialog[str]):
         self._rejected = ("", "")  # a rejected line and its error; shown while the field has that line
         self._shown: dict[str, CommandCompletion] = {}  # by line, which is the id of its row
         self._offered: str | None = None  # the text that the completions are for
-        self._chosen = False  # enter takes the selected row instead of the typed text
-        self._field = Field(line, id="prompt", compact=True, select_on_focus=False)
+        self._field = Field(line, id="prompt", compact=True, select_on_focus=False, placeholder=_PLACEHOLDER)
         self._table = VirtualTable("prompt-offers", _COMMANDS)
         self._below = Lines("prompt-below")
 
@@ -124,27 +120,29 @@ class PromptDialog(Dialog[str]):
             self._show(text, [*self._offers(text), *found])
 
     def _show(self, text: str, offers: Sequence[CommandCompletion]) -> None:
-        offers = _commands_first(text, offers)
-        self._chosen = bool(offers) and _is_action(offers[0])
         self._offered = text
         self._shown = {offer.line: offer for offer in offers}
-        self._table.set_rows(list(self._shown), self._cells, empty=self._empty_text(text))
+        self._table.is_selected_elsewhere = bool(offers) and _is_meant_by(offers[0], text)
+        empty = "Nothing matches." if command_or_none(text) is None else "enter runs the line as typed"
+        self._table.set_rows(list(self._shown), self._cells, empty=[cell(empty, "dim")])
         self._table.action_edge(0)
 
-    def _empty_text(self, text: str) -> list[Cell]:
-        if not text.strip():
-            return [cell("No action matches.", "dim")]
-        return [cell("enter runs the line as typed", "dim")]
+    @property
+    def _chosen(self) -> bool:
+        """Whether enter takes the selected row instead of the typed text."""
+        return self._table.is_selected_elsewhere
 
     def _cells(self, row: str) -> Row:
         offer = self._shown[row]
-        shown = offer.line.partition(" ")[2] if _is_action(offer) else offer.line
-        shown = offer.shown or shown
-        return {"line": cell(fmt.printable(shown), "accent"), "text": cell(offer.text, "dim")}
+        name, text = cell(fmt.printable(offer.shown or offer.line), "accent"), cell(fmt.printable(offer.text), "dim")
+        is_long = len(offer.shown) > self._table.column_width("line")
+        if not offer.text or (_is_action(offer) and is_long):  # a name or a path matters more than the alignment
+            return {">line": name + cell("  ") + text}
+        return {"line": name, "text": text}
 
     def action_complete(self) -> None:
-        """Insert the common prefix of all completions, or the selected completion if that prefix adds nothing."""
-        plain = [offer for offer in self._shown.values() if not _is_action(offer)]
+        """Insert the common prefix of all completions, or the selected command if that prefix adds nothing."""
+        plain = [offer for offer in self._shown.values() if not offer.is_result]
         fill = common_prefix(plain)
         if len(plain) == 1:
             fill = plain[0].line + ("" if plain[0].line.rstrip("'").endswith("/") else " ")  # a folder may continue
@@ -163,8 +161,9 @@ class PromptDialog(Dialog[str]):
         elif step > 0 and self._history_depth:
             self._recall(-1)
         elif self._shown:
-            self._table.action_move(step if self._chosen else 0)
-            self._chosen = True
+            rows = step if self._chosen else 0
+            self._table.is_selected_elsewhere = True
+            self._table.action_move(rows)
 
     def _recall(self, step: int) -> None:
         self._history_depth = min(max(self._history_depth + step, 0), len(self._history))
@@ -177,18 +176,21 @@ class PromptDialog(Dialog[str]):
     def on_input_submitted(self, event: Input.Submitted) -> None:
         event.stop()
         if self._chosen and self._table.cursor_id:
-            self._submit(self._table.cursor_id)
-            return
-        self._submit(self._field.value)
+            self._submit_row(self._table.cursor_id)
+        else:
+            self._submit(self._field.value)
 
     def on_row_chosen(self, message: RowChosen) -> None:
         message.stop()
-        self._submit(message.row)  # the list may have changed since the click
+        self._submit_row(message.row)  # the list may have changed since the click
+
+    def _submit_row(self, row: str) -> None:
+        if row.startswith(ACTION_SIGN):
+            self.dismiss(row)
+        else:
+            self._submit(row)
 
     def _submit(self, line: str) -> None:
-        if line.startswith("!"):
-            self.dismiss(line.partition(" ")[0])
-            return
         try:
             parse_command(line)
         except InvalidCommand as error:

@@ -106,7 +106,7 @@ from dfs_tui.transfers.drop_handler import DropHandler
 from dfs_tui.transfers.unfinished_jobs import UnfinishedJobs
 from dfs_tui.transfers.view import TransfersPane
 from dfs_tui.widgets.cells import Glyphs
-from dfs_tui.widgets.color_quantization import NearestColours
+from dfs_tui.widgets.color_quantization import NearestColours, SixteenColours
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.fields import DropInput, FilterLine
 from dfs_tui.widgets.format import sentence
@@ -115,6 +115,7 @@ from dfs_tui.widgets.screen_diff import ScreenDiff
 from dfs_tui.widgets.system_clipboard import SystemClipboard
 from dfs_tui.widgets.table import NAVIGATION_KEYS, VirtualTable
 from dfs_tui.widgets.text_lines import Hints, Lines, Tabs
+from dfs_tui.widgets.theme_contrast import with_readable_tones
 
 W = TypeVar("W", bound=Widget)
 
@@ -165,6 +166,8 @@ class DfsApp(BaseApp):
     def _prepare_drawing(self) -> None:
         if self.console.color_system == "256":
             self.add_line_filter(NearestColours())
+        elif self.console.color_system == "standard":
+            self.add_line_filter(SixteenColours())
         self.screen_diff = ScreenDiff()
         self.clear_images: Callable[[], None] = lambda: None  # clears images drawn with a terminal graphics protocol
         self._drawn_second = 0
@@ -245,7 +248,7 @@ class DfsApp(BaseApp):
         self.recovered_files = RecoveredFiles(self)
 
     def _register_themes(self) -> None:
-        for theme in THEMES:
+        for theme in (*map(with_readable_tones, self.available_themes.values()), *THEMES):
             self.register_theme(theme)
         self.theme = "ansi-dark" if self.no_color else THEMES[0].name  # Textual's own filter would still send greys
 
@@ -300,6 +303,7 @@ class DfsApp(BaseApp):
         self.has_started = True
         self.set_interval(PUMP_S, self._tick)
         self.app_resume_signal.subscribe(self, lambda _: self.screen.refresh())  # the terminal was cleared
+        self.screen_change_signal.subscribe(self, self._move_bar, immediate=True)
         self.bridge.refresh_now = self.refresh_now
         if directory := self.preferences.saved_state.place:
             self.transfers.run(self.transfers.restore_download_dir(directory), "place", "place")
@@ -308,6 +312,12 @@ class DfsApp(BaseApp):
         with self.containing_errors():  # the saved view must not prevent every start
             self.enter(self.views.wanted)
         self.refresh_now()
+
+    def _move_bar(self, _: object) -> None:
+        """Take the cursor's bar from the list that a dialog has covered, or give it back."""
+        for screen in self.screen_stack[-2:]:
+            if isinstance(screen.focused, VirtualTable):
+                screen.focused.refresh_cursor()
 
     def watch_source(self) -> None:
         """Start a worker that receives the events of the cluster on screen."""
@@ -478,7 +488,7 @@ class DfsApp(BaseApp):
     def _dim_stale(self) -> None:
         """Dim the last known data while no node responds, and show its age in the box titles."""
         stale = self.bridge.view.connection in (ConnectionState.LOST, ConnectionState.FAILED)
-        self.main_screen.set_class(stale and not self.no_color, "-stale")
+        self.main_screen.set_class(stale and not self.native_ansi_color, "-stale")
         self.pane.show_staleness(self.bridge.view_model(self.glyphs))
 
     def view_model(self) -> ViewModel:

@@ -1,44 +1,54 @@
-"""The help: one list of the actions that work now, each with its key and a sentence. Enter runs the selected one.
+"""The help: one list of the actions that work now, each with its key and a sentence.
 
-This view's actions come first, the movement keys and symbols last. A search also finds the actions that do not work
-here and now, and says where they do. No sentence is cut: a long one continues on the next line.
+The first page is the whole map: one line of the keys that work everywhere, and then the actions of this view.
+Emergencies come last. Enter runs the selected action, and so does its key. No sentence is cut.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from bisect import bisect_right
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
+from textual import events
 from textual.binding import Binding, BindingType
-from textual.widgets import Input
 
-from dfs_tui.app.action_search import found_actions
 from dfs_tui.keymap import (
     DISRUPTIVE,
+    EMERGENCIES,
     LAST_HINTS,
     LIST_ACTIONS,
     MOVES,
     USER_COMMANDS,
+    VIEWS,
     Action,
-    describe_scope,
+    KeyTable,
     in_view,
     key_name,
 )
+from dfs_tui.textual_internals.partial_repaint import set_border_label
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell, text_of, wrap_cell
-from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.format import printable, sentence
+from dfs_tui.widgets.input_events import CursorMoved
+from dfs_tui.widgets.key_line import key_line
 from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import Lines
 
 if TYPE_CHECKING:
     from dfs_tui.app.dashboard import DfsApp
 
 _WIDTH = 96  # of the dialog, as in the style sheet
-_MARGINS = 5  # its frame, and the margins of the list
+_MARGINS = 6  # its frame, and the margins and the scrollbar of the list
 _KEY_WIDTH, _LABEL_WIDTH = 8, 15
-_OWN = "In this view"
-_SEARCH_KEYS = "enter runs it, esc closes"
+_OWN, _EMERGENCIES = "In this view", "Emergencies"
+_FIRST_HEADINGS = (_OWN, USER_COMMANDS, "Views", "General")
+_KEYS = "enter runs it, / searches, esc closes"
+_CLOSING_KEYS = ("question_mark", "f1", "q", "escape")
+_SEARCH = "command"  # the action that opens the search
+_IN_MAP = (_SEARCH, "palette", "back", "quit")  # the first line has these, so they need no row
+_ENTER = "enter"  # stands for an action in the row of the enter key, which the lists handle themselves
 
 
 class Entry(NamedTuple):
@@ -49,49 +59,85 @@ class Entry(NamedTuple):
     label: str
     text: str
     note: str = ""
-    works: bool = True
 
 
 Sections = dict[str, list[Entry]]  # by heading
+_ENTER_IN_FILES = Entry(_ENTER, "enter", "Details", "Open the folder, or show the file's details.")
 
 
-def open_help(app: DfsApp, *, searching: bool) -> None:
-    """Open the help. With `searching`, typed text searches at once."""
-    dialog = HelpDialog(partial(sections_for, app), app.glyphs, searching=searching)
-    app.commands.ask(dialog, app.commands.run_found)
+def open_help(app: DfsApp) -> None:
+    """Open the help, and run the action that the user chooses there."""
 
+    def run(action: str) -> None:
+        if action == _ENTER:
+            app.pane.main_table().action_choose()
+        else:
+            app.perform(action)
 
-def sections_for(app: DfsApp, text: str) -> Sections:
-    """Return the content of the help: what matches `text`, or else all that works now."""
-    view = app.key_context
-    moves = [Entry("", keys, "", sentence(does)) for keys, does in MOVES]
-    symbols = [Entry("", signs, "", sentence(meaning)) for signs, meaning in symbol_legend(app.glyphs)]
-    if words := text.casefold().split():
-        actions = [_entry(app, action, view) for action in found_actions(app, text)]
-        others = [each for each in moves + symbols if all(word in each.text.casefold() for word in words)]
-        return {"": actions + others}
     table = app.settings.table
-    hints = [action for action in table.hints(view) if action.id not in LAST_HINTS]
-    own = [action for action in table.actions if action.views and action.group != LIST_ACTIONS]
-    headings = dict.fromkeys(sorted([*hints, *own], key=lambda action: action.id in DISRUPTIVE), _OWN)
+    sections = sections_for(app)
+    listed = {entry.action for entries in sections.values() for entry in entries}.union(_IN_MAP)
+    actions_by_key = {
+        key: action.id
+        for action in table.actions
+        if action.id in listed
+        for key in table.working_keys(action, app.key_context)
+    }
+    dialog = HelpDialog(map_line(table), sections, actions_by_key, partial(app.perform, _SEARCH), app.glyphs)
+    app.commands.ask(dialog, run)
+
+
+def map_line(table: KeyTable) -> Cell:
+    """Return the line with the keys that lead everywhere."""
+    view_keys = [table.first_key(f"view_{name}") for name, _, _ in VIEWS]
+    views = " ".join(view_keys)
+    if view_keys == [key for _, key, _ in VIEWS]:
+        views = f"{view_keys[0]}-{view_keys[-1]}"
+    quit_keys = [key_name(key) for key in table.by_id["quit"].keys if key not in _CLOSING_KEYS]
+    choices = [
+        (views, "Views"),
+        ("j k", "Move"),
+        (table.first_key("back"), "Back"),
+        (table.first_key(_SEARCH), "Search"),
+        (quit_keys[0] if quit_keys else table.first_key("quit"), "Quit"),
+    ]
+    return (("  ", ""), *key_line([(key, label) for key, label in choices if key]))
+
+
+def sections_for(app: DfsApp) -> Sections:
+    """Return the content of the help: all that works now."""
+    view, table = app.key_context, app.settings.table
+    headings = dict.fromkeys(_own_actions(table, view), _OWN)
     for action in table.actions:
-        headings.setdefault(action, action.group)
-    sections: Sections = {}
+        headings.setdefault(action, _EMERGENCIES if action.id in EMERGENCIES else action.group)
+    sections: Sections = {heading: [] for heading in _FIRST_HEADINGS}
     for action, heading in headings.items():
-        if action.id != "help" and in_view(action, view) and (entry := _entry(app, action, view)).works:
-            sections.setdefault(heading, []).append(entry)
-    return sections | {"Moving": moves, "Symbols": symbols}
+        if action.id not in ("help", *_IN_MAP) and in_view(action, view) and app.can_do(action.id):
+            sections.setdefault(heading, []).append(_entry(app, action, view))
+    if app.list_name == "keys" and app.pane.main_table().cursor_id:
+        sections[_OWN].insert(0, _ENTER_IN_FILES)
+    sections["Moving"] = [Entry("", keys, "", sentence(does)) for keys, does in MOVES]
+    sections["Symbols"] = [Entry("", signs, "", sentence(meaning)) for signs, meaning in symbol_legend(app.glyphs)]
+    sections[_EMERGENCIES] = sections.pop(_EMERGENCIES, [])
+    return {heading: entries for heading, entries in sections.items() if entries}
+
+
+def _own_actions(table: KeyTable, view: str) -> list[Action]:
+    """Return the actions of `view`: those of its footer, the others with a key, and those of its menu."""
+    hints = [action for action in table.hints(view) if action.id not in LAST_HINTS]
+    others = [action for action in table.actions if action.views and action.group != LIST_ACTIONS]
+    with_key = [action for action in others if action.keys]
+    in_menu = [action for action in others if not action.keys and action.id not in EMERGENCIES]
+    ordered = []
+    for actions in (hints, with_key, in_menu):
+        ordered += sorted(actions, key=lambda action: action.id in DISRUPTIVE)
+    return ordered
 
 
 def _entry(app: DfsApp, action: Action, view: str) -> Entry:
-    table, label = app.settings.table, app.label_of(action.id)
     text = printable(action.text) if action.group == USER_COMMANDS else sentence(action.text)
-    if not in_view(action, view):
-        return Entry(action.id, table.first_key(action.id), label, text, describe_scope(action), works=False)
-    if not app.can_do(action.id):
-        return Entry(action.id, "", label, text, "not possible now", works=False)
-    key, *others = [key_name(key) for key in table.working_keys(action, view)] or [""]
-    return Entry(action.id, key, label, text, f"also {', '.join(others)}" if others else "")
+    key, *others = [key_name(key) for key in app.settings.table.working_keys(action, view)] or [""]
+    return Entry(action.id, key, app.label_of(action.id), text, f"also {', '.join(others)}" if others else "")
 
 
 def symbol_legend(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
@@ -115,8 +161,8 @@ def _lines(entry: Entry, width: int) -> list[Cell]:
     key = f"{entry.key} ".ljust(_KEY_WIDTH)
     indent = _KEY_WIDTH + _LABEL_WIDTH if entry.action else _KEY_WIDTH + 2
     label = f"{printable(entry.label)} ".ljust(indent - len(key))
-    name: Cell = ((key, "accent" if entry.works else "dim"), (label, "strong" if entry.works else "dim"))
-    text: Cell = ((entry.text, "" if entry.works else "dim"),)
+    name: Cell = ((key, "accent"), (label, "strong"))
+    text: Cell = cell(entry.text)
     if entry.note:
         text += ((f" ({entry.note})", "dim"),)
     lines: Sequence[Cell] = [text]
@@ -139,22 +185,24 @@ class EntryList(VirtualTable):
     def show(self, sections: Sections, width: int) -> None:
         self._lines, self.entries = [], {}
         for heading, entries in sections.items():
-            if heading:
-                self._lines += [(), cell(heading, "dim")] if self._lines else [cell(heading, "dim")]
+            self._lines += [(), cell(heading, "dim")] if self._lines else [cell(heading, "dim")]
             for entry in entries:
                 self.entries[len(self._lines)] = entry
                 self._lines += _lines(entry, width)
         rows = [str(number) for number in range(len(self._lines))]
-        self.set_rows(rows, self._row_cells, empty=[cell("No action matches.", "dim")])
+        self.set_rows(rows, self._row_cells)
         self.action_edge(0)
+
+    @property
+    def position(self) -> int:
+        """The number of the entry under the cursor, counted from 1."""
+        return max(bisect_right(list(self.entries), int(self.cursor_id)), 1)
 
     def _row_cells(self, row: str) -> Row:
         return {"line": self._lines[int(row)]}
 
     def _settle(self, step: int) -> None:
         """Move the cursor to the nearest entry in the direction `step`, and scroll all of that entry into view."""
-        if not self.entries:
-            return
         row, starts = int(self.cursor_id), list(self.entries)
         if step > 0:
             start = next((each for each in starts if each >= row), starts[-1])
@@ -178,31 +226,26 @@ class EntryList(VirtualTable):
 
 
 class HelpDialog(ListDialog[str]):
-    """The dialog of the help. Its result is the id of the chosen action. `sections` returns its content for a text."""
+    """The dialog of the help. Its result is the id of the chosen action."""
 
-    BINDINGS: ClassVar[list[BindingType]] = [
-        Binding("question_mark,f1,q", "leave", show=False),
-        Binding("slash,ctrl+p", "search", show=False),
-        # The list handles these itself, unless the search field has the focus.
-        Binding("down", "move(1)", show=False),
-        Binding("up", "move(-1)", show=False),
-        Binding("pagedown", "page(1)", show=False),
-        Binding("pageup", "page(-1)", show=False),
-    ]
+    BINDINGS: ClassVar[list[BindingType]] = [Binding(",".join(_CLOSING_KEYS), "leave", show=False)]
     kind = "-help"
 
-    def __init__(self, sections: Callable[[str], Sections], glyphs: Glyphs, *, searching: bool = False) -> None:
+    def __init__(
+        self,
+        first_line: Cell,
+        sections: Sections,
+        actions_by_key: Mapping[str, str],
+        open_search: Callable[[], None],
+        glyphs: Glyphs,
+    ) -> None:
         self._sections, self._list = sections, EntryList()
-        self._field = self._new_field() if searching else None
-        self._shown: tuple[str, int] | None = None  # the text and the width that the list was filled for
-        keys = _SEARCH_KEYS if searching else "arrows move, enter runs it, / searches, esc closes"
-        super().__init__("Help", self._list, glyphs, above=self._field, keys=keys)
-        self.takes_text = searching
-
-    def _new_field(self) -> Field:
-        self._list.can_focus = False
-        self._list.shows_cursor = True
-        return Field(id="help-search", compact=True, placeholder="Search, such as upload or settings")
+        self._actions_by_key = actions_by_key
+        self._open_search = open_search
+        self._width = 0  # that the list was filled for
+        above = Lines("help-map")
+        above.set_lines([first_line])
+        super().__init__("Help", self._list, glyphs, above=above, keys=_KEYS)
 
     def on_mount(self) -> None:
         self._fill()
@@ -211,39 +254,34 @@ class HelpDialog(ListDialog[str]):
         self._fill()
 
     def _fill(self) -> None:
-        text = self._field.value if self._field is not None else ""
         width = min(self.app.size.width, _WIDTH) - _MARGINS
-        if (text, width) != self._shown:
-            self._shown = text, width
-            self._list.show(self._sections(text), width)
+        if width != self._width:
+            self._width = width
+            self._list.show(self._sections, width)
+            self._show_count()
+
+    def on_cursor_moved(self, message: CursorMoved) -> None:
+        message.stop()
+        self._show_count()
+
+    def _show_count(self) -> None:
+        subtitle = f"{self._list.position} of {len(self._list.entries)} {self.glyphs.dot} {_KEYS}"
+        set_border_label(self.box, subtitle, is_top=False)
 
     def opens_field(self, key: str) -> bool:
-        if key == "slash":
-            self.action_search()
-        return key == "slash"
+        if key != "slash":
+            return False
+        self.dismiss(None)
+        self._open_search()
+        return True
 
-    def action_search(self) -> None:
-        """Add the search field. It is not there from the start, because the help opens sooner without it."""
-        if self._field is None:
-            self._field = self._new_field()
-            self.box.mount(self._field, before=0)
-            self.box.border_subtitle = _SEARCH_KEYS
-        self.set_focus(self._field)
-
-    def action_move(self, rows: int) -> None:
-        self._list.action_move(rows)
-
-    def action_page(self, pages: int) -> None:
-        self._list.action_page(pages)
-
-    def on_input_changed(self, event: Input.Changed) -> None:
-        event.stop()
-        self._fill()
-
-    def on_input_submitted(self, event: Input.Submitted) -> None:
-        event.stop()
-        self._fill()
-        self._list.action_choose()
+    def on_key(self, event: events.Key) -> None:
+        """Run the action of the key, unless the help needs that key itself."""
+        if event.key in _CLOSING_KEYS or event.key in self._list.bound_keys():
+            return
+        if event.key in self._actions_by_key:
+            event.stop()
+            self.dismiss(self._actions_by_key[event.key])
 
     def choose(self, row: str) -> None:
         entry = self._list.entries.get(int(row))

@@ -25,6 +25,7 @@ from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from dfs_tui.widgets.fields import FilterLine
 from dfs_tui.widgets.filter import Ordering, example, parse_rows
+from dfs_tui.widgets.key_line import KeyChoices
 from dfs_tui.widgets.plain_text import show_plain_text
 from dfs_tui.widgets.row_marks import NOUNS, Marks
 from dfs_tui.widgets.table import VirtualTable
@@ -38,7 +39,7 @@ _COLUMNS = {
 }
 _TITLES = {"key": "Name", "keys": "Files", "age": "Changed"}  # the columns whose heading differs from their name
 _KEY_EXAMPLE = "words   *.jpg   !without   ~fzy   size>1g   copies<3   age<1d   node:n3"
-_SCOPES = {False: " in this folder; tab: all folders ", True: " in all folders; tab: this folder "}
+_SCOPES = {False: " in this folder ", True: " in all folders "}
 _DEFAULT_ORDER = "-"  # menu id for the default order; no column has this name
 
 
@@ -157,6 +158,15 @@ class ListActions(Controller):
         self._show_scope()
         self.apply_typed_filter(await field.settled_value())
         return True
+
+    def filter_keys(self) -> KeyChoices:
+        """Return the keys of the filter field while it has the focus. All others are text there."""
+        if self._filtered is None or not isinstance(self.app.main_screen.focused, FilterLine):
+            return ()
+        scope = (
+            [("tab", "This folder" if self._everywhere else "All folders")] if self._filtered.table == "keys" else []
+        )
+        return [("enter", "Keep the filter"), *scope, ("esc", "Clear it")]
 
     def _show_scope(self) -> None:
         is_files = self._filtered is not None and self._filtered.table == "keys"

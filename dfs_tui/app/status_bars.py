@@ -59,7 +59,10 @@ class Status(Controller):
         return bool(width)
 
     def draw_hints(self) -> None:
-        """Draw the hints for the keys that work now."""
+        """Draw the hints for the keys that work now. An open dialog draws its own over them."""
+        if filter_keys := self.app.lists.filter_keys():
+            self.app.main_widget(Hints, "#hints").set_keys(filter_keys)
+            return
         hints = self.app.settings.table.hints(self.app.key_context)
         if self.app.machine_page.is_shown:
             hints = tuple(each for each in hints if each.id in LAST_HINTS)

@@ -137,10 +137,7 @@ class ViewSwitcher(Controller):
     def do_menu(self) -> None:
         self.ask_action(VIEW_TITLES[self.app.pane.part], self._menu(), self.app.perform)
 
-    def do_help(self, *, searching: bool = False) -> None:
+    def do_help(self) -> None:
         from dfs_tui.app.help import open_help  # dialogs are imported when one is opened
 
-        open_help(self.app, searching=searching)
-
-    def do_palette(self) -> None:
-        self.do_help(searching=True)
+        open_help(self.app)

@@ -97,8 +97,8 @@ class PreviewDialog(ListDialog[None]):
         # While the end is shown, the user can always go back to the start.
         self._reset_cursor, self._cut = False, found.cut or self._text_bytes < 0
         more = ["m shows more"] * self._more + [f"e shows the {'start' if self._text_bytes < 0 else 'end'}"] * self._cut
-        subtitle = [found.what, *more, "arrows switch files", "esc closes"]
-        self.box.border_subtitle = f" {self.glyphs.dot} ".join(subtitle)
+        keys = ", ".join([*more, "arrows switch files", "esc closes"])
+        self.box.border_subtitle = f"{found.what} {self.glyphs.dot} {keys}"
 
     def _cells(self, row: str) -> Row:
         return {"text": self._lines[int(row)]}

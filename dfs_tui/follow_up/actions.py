@@ -77,6 +77,9 @@ class FollowUpActions(Controller):
 
         return LostFiles(self.app)
 
+    def can_recover_files(self) -> bool:
+        return any(row.role == "vault" for row in node_rows(self.bridge.view))
+
     def do_recover_files(self) -> None:
         self.lost_files.from_vaults()
 

@@ -122,7 +122,7 @@ class AlertsDialog(FetchedListDialog):
         if row in self._mutes:
             return "del shows the command" if self._controller.app.read_only else "del ends the mute"
         if self._only_shows:
-            return "show the command: enter to test, del to remove"
+            return "enter shows how to test, del how to remove"
         return "enter sends a test, del removes, A adds"
 
     def choose(self, row: str) -> None:

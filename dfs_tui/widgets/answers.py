@@ -19,6 +19,7 @@ from textual import events
 
 from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.dialog import Dialog, Result
+from dfs_tui.widgets.key_line import KeyLine
 
 _STEPS = {"tab": 1, "right": 1, "shift+tab": -1, "left": -1}
 _RESERVED = frozenset("ynq" + "ghjkl")  # these confirm, cancel, or move a cursor
@@ -75,7 +76,7 @@ class Question(Dialog[Result]):
         line = self.buttons([*buttons, *options, ("esc", self.cancel_label)])
         if len(answers) > 1 and selected >= 0:
             label = answers[selected].label
-            line = tuple((text, _SELECTED if text == label else tone) for text, tone in line)
+            line = KeyLine(tuple((text, _SELECTED if text == label else tone) for text, tone in line), line.choices)
         return [cell(self._hint, "warn"), line]
 
     def is_answered_by(self, key: str) -> bool:

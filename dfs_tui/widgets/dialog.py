@@ -23,9 +23,10 @@ from dfs_tui.textual_internals.accessors import painted_lines
 from dfs_tui.textual_internals.modal_screen import BaseModalScreen
 from dfs_tui.textual_internals.partial_repaint import share_sides
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell, wrap_cell
+from dfs_tui.widgets.cells import Cell, Glyphs, cell, wrap_cell
+from dfs_tui.widgets.key_line import KeyChoices, KeyLine, key_line, keys_in, keys_in_border
 from dfs_tui.widgets.plain_text import show_plain_text
-from dfs_tui.widgets.text_lines import Lines
+from dfs_tui.widgets.text_lines import Hints, Lines
 
 
 class Backdrop(dict[RichStyle | None, RichStyle | None]):
@@ -89,6 +90,9 @@ class Prose(Lines):
         self._text = lines
         self.refresh(layout=True)
 
+    def named_keys(self) -> KeyChoices:
+        return keys_in(self._text)
+
     def get_content_height(self, container: Size, viewport: Size, width: int) -> int:
         return max(min(len(Dialog.paragraphs(self._text, width)), viewport.height - _RESERVED_LINES), 1)
 
@@ -102,7 +106,10 @@ class Prose(Lines):
 
 
 class Dialog(BaseModalScreen[Result], Generic[Result]):
-    """A modal dialog. Escape closes it without a result."""
+    """A modal dialog. Escape closes it without a result.
+
+    The footer repeats the keys that the dialog names: in `buttons`, or in its bottom border after the last dot.
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape", "leave", show=False),
@@ -122,6 +129,7 @@ class Dialog(BaseModalScreen[Result], Generic[Result]):
     def __init__(self, glyphs: Glyphs) -> None:
         super().__init__()
         self.glyphs = glyphs
+        self._footer_keys: KeyChoices = ()  # as of the last request to repaint the footer
 
     async def mount_composed_widgets(self, widgets: list[Widget]) -> None:
         """Leave out the widgets that Textual adds for tooltips and notifications, which the dashboard never shows."""
@@ -137,7 +145,30 @@ class Dialog(BaseModalScreen[Result], Generic[Result]):
             segments = [Segment(text, styles[style]) for piece in pieces for text, style, _ in piece]
             strips.append(Strip(segments, below.size.width))
         strips += [Strip.blank(below.size.width)] * (crop.height - len(strips))
+        footer = next((child for child in stack[0].children if isinstance(child, Hints) and child.display), None)
+        if footer is not None and footer.region.y in crop.line_range:
+            self._footer_keys = self.named_keys()
+            strip = footer.render_keys(self._footer_keys)
+            for line_filter in self.get_line_filters():
+                strip = strip.apply_filter(line_filter, footer.background_colors[1])
+            strips[footer.region.y - crop.y] = strip
         return [strip.crop_extend(crop.x, crop.right, None) for strip in strips]
+
+    def named_keys(self) -> KeyChoices:
+        """Return the keys that the dialog names now."""
+        keys: list[tuple[str, str]] = []
+        for part in self.walk_children(Widget):
+            if isinstance(part, Lines) and part.display:
+                keys += part.named_keys()
+            elif isinstance(part, Frame) and part.border_subtitle:
+                keys += keys_in_border(part.border_subtitle.rpartition(f" {self.glyphs.dot} ")[2])
+        return list(dict.fromkeys(keys)) or [("esc", "Close")]
+
+    def on_idle(self) -> None:
+        """Repaint the footer if the keys have changed. Every change of a widget passes through its screen."""
+        if not self.holds_repaints and (keys := self.named_keys()) != self._footer_keys:
+            self._footer_keys = keys
+            self.refresh(Region(0, self.size.height - 1, self.size.width, 1))
 
     @property
     def line_width(self) -> int:
@@ -195,11 +226,7 @@ class Dialog(BaseModalScreen[Result], Generic[Result]):
         return [line for part in cells for line in wrap_cell(part, width)]
 
     @staticmethod
-    def buttons(choices: Sequence[tuple[str, str]]) -> Cell:
+    def buttons(choices: KeyChoices) -> KeyLine:
         """Return the last line of a dialog, which lists its shortcuts. `choices` holds (shortcut, label) pairs."""
         fits = len("    ".join(f"{key} {label}" for key, label in choices)) <= LINE_WIDTH
-        gap = "    " if fits else "  "
-        spans: list[Span] = []
-        for key, label in choices:
-            spans += [(gap if spans else "", ""), (key, "accent"), (" ", ""), (label, "")]
-        return tuple(spans)
+        return key_line(choices, "    " if fits else "  ")

@@ -130,6 +130,7 @@ class CommandCompletion(msgspec.Struct, frozen=True):
     line: str
     text: str = ""
     shown: str = ""  # if set, displayed instead of `line`
+    is_result: bool = False  # whether a search has found it, so that it does not continue the typed text
 
 
 def split(text: str) -> tuple[str, ...]:

@@ -41,6 +41,7 @@ from dfs_tui.widgets.cells import (
     text_of,
     wrap_cell,
 )
+from dfs_tui.widgets.color_quantization import can_blend
 from dfs_tui.widgets.filter import Ordering, RowFilter, nothing_found
 from dfs_tui.widgets.format import clip, printable
 from dfs_tui.widgets.input_events import CursorMoved, HeadingClicked, RowChosen
@@ -48,6 +49,8 @@ from dfs_tui.widgets.text_lines import BoxTitles, base_style, blanks, component_
 
 Cells = Callable[[str], Row]
 TableContents = tuple[Sequence[str], Cells, Sequence[Cell]]
+_PLAIN_BAR = Style(reverse=True)  # where no tint can be mixed; tones would turn into patches of background
+_PALE_TONES = ("dim", "faint")
 _LARGE = Size(140, 14)
 _FILTER_TEXT_WIDTH = 30  # maximum width of the filter text in the border
 
@@ -140,9 +143,9 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         self.columns = tuple(columns)
         self.headings: Mapping[str, str] = {}  # by column, to show instead of its title
         self.follow = follow  # a cursor at this end of the list follows new rows
-        self.shows_cursor = False  # whether the cursor's row is highlighted even without the focus
+        self.is_selected_elsewhere = False  # whether it takes the keys of a field, and so has the bar without the focus
         self.stays_on_top = False  # whether the cursor stays on the first row until the user moves it
-        self.shows_cursor = True  # false while the keys act on another list
+        self.shows_cursor = True  # false hides even the cursor's sign, in a view whose lists share one cursor
         self.marked: Container[str] | None = None  # the ids of the marked rows; None if rows cannot be marked
         self._unfiltered: TableContents = ((), lambda _: {}, ())  # the last arguments of `set_rows`, before filtering
         self.ids: Sequence[str] = ()  # the ids of the rows after filtering, in display order
@@ -318,6 +321,10 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         self._set_cursor_id(self.ids[self._row])
         self._scroll_to_cursor()
         self.refresh_line(before + 1)
+        self.refresh_cursor()
+
+    def refresh_cursor(self) -> None:
+        """Repaint the row under the cursor."""
         self.refresh_line(self._row + 1)
 
     def _scroll_to_cursor(self) -> None:
@@ -427,7 +434,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         if (cells := self._known_cells.get(row_id := self.ids[row])) is None:
             cells = self._known_cells[row_id] = self._cells(row_id)
         marked = self.marked is not None and row_id in self.marked
-        sign = cell("cursor", "strong" if self.styled_focused else "") if self._has_cursor(row) else EMPTY_CELL
+        sign = cell("cursor", "strong" if self._takes_keys else "") if self._has_cursor(row) else EMPTY_CELL
         mark = cell(self.glyphs.mark if marked else "", "good" if self.marked is not None else "")
         found: list[Cell] = [sign, mark]
         for placed in layout:
@@ -437,6 +444,11 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
                 break
             found.append(cells.get(placed.column.name, EMPTY_CELL))
         return tuple(found)
+
+    @property
+    def _takes_keys(self) -> bool:
+        """Whether the cursor's row has the bar. At most one list on screen does, and none behind a dialog."""
+        return (self.styled_focused or self.is_selected_elsewhere) and self.screen.is_active
 
     def _has_cursor(self, row: int) -> bool:
         return self.shows_cursor and row == self._row
@@ -493,11 +505,11 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
     def _body(
         self, content: tuple[Cell, ...], layout: Sequence[SizedColumn], at_cursor: bool, width: int, base: Style
     ) -> Strip:
-        is_active = self.styled_focused or self.shows_cursor
-        if at_cursor and is_active:
+        has_bar = at_cursor and self._takes_keys
+        if has_bar and can_blend(self.app):
             base = base + Style(bgcolor=component_style(self, "table--cursor").bgcolor)
         sign = self.glyphs.cursor if at_cursor else " "
-        tone = tone_style(self, "accent" if is_active else "dim")
+        tone = tone_style(self, "accent" if has_bar else "dim")
         segments = [Segment(f"{sign} ", base + tone)]
         if self.marked is not None:
             segments.append(Segment(f"{text_of(content[1]) or ' '} ", base + tone_style(self, "good")))
@@ -510,6 +522,8 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
             last = index == len(content) - 3
             available = width - used - 1 if last and index < len(layout) - 1 else placed.width
             clipped, length = clip_cell(spans, available, self.glyphs.ellipsis)
+            if has_bar:  # pale text would vanish in its tint
+                clipped = tuple((text, "" if tone in _PALE_TONES else tone) for text, tone in clipped)
             drawn = [Segment(text, base + tone_style(self, span_tone)) for text, span_tone in clipped if text]
             fill = Segment(blanks(available - length), base)
             segments += (
@@ -517,8 +531,12 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
             )
             used += available
         if used > width:
-            return Strip(segments).adjust_cell_length(width, base).simplify()
-        return Strip(Segment.simplify([*segments, Segment(blanks(width - used), base)]), width)
+            strip = Strip(segments).adjust_cell_length(width, base).simplify()
+        else:
+            strip = Strip(Segment.simplify([*segments, Segment(blanks(width - used), base)]), width)
+        if has_bar and not can_blend(self.app):
+            return Strip([Segment(strip.text, base + _PLAIN_BAR)], width)
+        return strip
 
 
 NAVIGATION_KEYS = frozenset(key for binding in VirtualTable.BINDINGS for key in binding.key.split(","))  # type: ignore[union-attr]

@@ -19,6 +19,7 @@ from dfs_tui.textual_internals.lazy_styles import LazyStyles
 from dfs_tui.textual_internals.partial_repaint import set_border_label, share_sides
 from dfs_tui.widgets.cells import UNICODE, Cell, Glyphs, Span, SpanStyle, clip_cell, text_of
 from dfs_tui.widgets.input_events import ActionRequested
+from dfs_tui.widgets.key_line import KeyChoices, fitting_line, keys_in
 from dfs_tui.widgets.tab_layout import Tab, lay_out
 
 _DIALOG_STYLES: dict[tuple[str, Style, str], Style] = {}  # by theme, base style and name
@@ -149,6 +150,10 @@ class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class met
         changed = [y for y, (old, new) in enumerate(zip_longest(before, self.shown)) if old != new]
         refresh_lines(self, changed)
 
+    def named_keys(self) -> KeyChoices:
+        """Return the keys that its lines name."""
+        return keys_in(self.shown)
+
     def get_content_height(self, container: Size, viewport: Size, width: int) -> int:
         return max(len(self.shown), 1)
 
@@ -193,24 +198,42 @@ class Hints(Clickable):
         super().__init__(id="hints")
         self._actions: tuple[Action, ...] = ()
         self._tag = ""
+        self._keys: KeyChoices = ()  # shown instead of the actions
 
     def set_actions(self, actions: Sequence[Action], *, tag: str = "") -> None:
         """Show hints for `actions`. `tag` is a word that precedes the hints, and is shown however narrow the window
         is.
         """
-        if (tuple(actions), tag) != (self._actions, self._tag):
-            self._actions, self._tag = tuple(actions), tag
+        if self._keys or (tuple(actions), tag) != (self._actions, self._tag):
+            self._actions, self._tag, self._keys = tuple(actions), tag, ()
             self.draw()
 
+    def set_keys(self, keys: KeyChoices) -> None:
+        """Show the keys of a field until `set_actions` is called again. A click on them does nothing."""
+        self._keys = keys
+        self.draw()
+
+    def render_keys(self, keys: KeyChoices) -> Strip:
+        """Return the footer as it would look with `keys`, for a dialog that covers it."""
+        return line(self, self._line_of(keys), self.size.width, base_style(self), self.glyphs.ellipsis)
+
+    def _start(self) -> Cell:
+        return ((" ", ""), (self._tag, "warn"), ("  ", "")) if self._tag else ((" ", ""),)
+
+    def _line_of(self, keys: KeyChoices) -> Cell:
+        return self._start() + fitting_line(keys, self.size.width - len(text_of(self._start())))
+
     def draw(self) -> None:
+        if self._keys:
+            self._click_regions = []
+            self.set_lines([self._line_of(self._keys)])
+            return
         if not self._actions or self.size.width < 4:
             return
-        before = len(self._tag) + 2 if self._tag else 0
-        shown = fit_hints(self._actions, self.size.width - 1 - before)
-        spans: list[Span] = [(" ", "")]
-        spans += [(self._tag, "warn"), ("  ", "")] if self._tag else []
+        spans = list(self._start())
+        at = len(text_of(self._start()))
+        shown = fit_hints(self._actions, self.size.width - at)
         self._click_regions = []
-        at = 1 + before
         for action in shown:
             key = key_name(action.keys[0])
             spans += [(key, "accent"), (f" {action.label}", "dim"), ("  ", "")]

@@ -253,7 +253,6 @@ async def _dialogs(drive, tree, keep):
     for keys, name in (
         (("question_mark",), "help"),
         (("colon",), "command"),
-        (("ctrl+p",), "palette"),
         (("y",), "copy"),
         (("o",), "sort"),
         (("r",), "retrieve"),

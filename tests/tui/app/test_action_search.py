@@ -50,7 +50,7 @@ async def test_the_palette_runs_the_action_that_a_synonym_names(drive):
 async def test_the_palette_prefers_a_name_in_another_view_to_a_description_in_this_one(drive):
     await drive.press("ctrl+p")
     await drive.type("move")
-    await drive.until(lambda: -1 < drive.text.find("Move or rename the") < drive.text.find("Undo the last"))
+    await drive.until(lambda: -1 < drive.text.find("move or rename the") < drive.text.find("undo the last"))
 
 
 @pytest.mark.parametrize(

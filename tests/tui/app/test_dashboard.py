@@ -30,8 +30,8 @@ async def test_every_action_of_the_key_table_and_on_a_node_can_be_carried_out(dr
 
 
 async def test_no_attribute_is_mistaken_for_the_handler_of_a_key(drive):
-    await drive.press("question_mark", "at")
-    assert "─ Help ─" in drive.text
+    await drive.press("a", "at")
+    assert drive.menu_items
 
 
 async def test_a_window_that_is_too_small_shows_a_message_until_it_grows():
@@ -68,7 +68,7 @@ async def test_an_action_of_another_view_names_that_view(drive):
     assert "Preview works only in Files." in drive.message
     await drive.press("ctrl+p")
     await drive.type("halve repair limit")
-    await drive.sees("Halve the repair limit; :repair 80M sets it. (in Home while a")
+    await drive.sees("in Home while a node is offline: halve the repair limit")
     await drive.press("enter")
     assert "Slower works only in Home while a node is offline." in drive.message
     await drive.press("r")

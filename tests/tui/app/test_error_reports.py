@@ -35,7 +35,12 @@ BUGS = {
     "rendering": (VirtualTable, "render_line", broken, "j"),
     "dialog": (HelpDialog, "compose", broken, "question_mark"),
     "task": (KeyActions, "do_history", lambda keys: start_broken_task(keys.app), "H"),
-    "task of a dialog": (HelpDialog, "action_search", start_broken_task, "question_mark ctrl+p escape"),
+    "task of a dialog": (
+        HelpDialog,
+        "choose",
+        lambda dialog, _: start_broken_task(dialog),
+        "question_mark enter escape",
+    ),
     "timer": (KeyActions, "do_remove", lambda keys: keys.app.set_interval(0.1, broken), "delete"),
 }
 

@@ -1,9 +1,11 @@
 """The help, which is the list of actions."""
 
+import re
+
 import pytest
 
-from dfs_tui.app.help import HelpDialog, sections_for
-from dfs_tui.keymap import ACTIONS, MOVES
+from dfs_tui.app.help import sections_for
+from dfs_tui.keymap import MOVES, VIEWS
 from dfs_tui.widgets.format import sentence
 from tests.tui.app_driver import dashboard
 
@@ -15,8 +17,10 @@ def selected(drive):
 
 
 async def test_this_view_comes_first_with_only_what_works_and_enter_runs_it(drive):
-    headings = list(sections_for(drive.app, ""))
-    assert (headings[0], headings[-2:]) == ("In this view", ["Moving", "Symbols"])
+    sections = sections_for(drive.app)
+    first, *_, last = sections
+    assert (first, last) == ("In this view", "Emergencies")
+    assert "Purged files" not in [entry.label for entry in sections[last]], "there is no vault"
     await drive.press("question_mark")
     assert "s       Store " in selected(drive)
     assert "A       Add node " in drive.text, "as in the footer"
@@ -25,9 +29,26 @@ async def test_this_view_comes_first_with_only_what_works_and_enter_runs_it(driv
     await drive.sees("Type the path of a file or directory")
 
 
+async def test_the_first_page_is_the_whole_map_and_shows_that_more_follows():
+    async with dashboard(size=(80, 24), keys=3) as drive:
+        for _, key, title in VIEWS:
+            await drive.press(key)
+            in_footer = drive.text.splitlines()[-1].strip().split("  ")[:-2]
+            await drive.press("question_mark")
+            assert "1-7 Views   j k Move   esc Back   : Search   ctrl+q Quit" in drive.text.splitlines()[1]
+            page = " ".join(drive.text.split())
+            assert [hint for hint in in_footer if hint not in page] == [], title
+            assert "Report theft" not in page
+            assert drive.app.screen.table.vertical_scrollbar.region.width == 1
+            total = re.search(r" 1 of (\d+) ", page)[1]
+            await drive.press("G")
+            assert f" {total} of {total} " in drive.text
+            await drive.press("escape")
+
+
 async def test_the_cursor_reaches_every_entry_and_no_sentence_is_cut_in_a_small_window():
     async with dashboard(size=(60, 16), keys=3) as drive:
-        entries = [entry for section in sections_for(drive.app, "").values() for entry in section]
+        entries = [entry for section in sections_for(drive.app).values() for entry in section]
         assert {sentence(text) for _, text in MOVES} < {entry.text for entry in entries}
         await drive.press("question_mark")
         for entry in entries:
@@ -36,26 +57,25 @@ async def test_the_cursor_reaches_every_entry_and_no_sentence_is_cut_in_a_small_
             await drive.pilot.pause()
 
 
-async def test_a_search_finds_every_action_and_the_symbols(drive):
-    for action in ACTIONS:
-        assert action.id in [entry.action for entry in sections_for(drive.app, action.label)[""]]
-    await drive.press("question_mark", "slash")
-    await drive.type("leads")
-    assert "This node leads" in selected(drive) and "In this view" not in drive.text
-
-
 @pytest.mark.parametrize("key", ["question_mark", "q", "escape"])
-async def test_the_keys_that_close_it_are_text_after_ctrl_p_except_escape(drive, key):
-    await drive.press("question_mark", key)
-    assert len(drive.app.screen_stack) == 1
-    await drive.press("ctrl+p", key)
-    assert isinstance(drive.app.screen, HelpDialog) == (key != "escape")
+async def test_the_keys_that_close_it_do_nothing_else(drive, key):
+    await drive.press("2", "question_mark", key)
+    assert (drive.app.view_name, len(drive.app.screen_stack), drive.app.return_code) == ("nodes", 1, None)
 
 
-async def test_an_action_of_another_view_opens_that_view_and_does_not_run(drive):
-    await drive.press("ctrl+p")
-    await drive.type("duplicate")
-    assert "(in Files)" in selected(drive)
-    await drive.press("enter")
-    assert (drive.app.view_name, len(drive.app.screen_stack)) == ("keys", 1)
-    assert "Duplicate works in this view: press a, and choose it." in drive.message
+async def test_a_listed_key_works_inside_it(drive):
+    await drive.press("question_mark", "i")
+    assert "─ Help ─" in drive.text, "Home's help does not list i"
+    await drive.press("4", "question_mark", "delete")
+    assert (drive.app.view_name, len(drive.app.screen_stack)) == ("keys", 2)
+    assert "─ Delete " in drive.text
+
+
+async def test_the_row_of_enter_in_files_opens_the_folder():
+    async with dashboard(folders=True) as drive:
+        await drive.press("4")
+        folder = drive.app.pane.main_table().cursor_id
+        await drive.press("question_mark")
+        assert "▸ enter " in drive.text
+        await drive.press("enter")
+        assert drive.app.pane.main_table().ids[-1].startswith(folder)

@@ -135,8 +135,8 @@ async def test_a_quickly_typed_command_or_filter_triggers_no_other_key(drive):
         assert len(drive.app.screen_stack) == 1
     await drive.home()
     await drive.press("question_mark")
-    await drive.burst("/repair limit")
-    await drive.sees("Halve the repair limit")
+    await drive.burst("/halve limit")
+    await drive.sees("halve the repair limit")
     assert "the files as they were" not in drive.text
 
 
