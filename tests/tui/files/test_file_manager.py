@@ -40,7 +40,7 @@ async def test_a_filter_stays_in_the_open_folder_until_the_search_is_widened():
         await drive.press("ctrl+a", "delete")
         await drive.sees("Delete 2 files")
         await drive.press("escape", "escape", "slash")
-        assert "in this folder; tab: all folders" in drive.text
+        assert "in this folder" in drive.text and "tab All folders" in drive.text
         await drive.press("tab", "enter")
         assert len(table.ids) == 5
         assert "Files ▸ all folders" in drive.text
