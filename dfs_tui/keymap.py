@@ -182,7 +182,7 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "Nodes",
-        Action("start", "S", "Start", "start the stopped node"),
+        Action("start", "S", "Start", "start the selected stopped node, or else all"),
         Action("stop", "", "Stop", "stop the node cleanly; it keeps its data", ("nodes",)),
         Action("kill", "ctrl+k", "Kill", "kill the node's process, as in a crash", _NODES),
         Action("drain", "D", "Drain", "move all data off the node, or stop doing so", _NODES),

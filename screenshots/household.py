@@ -19,9 +19,10 @@ from typing import NamedTuple
 from dfs_core.local.keepalived import AddressPlan, config_text
 
 ISOLATED = ("unshare", "--net", "--mount", "--uts", "--pid", "--kill-child", "--mount-proc")
-PROGRAMS = ("unshare", "ip", "keepalived")
+PROGRAMS = ("unshare", "ip", "tc", "keepalived")
 SHARED_ADDRESS = "192.168.1.100"
 _ROUTER = "192.168.1.1"  # does not exist, but a node finds its own address by the default route
+_LINK_SPEED = "tbf rate 1gbit burst 1mb latency 20ms"  # as at home; a faster upload ends before it has a TIME LEFT
 _GATEWAYS = {"DFS_DRIVE": "0.0.0.0:7443", "DFS_S3": "0.0.0.0:7480"}
 _started: list[asyncio.subprocess.Process] = []
 
@@ -109,6 +110,7 @@ async def _connect() -> None:
     for machine in (ATTIC, CELLAR):
         await _ip(DESK, f"netns add {machine.name}")
         await _ip(DESK, f"link add {machine.name} up master eth0 type veth peer eth0 netns {machine.name}")
+        await DESK.run("tc", "qdisc", "add", "dev", machine.name, "root", *_LINK_SPEED.split())
     for machine in MACHINES:
         await _ip(machine, "link set lo up")
         await _ip(machine, f"address add {machine.address}/24 dev eth0")

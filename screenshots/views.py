@@ -167,6 +167,7 @@ async def _upload(camera: Camera, screens: Screens) -> None:
     await _confirm_upload(camera)
     (films,) = set(camera.app.bridge.transfers) - earlier
     await camera.until(lambda: camera.app.bridge.transfers[films].done_bytes > 200e6)
+    await camera.until_shown("ETA")
     screens["home"] = await camera.capture()
     await camera.press("5")
     screens["transfers"] = await camera.capture()

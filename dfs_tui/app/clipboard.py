@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dfs_core.client import AccessEntry, KeyEntry, LinkEntry, OperatorStatus
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.logs.action_history import ActivityEntry
 from dfs_tui.logs.state import LogLine
 from dfs_tui.nodes.state import NodeRow
@@ -18,7 +19,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.shell_commands import operands, with_node_options
 
-Copyable = ActivityEntry | Gateway | Grant | KeyEntry | LogLine | NodeRow | PeerLink | Transfer
+Copyable = ActivityEntry | Gateway | Grant | KeyEntry | KeyRow | LogLine | NodeRow | PeerLink | Transfer
 _COMMANDS = ("Command", "Metadata", "Revoke")  # the labels of the items that are commands
 
 
@@ -35,12 +36,12 @@ def items_of(row: Copyable | None, local_path: str = "", node_options: Sequence[
 
 def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str]]:
     match row:
-        case KeyEntry(key=key) if key.endswith("/"):
+        case KeyEntry(key=key) | KeyRow(key=key) if key.endswith("/"):
             return [("Folder", key), ("Command", f"dfs-core get -r {operands(key)}")]
-        case KeyEntry(key=key):
+        case KeyEntry(key=key) | KeyRow(key=key):
             return [
                 ("Name", key),
-                ("Hash", row.hash),
+                ("Hash", row.hash if isinstance(row, KeyEntry) else ""),
                 ("Version", str(row.version)),
                 ("Command", f"dfs-core get {operands(key)}"),
                 ("Metadata", f"dfs-core stat {operands(key)}"),

@@ -218,7 +218,7 @@ def banner(view_model: ViewModel) -> Cell:
         case ConnectionState.LIVE | ConnectionState.OPENING:
             return ()
         case ConnectionState.STOPPED:
-            starts = "  S starts the selected one." if view_model.changeable else ""
+            starts = f"  {view_model.start_phrase}." if view_model.start_phrase else ""
             return ((f"{view_model.glyphs.stopped} All nodes are stopped.", "warn"), (starts, ""))
         case ConnectionState.LOCKED:
             return ((f"{view_model.glyphs.attention} This machine is locked.  ", "warn"), *how_to_unlock(view_model))
@@ -241,18 +241,17 @@ def banner(view_model: ViewModel) -> Cell:
             return ((text, "warn"), (f" {fmt.printable(link.reason)}", ""))
 
 
-def idle_text(view: ClusterView, *, storing: bool, read_only: bool) -> str:
-    """Return the hint to show in the message line while there is no message.
-
-    `storing` is true if pressing `s` starts an upload in the current view.
-    """
-    if read_only:
+def idle_text(view_model: ViewModel, *, can_store: bool) -> str:
+    """Return the hint for the message line of Home and Files while there is no message."""
+    if not view_model.changeable:
         return "Nothing can be changed: dfs-tui was started with --read-only or --replay."
-    if view.connection is not ConnectionState.LIVE:
-        return "Files can be stored as soon as a node answers."
-    if view.is_of_vault:
+    if view_model.view.is_of_vault:
         return "A vault keeps encrypted copies. Store and read files on another machine."
-    return f"Drop a file or a folder on this window to store it{', or press s' if storing else ''}."
+    if not can_store:
+        return ""
+    key = view_model.working_key("store")
+    or_press = f", or press {key}" if key else ""
+    return f"Drop a file or a folder on this window to store it{or_press}."
 
 
 def unreachable_warning(view_model: ViewModel, *, in_nodes_view: bool) -> Cell:
@@ -265,7 +264,7 @@ def unreachable_warning(view_model: ViewModel, *, in_nodes_view: bool) -> Cell:
     if not silent:
         locked = [row.name for row in rows if row.state is NodeState.LOCKED]
         text = f"{view_model.glyphs.attention} Locked: {fmt.printable(some_names(locked))}."
-        return ((text, "warn"), ("  K unlocks." * view_model.changeable, "dim")) if locked else ()
+        return ((text, "warn"), (f"  {view_model.key_phrase('unlock', 'unlocks.')}", "dim")) if locked else ()
     verb = "does" if len(silent) == 1 else "do"
     named = some_names(silent)
     text = (

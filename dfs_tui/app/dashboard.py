@@ -497,6 +497,8 @@ class DfsApp(BaseApp):
             self.bridge.view_model(self.glyphs),
             changeable=not self.read_only,
             guided=self.preferences.guided,
+            working_key=self.working_key,
+            nodes_to_start=self.nodes.names_to_start(),
         )
 
     def export_screenshot(self, *, title: str | None = None, simplify: bool = False) -> str:
@@ -538,7 +540,7 @@ class DfsApp(BaseApp):
 
         `key` is the key that was pressed, and `context` the set of its bindings if that is not `key_context`.
         """
-        self.preferences.note_action(action)
+        self.preferences.note_action()
         if action.startswith("view_"):
             self.enter(action.removeprefix("view_"))
             return
@@ -584,6 +586,12 @@ class DfsApp(BaseApp):
         if action in NEEDS_NODE and view.connection is not ConnectionState.LIVE:
             return False
         return self.is_available(action) and bool(self._call(f"can_{action}", True))
+
+    def working_key(self, action: str) -> str:
+        """Return the key that runs the action in this view now, or "". A sentence on screen names no other key."""
+        table = self.settings.table
+        keys = table.working_keys(table.by_id[action], self.key_context)
+        return key_name(keys[0]) if keys and self.can_do(action) else ""
 
     def label_of(self, action: str) -> str:
         """Return the label of the action. A controller's `label_NAME` may give another for the current selection."""

@@ -61,9 +61,10 @@ class RunningAction:
 
     Set `message` to the result for the log, and `outcome` if the list of actions should show a different text. If the
     action fails, `error_prefix` is put in front of the error message. `side_effect` is added to either as a warning.
+    `advice` names a key for the next step. It follows the message, but not in Home's Events, where it would get old.
     """
 
-    message = outcome = error_prefix = side_effect = ""
+    message = outcome = error_prefix = side_effect = advice = ""
     level = Level.INFO
     failed = False
 
@@ -137,6 +138,10 @@ class Bridge(ClusterData):
         """Show a text in the log and in the message line."""
         self.receive(events.Noted(level, text))
 
+    def announce(self, text: str) -> None:
+        """Like `note`, for work whose result gets another line in Home's Events."""
+        self.receive(events.Noted(Level.INFO, text, news=""))
+
     def begin(self, line: str, again: str = "") -> str:
         """Add an entry to the list of actions and return its id. See `events.ActivityBegun` for the arguments."""
         self._serial += 1
@@ -150,13 +155,16 @@ class Bridge(ClusterData):
         self.receive(events.ActivityEnded(name, outcome, failed))
 
     @contextmanager
-    def track_action(self, line: str, error_prefix: str, again: str = "") -> Iterator[RunningAction]:
+    def track_action(
+        self, line: str, error_prefix: str, again: str = "", *, is_transfer: bool = False
+    ) -> Iterator[RunningAction]:
         """Track the user action in the `with` block as an entry in the list of actions, and report its result.
 
         If the block raises SourceError, the error is caught and logged with `error_prefix` in front, which states what
         was not done. `line` is the equivalent command, and `again` the dashboard command that repeats the action.
         """
         name = self.begin(line, again)
+        began_s = 0.0 if is_transfer else self.wall()  # nodes log nothing about a transfer
         action = RunningAction(lambda text: self.receive(events.ActivityAdvanced(name, text)))
         action.error_prefix = error_prefix
         try:
@@ -170,15 +178,18 @@ class Bridge(ClusterData):
             self.end(name, "cancelled")
             raise
         else:
-            self._note_result(action, action.level, action.message)
+            self._note_result(action, action.level, action.message, action.advice, began_s)
             self.end(name, action.outcome or action.message, failed=action.failed)
 
-    def _note_result(self, action: RunningAction, level: Level, text: str) -> None:
+    def _note_result(
+        self, action: RunningAction, level: Level, text: str, advice: str = "", began_s: float = 0.0
+    ) -> None:
         if action.side_effect:  # it comes first, because the message line cuts off a long text
             level = level if level is Level.ERROR else Level.WARNING
             text = f"{action.side_effect} {text}".rstrip()
         if text:
-            self.note(level, text)
+            advised = f"{text}; {advice}" if advice else text
+            self.receive(events.Noted(level, advised, news=text, began_s=began_s))
 
     def noting_paused_links(self, action: RunningAction) -> AbstractAsyncContextManager[None]:
         """Return a block for changes to files. The links that they pause are named in the result of `action`."""
@@ -313,7 +324,9 @@ class Bridge(ClusterData):
         for row in node_rows(self.view):
             if row.state in RESPONDING and row.up_s > 0 and row.node not in self._started:
                 self._started.add(row.node)
-                yield events.Noted(Level.INFO, f"started ({row.address})", row.name, wall_s - row.up_s)
+                yield events.Noted(
+                    Level.INFO, f"started ({row.address})", row.name, wall_s - row.up_s, news=f"{row.name} started"
+                )
 
     def _forget_purged(self, keys: set[str], now: float) -> None:
         if rows := purged_rows(self.transfers, keys):

@@ -36,7 +36,7 @@ class Guide(msgspec.Struct, frozen=True):
     def advance(self, view_model: ViewModel, *, left: bool) -> Guide:
         """Return the guide at the step that the state of the cluster calls for.
 
-        `left` is true if the user has moved on to another feature, which removes the closing line.
+        `left` is true if the user has done anything during this step, which removes the closing line.
         """
         states = [row.state for row in node_rows(view_model.view) if row.local]
         are_all_up = all(state is NodeState.UP for state in states)
@@ -67,12 +67,20 @@ class Guide(msgspec.Struct, frozen=True):
             return "One moment: nodes are starting."
         if any(not each.ended for each in self._transfers(view_model)):
             return "The transfer is not finished yet. 5 shows its progress."
+        if self._is_blocked(view_model) and view_model.start_phrase:
+            return f"Too few nodes are running. {view_model.start_phrase}."
         if self.step in _VIEWS and view not in _VIEWS[self.step]:
             return "Press 1 to go back to Home."
         report = cluster.reference
         if self.step == CLOSING and report is not None and is_unreadable(report):
             return "Some data cannot be read now. :repair shows which files."
         return GUIDE_TEXTS[self.step]
+
+    def _is_blocked(self, view_model: ViewModel) -> bool:
+        """Return whether so many nodes are dead that the keys of the current step would be refused."""
+        if self.step == STORE:
+            return not view_model.view.can_store
+        return self.step != START and not view_model.view.live
 
     def _transfers(self, view_model: ViewModel) -> list[Transfer]:
         """Return the transfers that can complete the current step."""

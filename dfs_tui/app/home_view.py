@@ -23,19 +23,17 @@ from textual.app import ComposeResult
 from textual.containers import Container
 from textual.widget import Widget
 
-from dfs_core.problems.released_texts import decode_event, says_invited
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import ConnectionState
+from dfs_tui.home.events import EVENT_COLUMNS, event_cells, latest_events
 from dfs_tui.home.health import health_lines, health_tone
 from dfs_tui.home.layouts import CARDS_MAX, HEIGHT_MAX, HEIGHT_MIN, has_cards, height_for
 from dfs_tui.home.newest_files import NewestFiles
 from dfs_tui.home.node_map import NodeMap
 from dfs_tui.home.storage import storage_lines
 from dfs_tui.home.to_do_line import ToDoLine, count_problems, to_do_text
-from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells
-from dfs_tui.logs.state import LogLine
 from dfs_tui.logs.timeline import TIMELINE_COLUMNS, WHOLE_CLUSTER, Incident, incident_step_cells
 from dfs_tui.nodes.render import leader_legend
 from dfs_tui.nodes.state import node_rows
@@ -49,7 +47,6 @@ from dfs_tui.widgets.cells import cell, wrap_cell
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import BoxTitles, Lines
 
-LOG_LINES = 50
 TWO_COLUMNS_MIN = 76  # in a narrower pane, the map takes the whole width and the traffic is left out
 THREE_ROWS_MIN = 26  # a lower pane has only one row below the map
 LARGE_WIDTH_MIN = 160  # in a pane of at least this width and height, the files get a column of their own
@@ -104,15 +101,6 @@ def large_row_heights(height: int, nodes: int, *, has_transfers: bool) -> list[i
     return [map_height, transfers_height, _FIGURES_HEIGHT, rest - transfers_height]
 
 
-def _newsworthy_lines(lines: Sequence[LogLine]) -> list[LogLine]:
-    """Return `lines` without those about connections and invitations, and with each change of health once."""
-    return [
-        line
-        for line in lines
-        if not line.is_repeated and not says_invited(line.text) and (line.health or decode_event(line.text) is None)
-    ]
-
-
 class ClusterPane(Pane):
     """The pane of the Home view."""
 
@@ -127,7 +115,7 @@ class ClusterPane(Pane):
         self.files = NewestFiles()
         self.transfers = VirtualTable("home-transfers", TRANSFER_COLUMNS, follow="start", sorts="rows", noun="transfer")
         self.traffic = Lines("traffic", classes="panel")
-        self.events = VirtualTable("home-log", HOME_LOG_COLUMNS, follow="start", noun="line")
+        self.events = VirtualTable("home-log", EVENT_COLUMNS, follow="start", noun="line")
         self.storage = Lines("storage", classes="panel")
         # A weak file is one that is under-replicated.
         self.weak = VirtualTable("home-weak", UNDER_REPLICATED_COLUMNS, sorts="rows", noun="file")
@@ -281,14 +269,15 @@ class ClusterPane(Pane):
         list_transfers(self.transfers, view_model, in_order(view_model.transfers.values()), empty, activity=True)
 
     def _show_events(self, view_model: ViewModel) -> None:
-        lines = _newsworthy_lines(view_model.log.latest(LOG_LINES))
+        lines = latest_events(view_model.log, view_model.timeline)
         by_id = {line.id: line for line in lines}
-        self.events.set_columns(HOME_LOG_COLUMNS)
+        self.events.set_columns(EVENT_COLUMNS)
         self.events.set_title("Events")
+        log_hint = view_model.key_phrase("view_logs", "shows the whole log.")
         self.events.set_rows(
             list(by_id),
-            lambda name: home_log_cells(by_id[name], view_model.glyphs),
-            empty=brief(view_model.view, "Lines") or [cell("No news. 6 shows the whole log.", "dim")],
+            lambda name: event_cells(by_id[name]),
+            empty=brief(view_model.view, "Lines") or [cell(f"No news. {log_hint}", "dim")],
         )
 
     def _show_incident(self, view_model: ViewModel, incident: Incident) -> None:

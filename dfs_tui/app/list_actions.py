@@ -7,11 +7,12 @@ from collections.abc import Callable, Sequence
 from textual.containers import Container
 from textual.widgets import Static
 
-from dfs_core.client import KeyDetail, KeyEntry
+from dfs_core.client import KeyDetail
 from dfs_tui.app.clipboard import Copyable, items_of
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.folder_listing import FOLDER_SORTS, PARENT
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.state import COLUMNS, Order
 from dfs_tui.keymap import MACHINE, NEWEST
 from dfs_tui.local_pane.state import SORTS
@@ -65,7 +66,7 @@ class ListActions(Controller):
         marked += sorted(marks.marked.difference(marked))
         return marked or ([table.cursor_id] if table.cursor_id else [])
 
-    def selected_newest(self) -> list[KeyEntry]:
+    def selected_newest(self) -> list[KeyRow]:
         """Return the marked files of the Home view's list of the newest files, or else the one under its cursor."""
         table, entries = self.app.main_widget(VirtualTable, f"#{NEWEST}-table"), self.bridge.keys.entries
         keys = sorted(self.bridge.row_marks[NEWEST].marked) or [table.cursor_id]

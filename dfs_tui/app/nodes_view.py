@@ -339,7 +339,8 @@ class NodesPane(Pane):
         actions = self.app.space
         when = measured_text(measured, is_measuring=actions.is_measuring, is_outdated=actions.is_outdated)
         self.space.set_title("Space", when)
-        self.groups.set_title("What uses it", "all copies on all nodes" + "; enter frees space" * view_model.changeable)
+        frees = "; enter frees space" if self.app.can_do("free_space") else ""
+        self.groups.set_title("What uses it", f"all copies on all nodes{frees}")
         count = len(self.groups.ids)
         if found is None:
             failed = measured and [cell(f"Could not measure the space: {fmt.printable(str(measured.found))}", "warn")]

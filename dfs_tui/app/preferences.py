@@ -237,6 +237,6 @@ class Preferences(Controller):
             self.change(welcomed=True)  # do not show the guide again on the next start
             self.app.draw()
 
-    def note_action(self, action: str) -> None:
-        """Record whether `action` shows that the user has moved on from the guide, which removes its closing line."""
-        self._moved_on = self._moved_on or action in ("help", "command", "recovery", "to_do", "view_keys")
+    def note_action(self) -> None:
+        """Record that the user has done something, which removes the guide's closing line if it is shown."""
+        self._moved_on = True

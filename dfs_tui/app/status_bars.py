@@ -115,18 +115,16 @@ class Status(Controller):
         if not seen and (moving := summary_line(summary, self.glyphs, width)):
             return ((" ", ""), *moving)
         silent = () if view == HOME_VIEW else unreachable_warning(view_model, in_nodes_view=view == "nodes")
-        return ((" ", ""), *silent) if silent else cell(f" {self._idle_text()}", "dim")
+        return ((" ", ""), *silent) if silent else cell(f" {self._idle_text(view_model)}", "dim")
 
-    def _idle_text(self) -> str:
+    def _idle_text(self, view_model: ViewModel) -> str:
         """Return the hint that the message line shows when it has no message."""
-        if self.app.preferences.guided or self.app.machine_page.is_shown:
+        if view_model.guided or self.app.machine_page.is_shown or self.app.view_name not in (HOME_VIEW, "keys"):
             return ""
         if self.app.view_name == "keys" and self.bridge.past is not None:
-            restores = "" if self.app.read_only else "U restores the marked or selected files; "
+            restores = view_model.key_phrase("restore", "restores the marked or selected files; ")
             return f"{restores}esc shows the current files."
-        action = self.app.settings.table.action_for("s", self.app.view_name)
-        storing = action is not None and action.id == "store"
-        return idle_text(self.bridge.view, storing=storing, read_only=self.app.read_only)
+        return idle_text(view_model, can_store=self.app.can_do("store"))
 
     def dock(self, view: str) -> None:
         """Update the transfer dock below `view`, showing it only if transfers are running and the screen is tall

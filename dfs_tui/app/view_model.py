@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING
 
@@ -16,6 +16,7 @@ from dfs_tui.cluster.trends import CounterId, CounterTrends
 from dfs_tui.files.folder_listing import FolderList
 from dfs_tui.files.state import KeyIndex, PastListing
 from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
+from dfs_tui.keymap import DEFAULT_KEY_TABLE
 from dfs_tui.logs.action_history import Activity
 from dfs_tui.logs.state import EventLog
 from dfs_tui.logs.timeline import Incident, Timeline
@@ -94,6 +95,19 @@ class ViewModel(ClusterData):
     glyphs: Glyphs
     changeable: bool = True  # False with --read-only
     guided: bool = False  # the first-minute guide is shown
+    working_key: Callable[[str], str] = DEFAULT_KEY_TABLE.first_key  # see `DfsApp.working_key`
+    nodes_to_start: Sequence[str] = ()  # the names of the local nodes that the action "start" would start
+
+    def key_phrase(self, action: str, effect: str) -> str:
+        """Return a phrase such as "E shows it" if a key runs `action` here and now, and otherwise ""."""
+        key = self.working_key(action)
+        return f"{key} {effect}" if key else ""
+
+    @property
+    def start_phrase(self) -> str:
+        """A phrase such as "S starts n2 and n3", or "" if no key starts a local node now."""
+        names = fmt.printable(fmt.names_or_count(self.nodes_to_start, "nodes"))
+        return self.key_phrase("start", f"starts {names}") if names else ""
 
     @property
     def note(self) -> str:

@@ -15,11 +15,6 @@ if TYPE_CHECKING:
 
 _EDITS = ("ctrl+l", " edits the address")
 _QUIT: Cell = (("q", "accent"), (" quits; fix the problem above, then start again", "dim"))
-_START: Cell = (
-    *(("1", "accent"), (" shows the nodes, ", "dim"), ("S", "accent"), (" starts the selected one, ", "dim")),
-    *((":up", "accent"), (" starts all", "dim")),
-)
-_READ_ONLY: Cell = (("1", "accent"), (" shows the nodes; with --read-only they cannot be started", "dim"))
 CERTIFICATE = GET_CERTIFICATE()
 
 
@@ -38,7 +33,7 @@ def why_empty(view_model: ViewModel, what: str) -> list[Cell]:
             return [
                 cell("All nodes are stopped. The stored files are safe on their disks."),
                 (),
-                _START if view_model.changeable else _READ_ONLY,
+                _how_to_start(view_model),
             ]
         case ConnectionState.LOCKED:
             return [cell("This machine is locked. Nothing is damaged.", "warn"), (), how_to_unlock(view_model)]
@@ -46,6 +41,19 @@ def why_empty(view_model: ViewModel, what: str) -> list[Cell]:
             return lost(view, view_model.now)
         case ConnectionState.OPENING:
             return [opening(view), (), cell(f"{what} are shown as soon as a node answers.", "dim")]
+
+
+def _how_to_start(view_model: ViewModel) -> Cell:
+    if not view_model.changeable:
+        return cell("With --read-only, they cannot be started.", "dim")
+    return _key_hint(":up", " starts them all")
+
+
+def how_to_store(view_model: ViewModel) -> Cell:
+    """Return the line for a list of files that is empty. It offers to store a file only if that works."""
+    if key := view_model.working_key("store"):
+        return (("Drop a file or folder on this window, or press ", ""), (key, "accent"), (" and type its path.", ""))
+    return cell("Stored files appear here.", "dim")
 
 
 def how_to_unlock(view_model: ViewModel) -> Cell:

@@ -258,12 +258,18 @@ class CopiesReset(msgspec.Struct, frozen=True):
 
 
 class Noted(msgspec.Struct, frozen=True):
-    """A line for the log. `node` is empty if it comes from the dashboard itself. A `wall_s` of 0 means now."""
+    """A line for the log. `node` is empty if it comes from the dashboard itself. A `wall_s` of 0 means now.
+
+    `news` is the wording for Home's Events if that is not `text`, or "" if the line is only for the log. The result of
+    an action that nodes may report too has the Unix time `began_s` of the action's start.
+    """
 
     level: Level
     text: str
     node: str = ""
     wall_s: float = 0.0
+    news: str | None = None
+    began_s: float = 0.0
 
 
 class ActivityBegun(msgspec.Struct, frozen=True):

@@ -131,7 +131,7 @@ class NodeLink:
                 )
                 self._emit(lost)
                 if was_up and not locked:
-                    self._emit(Noted(Level.WARNING, f"does not answer any more: {why}", self.name))
+                    self._emit(Noted(Level.WARNING, f"does not answer any more: {why}", self.name, news=""))
                 self._nodes_changed()
                 await self._wait_for_retry(backoff_s)
                 if self._retries_stopped.is_set():
@@ -189,7 +189,8 @@ class NodeLink:
         with suppress(DfsError):
             async with awake_timeout(SILENCE_S):
                 for message in (await client.alerts()).sent:
-                    self._emit(Noted(Level.INFO, self._resolve_names(message.line), self.name, message.at_ms / 1000))
+                    text = self._resolve_names(message.line)
+                    self._emit(Noted(Level.INFO, text, self.name, message.at_ms / 1000, news=""))
 
     async def _watch(self, client: Client) -> None:
         events = client.watch(WATCH_S, QUIET_S, recorded=not self._has_history, jobs=True)
@@ -212,7 +213,8 @@ class NodeLink:
     def _note_dropped(self) -> None:
         if self._clock.now() - self._dropped_noted_at >= DROPPED_NOTE_S:
             self._dropped_noted_at = self._clock.now()
-            self._emit(Noted(Level.INFO, "had too many events to send them all; lines may be missing here", self.name))
+            text = "had too many events to send them all; lines may be missing here"
+            self._emit(Noted(Level.INFO, text, self.name, news=""))
 
     def _handle_event(self, event: object) -> None:
         match event:

@@ -7,7 +7,6 @@ that end in `_s` are in seconds. `wall` times are seconds since 1970 and are onl
 
 from __future__ import annotations
 
-import stat
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -16,7 +15,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from dfs_core.client import KeyEntry, PeerStatus
+from dfs_core.client import PeerStatus
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -30,11 +29,6 @@ def zero_values(kind: type[msgspec.Struct]) -> Mapping[str, Any]:
 def with_defaults(kind: type[S], **known: Any) -> S:
     """Create a struct of type `kind` from the `known` fields, with the other required fields zero or empty."""
     return kind(**{**zero_values(kind), **known})
-
-
-def is_symlink(entry: KeyEntry) -> bool:
-    """Return whether the entry is a stored symlink."""
-    return stat.S_ISLNK(entry.mode)
 
 
 def address_of(peer: PeerStatus) -> str:

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING
 from dfs_core.client import KeyEntry
 from dfs_core.client.texts.change_preview_text import survival
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.shared_value_types import Level, with_defaults
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
 from dfs_tui.files.folder_listing import PARENT
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.version_list_and_diff import comparison_lines
 from dfs_tui.files.view import KeysPane
 from dfs_tui.widgets import format as fmt
@@ -59,14 +60,14 @@ class KeyActions(Controller):
         """Return the selected files, including all keys below selected folders."""
         return self.bridge.listed.keys_of(self._selected_rows())
 
-    def selected_entries(self) -> list[KeyEntry]:
+    def selected_entries(self) -> list[KeyRow]:
         """Return an entry for each selected file and folder. A folder's entry has its total size and no version."""
         index, found = self.bridge.listed, []
         for row in self.outermost_rows():
             if row in index.entries:
                 found.append(index.entries[row])
             elif keys := index.entries.below(row) if row.endswith("/") else ():
-                found.append(with_defaults(KeyEntry, key=row, size=sum(index.entries.column("size", keys))))
+                found.append(KeyRow(row, size=sum(index.entries.column("size", keys))))
         return found
 
     def refuse_past(self) -> bool:
@@ -347,7 +348,7 @@ class KeyActions(Controller):
     def _retrieve_version(self, key: str, version: KeyEntry) -> None:
         stem, dot, suffix = key.rpartition("/")[2].rpartition(".")
         name = f"{stem}.{version.version}.{suffix}" if dot and stem else f"{suffix}.{version.version}"
-        self.app.transfers.ask_destination([version], self.app.transfers.download_dir, name=name)
+        self.app.transfers.ask_destination([KeyRow.of(version)], self.app.transfers.download_dir, name=name)
 
     def can_undo(self) -> bool:
         return self.app.drops.is_storing_instantly or bool(self.bridge.steps.next_undo())

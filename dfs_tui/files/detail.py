@@ -10,8 +10,8 @@ from rich.cells import cell_len
 from dfs_core.client import KeyDetail, KeyEntry
 from dfs_core.client.texts.rename_text import rename_note
 from dfs_core.natural_order import natural_key
-from dfs_tui.cluster.shared_value_types import is_symlink
 from dfs_tui.cluster.state import node_names
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of
@@ -31,7 +31,7 @@ def preview_height(height: int, *, expanded: bool) -> int:
     return max(height // 2 if expanded else height - _SUMMARY_LINES, 1)
 
 
-def key_preview(entry: KeyEntry, view_model: ViewModel, width: int, height: int) -> list[Cell]:
+def key_preview(entry: KeyRow, view_model: ViewModel, width: int, height: int) -> list[Cell]:
     """Return the lines of the preview column for a file: its content at the top, and a summary at the bottom.
 
     If the content leaves enough room, all details take the place of the summary.
@@ -72,7 +72,7 @@ def _centred(line: Cell, width: int) -> Cell:
     return ((" " * ((width - cell_len(text_of(line))) // 2), ""), *line)
 
 
-def _known_detail(entry: KeyEntry, view_model: ViewModel) -> KeyDetail | None:
+def _known_detail(entry: KeyRow, view_model: ViewModel) -> KeyDetail | None:
     detail = view_model.key_detail
     return detail if isinstance(detail, KeyDetail) and detail.entry.key == entry.key else None
 
@@ -84,20 +84,22 @@ def _content_time(known: KeyDetail | None) -> Cell:
     return (("content ", "dim"), (f"from {fmt.when(known.entry.mtime_ns / 1e9)}", ""))
 
 
-def _summary(entry: KeyEntry, known: KeyDetail | None, view_model: ViewModel) -> list[Cell]:
-    size = "a symlink; its target is shown above" if is_symlink(entry) else fmt.size(entry.size)
+def _summary(entry: KeyRow, known: KeyDetail | None, view_model: ViewModel) -> list[Cell]:
+    size = "a symlink; its target is shown above" if entry.is_symlink else fmt.size(entry.size)
     copies = cell("asking the nodes ...", "dim") if known is None else _copies(known, view_model)
     if known is not None and known.stale:
         copies = cell("may be out of date", "warn")
+    key = view_model.working_key("look")
+    full_screen: Cell = ((key, "accent"), (" full screen", "dim")) if key else ()
     return [
         (("size    ", "dim"), (size, "")),
         _content_time(known) or (("changed ", "dim"), (fmt.when(entry.stored_ms / 1000), "")),
         (("copies  ", "dim"), *copies),
-        (("enter", "accent"), (" details  ", "dim"), ("i", "accent"), (" full screen", "dim")),
+        (("enter", "accent"), (" details  ", "dim"), *full_screen),
     ]
 
 
-def key_detail(entry: KeyEntry, view_model: ViewModel, width: int, height: int) -> list[Cell]:
+def key_detail(entry: KeyRow, view_model: ViewModel, width: int, height: int) -> list[Cell]:
     """Return the lines of the enlarged detail box for a file: its metadata, copies, chunk map, history and content."""
     name, known = fmt.printable(entry.key), _known_detail(entry, view_model)
     lines = [cell(fmt.clip_middle(name, width, view_model.glyphs.ellipsis), "strong"), ()]
@@ -113,8 +115,8 @@ def key_detail(entry: KeyEntry, view_model: ViewModel, width: int, height: int) 
     return [*lines, heading, *preview.lines[: max(height - len(lines) - 1, 0)]]
 
 
-def _facts(entry: KeyEntry, known: KeyDetail | None, view_model: ViewModel) -> list[Cell]:
-    size = "a symlink; its content is its target" if is_symlink(entry) else fmt.size(entry.size)
+def _facts(entry: KeyRow, known: KeyDetail | None, view_model: ViewModel) -> list[Cell]:
+    size = "a symlink; its content is its target" if entry.is_symlink else fmt.size(entry.size)
     by = node_names(view_model.view).get(entry.stored_by) or fmt.short_id(entry.stored_by)
     age = fmt.age(view_model.wall_s - entry.stored_ms / 1000)
     on = f" on {fmt.printable(by)}" if by else ""

@@ -180,9 +180,10 @@ def folder_summary(row: str, folders: FolderList, glyphs: Glyphs, *, stale: bool
         (("changed ", "dim"), (fmt.when(totals.stored_s), "")),
         (("copies  ", "dim"), *copies),
     ]
+    retrieves: Cell = () if stale else (("  r", "accent"), (" retrieve", "dim"))
     changes: Cell = (("  a", "accent"), (" actions", "dim")) if changeable else ()
     return [
         *(figures if totals.keys else []),
         (("target  ", "dim"), (str(targets.of(row)), ""), (f"  {fmt.printable(targets.reason(row))}", "dim")),
-        (("enter", "accent"), (" open  ", "dim"), ("r", "accent"), (" retrieve", "dim"), *changes),
+        (("enter", "accent"), (" open", "dim"), *retrieves, *changes),
     ]

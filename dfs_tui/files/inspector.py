@@ -13,10 +13,11 @@ import sys
 from textual.geometry import Size
 from textual.timer import Timer
 
-from dfs_core.client import KeyDetail, KeyEntry
+from dfs_core.client import KeyDetail
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.state import node_names
 from dfs_tui.files.detail import preview_height, settings_lines
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.quota_actions import describe_quotas
 from dfs_tui.files.state import LOOKUPS_MAX
 from dfs_tui.files.view import KeysPane
@@ -149,9 +150,9 @@ class KeyInspector(Controller):
             at := (found.entry.key, found.entry.version, self._detail_size)
         ):
             self._previewed = at
-            self.run(self._load_preview(found.entry), "look", "look", exclusive=True)
+            self.run(self._load_preview(KeyRow.of(found.entry)), "look", "look", exclusive=True)
 
-    async def _load_preview(self, entry: KeyEntry) -> None:
+    async def _load_preview(self, entry: KeyRow) -> None:
         """Load the file's preview for the detail box.
 
         This runs as a separate task, because it may take longer than fetching the key's details.

@@ -2,7 +2,7 @@
 
 As Python objects, a hundred thousand entries take 50 MB, although the screen shows only a few dozen. Here each key
 takes about 80 bytes: keys are grouped into pages, the names of a page share one string, and the numbers are stored in
-arrays. A `KeyEntry` is created only on access. Each page caches the extremes and the sum of its columns, so that the
+arrays. A `KeyRow` is created only on access. Each page caches the extremes and the sum of its columns, so that the
 totals of a million keys take a millisecond.
 
 A key is also called a *name*. A *column* is the array of one numeric *field* of the entries, such as "size".
@@ -25,10 +25,11 @@ from operator import attrgetter
 from typing import Any, NamedTuple, overload
 
 from dfs_core.client import KeyEntry
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.widgets.filter import search_form
 
 PAGE_KEYS = 256  # kept small: changing a name rebuilds the page's string, and a lookup splits it into names
-NUMBERS = ("version", "size", "stored_ms", "copies", "mode", "chunks")  # the numeric fields that are kept
+NUMBERS = tuple(field for field in KeyRow.__struct_fields__ if field not in ("key", "stored_by"))
 _INT64_MAX = (1 << 63) - 1  # the largest value that fits an array; only a malicious node reports larger ones
 Aggregate = Callable[[Iterable[int]], int]  # sum, min or max
 _KEY_OF_ENTRY = attrgetter("key")
@@ -109,7 +110,7 @@ class _PagePart(NamedTuple):
     page_position: int  # the position of the page's first key: adding an offset gives the position of that key
 
 
-def _page_of(entries: Sequence[KeyEntry]) -> _EntryPage:
+def _page_of(entries: Sequence[KeyEntry | KeyRow]) -> _EntryPage:
     numbers = {field: _column(list(map(attrgetter(field), entries))) for field in NUMBERS}
     text = "\0".join(map(_KEY_OF_ENTRY, entries))
     writers = list(map(sys.intern, map(_WRITER_OF_ENTRY, entries)))  # interned, because few values repeat very often
@@ -123,11 +124,10 @@ def _column(values: list[int]) -> array[int]:
         return array("q", [min(value, _INT64_MAX) for value in values])
 
 
-class KeyEntryTable(MutableMapping[str, KeyEntry]):
-    """A sorted mapping from keys to entries that also supports access by position.
+class KeyEntryTable(MutableMapping[str, KeyRow]):
+    """A sorted mapping from keys to their rows that also supports access by position.
 
-    Only the fields that lists show are stored; the others are 0 or empty in returned entries. Adding or removing a key
-    shifts the positions of the keys after it.
+    Adding or removing a key shifts the positions of the keys after it.
     """
 
     def __init__(self) -> None:
@@ -145,7 +145,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
     def __iter__(self) -> Iterator[str]:
         return chain.from_iterable(page.text.split("\0") for page in self._pages)
 
-    def __getitem__(self, key: str) -> KeyEntry:
+    def __getitem__(self, key: str) -> KeyRow:
         if (found := self._find(key)) is None:
             raise KeyError(key)
         return self._entry(*found)
@@ -169,7 +169,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
             done = next_done
         return sizes
 
-    def __setitem__(self, key: str, entry: KeyEntry) -> None:
+    def __setitem__(self, key: str, entry: KeyRow) -> None:
         if "\0" in key:
             return  # no file can have this name
         if not self._pages:
@@ -209,7 +209,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
             del self._pages[page_number], self._first_names[page_number]
             self._starts = []
 
-    def values(self) -> Iterator[KeyEntry]:  # type: ignore[override] # callers only iterate
+    def values(self) -> Iterator[KeyRow]:  # type: ignore[override] # callers only iterate
         """Return an iterator over all entries in key order. Each entry is created lazily."""
         return (
             self._entry(page_number, offset)
@@ -217,7 +217,7 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
             for offset in range(len(page))
         )
 
-    def try_add(self, entries: Sequence[KeyEntry]) -> bool:
+    def try_add(self, entries: Sequence[KeyEntry | KeyRow]) -> bool:
         """Insert a sorted run of new entries in bulk, and return True.
 
         Returns False and changes nothing if the keys are not strictly ascending, if one contains NUL, or if the table
@@ -496,11 +496,11 @@ class KeyEntryTable(MutableMapping[str, KeyEntry]):
         self._first_names[page_number] = names[0]
         self._starts = []
 
-    def _entry(self, page_number: int, offset: int) -> KeyEntry:
+    def _entry(self, page_number: int, offset: int) -> KeyRow:
         page = self._pages[page_number]
         numbers: dict[str, Any] = {field: column[offset] for field, column in page.numbers.items()}
         key = self._names(page_number)[offset]
-        return KeyEntry(key, mtime_ns=0, stored_by=page.writers[offset], **numbers)  # the table does not keep mtimes
+        return KeyRow(key, stored_by=page.writers[offset], **numbers)
 
 
 class KeySequence(Sequence[str]):

@@ -81,7 +81,8 @@ class MoveTask:
                 folders[:] = [pair for pair in folders if pair[0] in outcome.begun]
             folders += await self._moved_numbers(plan)
             action.outcome = f"{fmt.plural(plan.files, 'file')} {self._did}"
-            action.message = f"{self._did.capitalize()} {what} to {where}{'; z undoes it' * bool(changes)}"
+            action.message = f"{self._did.capitalize()} {what} to {where}"
+            action.advice = "z undoes it" if changes else ""
             add_warnings(action, (each for each in outcome.warnings if not isinstance(each, Overwrite)))  # confirmed
 
     async def _moved_numbers(self, plan: TransferPlan) -> list[tuple[str, str]]:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from bisect import insort
 
-from dfs_core.client import KeyEntry
 from dfs_tui.files.key_index import KeyEntryTable
+from dfs_tui.files.key_row import KeyRow
 
 
 class NewestKeys:
@@ -22,7 +22,7 @@ class NewestKeys:
             self._count, self._ranks = count, self._table.newest(count)[::-1]
         return [key for *_, key in reversed(self._ranks)]
 
-    def note_stored(self, entry: KeyEntry) -> None:
+    def note_stored(self, entry: KeyRow) -> None:
         """Take note of a key that was added or replaced."""
         rank = entry.stored_ms, entry.version, entry.key
         others = [each for each in self._ranks if each[2] != entry.key]

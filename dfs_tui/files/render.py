@@ -5,10 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from dfs_core.client import KeyEntry
-from dfs_tui.cluster.empty_view_placeholders import why_empty
-from dfs_tui.cluster.shared_value_types import is_symlink
+from dfs_tui.cluster.empty_view_placeholders import how_to_store, why_empty
 from dfs_tui.files.file_types import tone_of
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.state import LOOKUPS_MAX
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
@@ -27,7 +26,7 @@ KEY_COLUMNS = (
 )
 
 
-def key_cells(entry: KeyEntry, wanted: int, wall_s: float, glyphs: Glyphs, *, stale: bool, width: int = 0) -> Row:
+def key_cells(entry: KeyRow, wanted: int, wall_s: float, glyphs: Glyphs, *, stale: bool, width: int = 0) -> Row:
     """Return the cells of one row of the flat key list.
 
     A key longer than `width` is clipped in the middle, so that its end stays readable. If `width` is 0, nothing is
@@ -39,7 +38,7 @@ def key_cells(entry: KeyEntry, wanted: int, wall_s: float, glyphs: Glyphs, *, st
     folder, slash, leaf = shown.rpartition("/")
     return {
         "key": ((folder + slash, "dim"), (leaf, quiet or tone_of(entry.key))),
-        "size": cell("link", "dim") if is_symlink(entry) else cell(fmt.size(entry.size), quiet),
+        "size": cell("link", "dim") if entry.is_symlink else cell(fmt.size(entry.size), quiet),
         "copies": charts.old_copies(entry.copies) if stale else charts.copies(entry.copies, wanted, glyphs),
         "age": cell(fmt.age(wall_s - entry.stored_ms / 1000), "dim"),
     }
@@ -80,14 +79,4 @@ def keys_empty(view_model: ViewModel) -> list[Cell]:
         return [cell("A vault cannot list the files.", "dim")]
     if view_model.keys.loading:
         return [cell("Loading files ...", "accent"), (), cell("You can work with files as soon as they appear.", "dim")]
-    if not view_model.changeable:
-        return [
-            cell("Nothing is stored yet.", "strong"),
-            (),
-            cell("Files that other clients store appear here.", "dim"),
-        ]
-    return [
-        cell("Nothing is stored yet.", "strong"),
-        (),
-        (("Drop a file or folder on this window, or press ", ""), ("s", "accent"), (" and type its path.", "")),
-    ]
+    return [cell("Nothing is stored yet.", "strong"), (), how_to_store(view_model)]

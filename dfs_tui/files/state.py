@@ -21,6 +21,7 @@ from dfs_tui.cluster.events import (
 )
 from dfs_tui.files.folder_entries import FolderEntries
 from dfs_tui.files.key_index import KeyEntryTable, KeySequence, end_of
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.lazy_order import sorted_by
 from dfs_tui.files.newest_keys import NewestKeys
 from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
@@ -68,7 +69,7 @@ class Order(Ordering, frozen=True):
         """
         return Ordering(self.column, self.reverse != (self.column in ("size", "keys")))
 
-    def may_reorder(self, before: KeyEntry, entry: KeyEntry) -> bool:
+    def may_reorder(self, before: KeyRow, entry: KeyRow) -> bool:
         """Return whether the change from `before` to `entry` can affect the key's position in this order."""
         number = _VALUES.get(self.column, (False, "key"))[1]
         return bool(getattr(before, number) != getattr(entry, number))
@@ -101,7 +102,7 @@ class KeyLocations:
     def __init__(self) -> None:
         self._cache: dict[str, tuple[int, int, frozenset[str]]] = {}
 
-    def record(self, entry: KeyEntry, nodes: Iterable[str]) -> bool:
+    def record(self, entry: KeyRow, nodes: Iterable[str]) -> bool:
         """Record the names and ids of the nodes that hold a copy of `entry`. Return whether the cache changed."""
         location = (entry.version, entry.copies, frozenset(node.casefold() for node in nodes))
         changed = self._cache.get(entry.key) != location
@@ -110,13 +111,13 @@ class KeyLocations:
             del self._cache[next(iter(self._cache))]
         return changed
 
-    def of(self, entry: KeyEntry) -> frozenset[str] | None:
+    def of(self, entry: KeyRow) -> frozenset[str] | None:
         """Return the names and ids of the nodes that hold a copy of `entry`, or None if they are unknown."""
         version, copies, nodes = self._cache.get(entry.key, (-1, -1, frozenset()))
         return nodes if (version, copies) == (entry.version, entry.copies) else None
 
     def split_by_location(
-        self, names: Sequence[str], entries: Mapping[str, KeyEntry], wanted: Sequence[str]
+        self, names: Sequence[str], entries: Mapping[str, KeyRow], wanted: Sequence[str]
     ) -> tuple[list[str], list[str]]:
         """Find out which of the keys `names` have a copy on every node in `wanted`.
 
@@ -235,7 +236,7 @@ class KeyIndex:
             self._drop_unlisted(known, {entry.key: entry.version for entry in entries})
         if not self._tombstones.keys().isdisjoint(names) or not table.try_add(entries):
             for entry in entries:
-                self._put(entry)
+                self._put(KeyRow.of(entry))
             return
         if self._inline_copies >= 0 and all(entry.copies < 0 for entry in entries):
             begin = table.position(names[0])
@@ -268,9 +269,9 @@ class KeyIndex:
     def _store(self, entry: KeyEntry) -> None:
         if self._listed_to is not None and entry.key > self._listed_to:
             self._stored_meanwhile.add(entry.key)
-        self._put(entry)
+        self._put(KeyRow.of(entry))
 
-    def _put(self, entry: KeyEntry) -> None:
+    def _put(self, entry: KeyRow) -> None:
         if "\0" in entry.key or entry.version <= self._tombstones.get(entry.key, -1):
             return  # an invalid name, or a late report of a key that has since been removed
         before = self.entries.get(entry.key)

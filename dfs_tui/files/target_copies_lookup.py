@@ -9,8 +9,8 @@ from itertools import pairwise
 
 import msgspec
 
-from dfs_core.client import KeyEntry
 from dfs_tui.files.key_index import KeyEntryTable
+from dfs_tui.files.key_row import KeyRow
 
 
 class TargetCopiesLookup(msgspec.Struct, frozen=True):
@@ -35,7 +35,7 @@ class TargetCopiesLookup(msgspec.Struct, frozen=True):
         """Return the target number of copies of a key or folder."""
         return self.chosen.get(self.source(path), self.usual)
 
-    def of_file(self, entry: KeyEntry) -> int:
+    def of_file(self, entry: KeyRow) -> int:
         """Return the target number of copies of a stored file."""
         return self.of(entry.key) if entry.chunks else min(self.of(entry.key), self.inline_max)
 

@@ -28,6 +28,7 @@ from dfs_core.util.format import counted, format_size, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError, fetch_folder_copies
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.move_task import MovePlan, MoveTask
 from dfs_tui.files.plan_execution import add_warnings, execute_plan
 from dfs_tui.files.state import PastListing, describe_rows
@@ -48,7 +49,7 @@ VERIFY_TIMEOUT_S = 86400.0  # timeout for verifying a key, which reads every byt
 PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; an older node sends all deleted files as one page
 
 
-async def _read_unlisted(client: Client, key: str, version: KeyEntry, start: int, end: int) -> bytes:
+async def _read_unlisted(client: Client, key: str, version: KeyEntry | KeyRow, start: int, end: int) -> bytes:
     """Read a range of a version of `key` in order to show it, so that no dashboard lists that as a transfer.
 
     No single request covers the whole file, even a small one, because older nodes would list that request.
@@ -60,7 +61,7 @@ async def _read_unlisted(client: Client, key: str, version: KeyEntry, start: int
 
 
 async def load_preview(
-    entry: KeyEntry,
+    entry: KeyRow,
     read: Callable[[PieceMissing], Awaitable[bytes]],
     width: int,
     height: int,
@@ -147,7 +148,7 @@ class FileOperations:
             yield sorted(entries, key=lambda entry: entry.key), is_last
 
     async def preview(
-        self, entry: KeyEntry, width: int, height: int, text_bytes: int, bytes_max: int = PREVIEW_BYTES_MAX
+        self, entry: KeyRow, width: int, height: int, text_bytes: int, bytes_max: int = PREVIEW_BYTES_MAX
     ) -> FilePreview | str:
         """Return the preview of a stored version for a window of this size, or an error message."""
 
@@ -226,7 +227,7 @@ class FileOperations:
     async def verify(self, keys: Sequence[str]) -> None:
         """Verify `keys` one at a time by reading all their copies, and report each result."""
         for key in keys:
-            self.bridge.note(Level.INFO, f"Verifying {key} ...")
+            self.bridge.announce(f"Verifying {key} ...")
             line, again = f"dfs-core verify {operands(key)}", f":verify {shell_word(key)}"
             with self.bridge.track_action(line, f"{key} was not verified", again) as action:
                 found = await self.bridge.source.call(methodcaller("verify", key), wait_s=VERIFY_TIMEOUT_S)
@@ -267,9 +268,11 @@ class FileOperations:
             action.outcome = f"{fmt.plural(len(gone), 'file')} removed"
             action.message = f"{names} {'was' if one else 'were'} already removed"
             if 0 < len(gone) < len(keys):
-                action.message = f"Removed {len(gone):,} of {names}, as the rest was already gone; z undoes that"
+                action.message = f"Removed {len(gone):,} of {names}, as the rest was already gone"
+                action.advice = "z undoes that"
             elif gone or (changes and not keys):
-                action.message = f"Removed {names}; z restores {'it' if one else 'them'}"
+                action.message = f"Removed {names}"
+                action.advice = f"z restores {'it' if one else 'them'}"
             add_warnings(action, outcome.warnings)
 
     async def move_or_copy(self, plan: MovePlan, *, moves: bool, replaces: Container[str] = ()) -> None:
@@ -298,7 +301,8 @@ class FileOperations:
                 action.error_prefix = f"It is not known whether {path}/ was created"
                 raise
             changes.append({key: made(stored.version)})
-            action.message = f"Created {path}/; z undoes it"
+            action.message = f"Created {path}/"
+            action.advice = "z undoes it"
 
     async def restore(self, key: str, version: int) -> bool:
         """Make an older version of `key` current again, or undelete it if `version` is 0. Return True on success."""
@@ -315,7 +319,8 @@ class FileOperations:
                 action.error_prefix = f"It is not known whether {key} was restored; if it was, z cannot undo it"
                 raise
             action.outcome = f"version #{max(change.now for change in changes[0].values())}"
-            action.message = f"Restored {f'version #{version} of ' if version else ''}{key}; z undoes it"
+            action.message = f"Restored {f'version #{version} of ' if version else ''}{key}"
+            action.advice = "z undoes it"
             add_warnings(action, outcome.warnings)
         return not action.failed
 
@@ -349,7 +354,8 @@ class FileOperations:
             action.outcome = f"{fmt.plural(len(restored), 'file')} restored"
             action.message = f"Nothing to restore: {names} did not change"
             if changes:
-                action.message = f"Restored {fmt.names_or_count(restored or folders)}; z undoes it"
+                action.message = f"Restored {fmt.names_or_count(restored or folders)}"
+                action.advice = "z undoes it"
             if left_out:
                 action.outcome += f", {len(left_out):,} left out"
                 action.level = Level.WARNING

@@ -452,11 +452,11 @@ class UndoStack:
     def record_upload(self, names: str, made: Mapping[str, int]) -> None:
         """Record the upload of new files as an undoable step, and tell the user. See `upload_step`."""
         self.push(upload_step(names, made, {}))
-        self.bridge.note(Level.INFO, f"{names} {'is' if len(made) == 1 else 'are'} stored; z undoes it")
+        self.bridge.announce(f"{names} {'is' if len(made) == 1 else 'are'} stored; z undoes it")
 
     async def undo(self) -> None:
         """Undo the last step. Changes that fail but can be retried, as when nodes are offline, stay on the stack."""
-        await self._revert(self._steps, self._undone, ":undo", "Undid the {}", "; Z redoes it")
+        await self._revert(self._steps, self._undone, ":undo", "Undid the {}", "Z redoes it")
 
     async def redo(self, step: Step | None = None) -> None:
         """Redo the step that was undone last, without uploading any data.
@@ -468,7 +468,7 @@ class UndoStack:
                 Level.WARNING, f"The {step.description} was not redone: another change was made in the meantime"
             )
             return
-        await self._revert(self._undone, self._steps, ":redo", "Redid the {}", "; z undoes it")
+        await self._revert(self._undone, self._steps, ":redo", "Redid the {}", "z undoes it")
 
     async def _revert(self, steps: list[Step], others: list[Step], line: str, message: str, hint: str) -> None:
         """Pop the last step from the stack `steps`, revert it, and push the opposite step onto the stack `others`.
@@ -515,7 +515,8 @@ class UndoStack:
             if reversal.skipped:
                 action.level = Level.WARNING
                 action.outcome += f", in part: {_skipped_message(reversal.skipped)}"
-            action.message = action.outcome + hint * bool(done)
+            action.message = action.outcome
+            action.advice = hint if done else ""
             if not done and not reversal.skipped:
                 action.message = f"The {step.description} is already {did}: no file had to be changed"
 

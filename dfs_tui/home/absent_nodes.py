@@ -32,6 +32,14 @@ def _absent(app: DfsApp, problem: Problem) -> list[NodeRow]:
     return [row for row in rows if short_id(row.node) in problem.nodes] or rows
 
 
+def start_stopped(app: DfsApp, _: Problem) -> Choice | None:
+    """Return the step that starts the stopped nodes of the local cluster."""
+    rows = app.nodes.stopped()
+    if not (rows and app.is_available("start")):
+        return None
+    return Choice(f"Start {names_of(rows)}", partial(app.nodes.start, rows))
+
+
 def start_them(app: DfsApp, problem: Problem) -> Choice | None:
     """Return the step that says how to bring the machines back, which only their owner can do."""
     if not (rows := _absent(app, problem)):

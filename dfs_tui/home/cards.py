@@ -11,6 +11,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell, clip_cell, text_of
 
 _PADDED_MIN = 14  # a narrower card has no margin inside its border
+_ONE_DECIMAL_BELOW = 9.95  # a larger number has two digits without it
 _BORDERS = {  # by (ASCII only, emphasised)
     (False, False): tuple("╭╮╰╯─│"),
     (False, True): tuple("┏┓┗┛━┃"),
@@ -81,15 +82,33 @@ def _contents(row: NodeRow, width: int, height: int, glyphs: Glyphs) -> list[Cel
     state: Cell = ((label, tone),)
     if height == 1:
         return [((f"{sign} ", tone), *fill_bar(row, width - 2, glyphs)) if up else state]
-    if len(text_of(state)) + 1 + len(stored) <= width:
-        state = (*state, (stored.rjust(width - len(text_of(state))), quiet or "strong"))
-    elif up or row.state is NodeState.DRAINING:
+    room = width - len(label)
+    if up and len(stored) >= room:
+        stored = _short_size(stored, room - 1)
+    if len(stored) < room:
+        state = (*state, (stored.rjust(room), quiet or "strong"))
+    elif row.state is NodeState.DRAINING:
         state = ((sign, tone), (stored.rjust(width - 1), quiet or "strong"))
     note = fmt.wrap(row.note, width) if row.note and not row.stale else []
     if 0 < len(note) < height:  # a part of a note says nothing; the details of the node have all of it
         note_tone: Tone = "good" if row.safe else "dim" if row.state is NodeState.STARTING else "warn"
         return [state, *(cell(text, note_tone) for text in note)]
     lines = [state, fill_bar(row, width, glyphs)]
-    if row.up_s > 0 and not quiet and len(age := fmt.age(row.up_s)) + len("up for") < width:
-        lines.append((("up for", "dim"), (age.rjust(width - len("up for")), "")))
+    if row.up_s > 0 and not quiet:
+        lines.append(_uptime(row.up_s, width))
     return [*lines, cell(fmt.printable(row.address), "dim")] if len(row.address) <= width else lines
+
+
+def _short_size(size: str, width: int) -> str:
+    """Shorten a size such as "25.2 MiB" to "25 MiB", or to "25M" if that is wider than `width`."""
+    number, _, unit = size.partition(" ")
+    value = float(number)
+    rounded = f"{value:.1f}" if value < _ONE_DECIMAL_BELOW else f"{value:.0f}"
+    with_unit = f"{rounded} {unit}"
+    return with_unit if len(with_unit) <= width else f"{rounded}{unit[0]}"
+
+
+def _uptime(up_s: float, width: int) -> Cell:
+    age = fmt.age(up_s)
+    label = "up for" if len(f"up for {age}") <= width else "up"
+    return (label, "dim"), (age.rjust(width - len(label)), "")

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from rich.cells import cell_len
 
-from dfs_tui.cluster.empty_view_placeholders import brief
+from dfs_tui.cluster.empty_view_placeholders import brief, how_to_store
 from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.render import CHANGED_COLUMN, key_cells
 from dfs_tui.keymap import NEWEST
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Row, cell
+from dfs_tui.widgets.cells import Cell, Column, Row, Tone, cell
 from dfs_tui.widgets.table import VirtualTable
 
 if TYPE_CHECKING:
@@ -49,27 +49,28 @@ class NewestFiles(VirtualTable):
 
         def cells(key: str) -> Row:
             entry, name = entries[key], fmt.printable(key)
-            folder, slash, leaf = name.rpartition("/")
-            path: Cell = ((folder + slash, "dim"), (leaf, "dim" if stale else tone_of(key)))
+            path = _name_cell(name, width, glyphs.ellipsis, "dim" if stale else tone_of(key))
             # A small file is on every full node, so surplus copies would mark most rows.
             entry = replace(entry, copies=min(entry.copies, wanted.of_file(entry)))
             row = key_cells(entry, wanted.of_file(entry), view_model.wall_s, glyphs, stale=stale)
-            return {**row, "key": _shorten(path, width, glyphs.ellipsis), "=key": cell(name)}
+            return {**row, "key": path, "=key": cell(name)}
 
         loading = "still loading" if view_model.keys.loading and keys else ""
         self.set_title("Newest files", f"{len(marks)} marked" if marks else loading)
         self.set_rows(keys, cells, empty=_placeholder(view_model))
 
 
-def _shorten(path: Cell, width: int, ellipsis: str) -> Cell:
-    """Fit a folder and a file's name into `width` cells, by cutting off the start."""
-    (folder, folder_tone), (leaf, leaf_tone) = path
-    if cell_len(folder + leaf) <= width:
-        return path
-    kept = (folder + leaf)[-width:]
-    while kept and cell_len(ellipsis + kept) > width:
-        kept = kept[1:]
-    return (ellipsis + kept[: -len(leaf)], folder_tone), (kept[-len(leaf) :], leaf_tone)
+def _name_cell(name: str, width: int, ellipsis: str, tone: Tone) -> Cell:
+    """Fit a path into `width` cells. It loses its folders, the outermost first, before the file's name is cut."""
+    *folders, leaf = name.split("/")
+    room = width - cell_len(leaf)
+    prefix = "".join(f"{folder}/" for folder in folders)
+    while folders and cell_len(prefix) > room:
+        del folders[0]
+        prefix = "/".join((ellipsis, *folders, ""))
+    if cell_len(prefix) > room:
+        prefix = ""
+    return (prefix, "dim"), (fmt.clip_middle(leaf, width, ellipsis), tone)
 
 
 def _placeholder(view_model: ViewModel) -> list[Cell]:
@@ -79,6 +80,4 @@ def _placeholder(view_model: ViewModel) -> list[Cell]:
         if view_model.view.is_of_vault:
             return [cell("A vault cannot list the files.", "dim")]
         return [cell("Loading files ...", "accent")]
-    if not view_model.changeable:
-        return [cell("Files that other clients store appear here.", "dim")]
-    return [(("Drop a file or folder on this window, or press ", ""), ("s", "accent"), (" and type its path.", ""))]
+    return [how_to_store(view_model)]

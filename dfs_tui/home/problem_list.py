@@ -39,10 +39,10 @@ from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
-_KEY_HINTS = {
-    LOCKED.name: "K unlocks it",
-    SHEET_UNCONFIRMED.name: "E shows it",
-    NODE_FULL.name: "u shows what can be freed",
+_KEY_HINTS = {  # an action, and its effect
+    LOCKED.name: ("unlock", "unlocks it"),
+    SHEET_UNCONFIRMED.name: ("recovery", "shows it"),
+    NODE_FULL.name: ("view_space", "shows what can be freed"),
 }
 _NAMED_IN_DETAILS = {QUOTA_NEARLY_FULL.name, QUOTA_HISTORY_LARGE.name, UPLOADS_REFUSED.name, SHARED_LINK_PAUSED.name}
 _STOPPED_HERE = {NodeState.KILLED, NodeState.STOPPED, NodeState.FAILED, NodeState.STARTING}
@@ -116,4 +116,4 @@ def short_advice(problem: Problem, view_model: ViewModel) -> str:
         if states and states <= _STOPPED_HERE:  # no reason to check the network
             return ""
         return START(it=it(len(problem.nodes) or 1))
-    return _KEY_HINTS.get(problem.kind, "") if view_model.changeable else ""
+    return view_model.key_phrase(*_KEY_HINTS[problem.kind]) if problem.kind in _KEY_HINTS else ""

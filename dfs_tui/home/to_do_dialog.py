@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
@@ -15,7 +14,7 @@ from dfs_core.problems.dated_text import dated_text
 from dfs_core.problems.kinds import NEVER_MUTED
 from dfs_core.problems.problem import ERROR, SUGGESTION, WARNING, Problem
 from dfs_tui.cluster.state import ConnectionState
-from dfs_tui.home.health import current_problems
+from dfs_tui.home.to_do_rows import ToDoRow, to_do_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, Tone, cell
 from dfs_tui.widgets.confirm_dialogs import Choice
@@ -72,17 +71,24 @@ class ToDoDialog(ListDialog[Item]):
         self._mute = mute
         self._remedies = remedies
         self._next_steps = next_steps
-        self._problems: dict[str, Problem] = {}
+        self._rows: dict[str, ToDoRow] = {}
         self._page = 0
 
     def on_mount(self) -> None:
         self.show()
 
     def _item(self, row: str) -> Item | None:
-        if (problem := self._problems.get(row)) is None:
+        if row not in self._rows:
             return None
-        steps = (each for each in self._next_steps() if each.problem == problem)
-        return next(steps, None) or Item(problem, self._remedies(problem))
+        shown, problems = self._rows[row]
+        for step in self._next_steps():
+            if step.problem == shown:
+                return step
+        remedies: dict[str, Choice] = {}  # by label, because the problems of a row share some
+        for problem in problems:
+            for remedy in self._remedies(problem):
+                remedies.setdefault(remedy.label, remedy)
+        return Item(shown, list(remedies.values()))
 
     def on_resize(self) -> None:
         self.show()
@@ -105,43 +111,46 @@ class ToDoDialog(ListDialog[Item]):
             self._dismiss_kind(kind)
 
     def _dismissible_kind(self, view_model: ViewModel) -> str:
-        problem = self._problems.get(self.table.cursor_id)
-        return problem.kind if problem and problem.severity == SUGGESTION and view_model.changeable else ""
+        row = self._rows.get(self.table.cursor_id)
+        return row.shown.kind if row and row.shown.severity == SUGGESTION and view_model.changeable else ""
 
     def action_mute(self) -> None:
-        if problem := self._mutable_problem(self._view_model()):
-            self.dismiss(Item(problem, [Choice("Mute its alerts", partial(self._mute, problem))]))
+        if problems := self._mutable_problems(self._view_model()):
+            choices = [Choice(f"Mute {each.kind}", partial(self._mute, each), each.summary) for each in problems]
+            self.dismiss(Item(self._rows[self.table.cursor_id].shown, choices))
 
-    def _mutable_problem(self, view_model: ViewModel) -> Problem | None:
-        """Return the selected problem if its alerts can be muted. Only those of the cluster's list send any."""
-        problem = self._problems.get(self.table.cursor_id)
+    def _mutable_problems(self, view_model: ViewModel) -> list[Problem]:
+        """Return a problem of each kind in the selected row that can be muted. Only the cluster's list sends alerts."""
+        row = self._rows.get(self.table.cursor_id)
         status = view_model.view.reference
-        if problem is None or status is None or not view_model.changeable:
-            return None
-        kinds = {each.kind for each in problems_of(status) if each.severity != SUGGESTION}
-        return problem if problem.kind in kinds.difference(NEVER_MUTED) else None
+        if row is None or status is None or not view_model.changeable:
+            return []
+        kinds = {each.kind for each in problems_of(status) if each.severity != SUGGESTION}.difference(NEVER_MUTED)
+        by_kind = {problem.kind: problem for problem in row.problems if problem.kind in kinds}
+        return list(by_kind.values())
 
     def _key_hints(self, view_model: ViewModel) -> str:
         if self._dismissible_kind(view_model):
             return f"del dismisses it for the cluster, {self.keys}"
-        return f"m mutes its alerts, {self.keys}" if self._mutable_problem(view_model) else self.keys
+        return f"m mutes its alerts, {self.keys}" if self._mutable_problems(view_model) else self.keys
 
     def show(self) -> None:
         """Draw the current list."""
         view_model = self._view_model()
         is_live = view_model.view.connection is ConnectionState.LIVE
-        problems = current_problems(view_model)
-        self._problems = _by_row([*problems, *(each.problem for each in self._next_steps())])
+        self._rows = to_do_rows(view_model)
+        for step in self._next_steps():
+            self._rows[step.problem.kind] = ToDoRow(step.problem, ())
         empty = "There is nothing to do." if is_live else "The problems are unknown until a node answers."
         cells = partial(self._cells, wall_s=view_model.wall_s)
-        self.table.set_rows(list(self._problems), cells, empty=[cell(empty, "dim")])
+        self.table.set_rows(list(self._rows), cells, empty=[cell(empty, "dim")])
         note = view_model.age_note or view_model.machine_note * is_live
         self.set_frame_title(self.box, f"{self.heading} {self.glyphs.dot} {note}" if note else self.heading)
         self.box.border_subtitle = self._key_hints(view_model)
         self._show_text()
 
     def _cells(self, row: str, wall_s: float) -> Row:
-        problem = self._problems[row]
+        problem = self._rows[row].shown
         return {
             "severity": cell(problem.severity, _TONES.get(problem.severity, "accent")),
             "summary": cell(fmt.printable(problem.summary)),
@@ -162,20 +171,9 @@ class ToDoDialog(ListDialog[Item]):
             lines = lines[starts[page] : starts[page] + starts.step]
             lines.append(cell(f"page {page + 1} of {len(starts)}; space turns it", "accent"))
         self.box.styles.width = width
-        self.table.styles.height = max(min(len(self._problems) + 1, height - text_height), 3)
+        self.table.styles.height = max(min(len(self._rows) + 1, height - text_height), 3)
         self._text.styles.height = text_height
         self._text.set_lines(lines)
-
-
-def _by_row(problems: Sequence[Problem]) -> dict[str, Problem]:
-    """Give each problem an id that outlasts changes of its text, so that the cursor stays on it."""
-    seen = Counter[str]()
-    rows = {}
-    for problem in problems:
-        identity = "/".join((problem.kind, *problem.nodes, problem.subject))
-        seen[identity] += 1
-        rows[f"{identity}/{seen[identity]}"] = problem
-    return rows
 
 
 def _full_text(item: Item, width: int) -> list[Cell]:

@@ -10,6 +10,7 @@ from dfs_core.problems.problem import SUGGESTION
 from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.home.health import current_problems
 from dfs_tui.home.problem_list import is_for_practice
+from dfs_tui.home.to_do_rows import to_do_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell
 from dfs_tui.widgets.input_events import ActionRequested
@@ -34,7 +35,7 @@ class ToDoLine(Lines, can_focus=True):
 
 def count_problems(view_model: ViewModel) -> int:
     """Return the number of errors and warnings in the list."""
-    return sum(each.severity != SUGGESTION for each in current_problems(view_model))
+    return sum(row.shown.severity != SUGGESTION for row in to_do_rows(view_model).values())
 
 
 def to_do_text(view_model: ViewModel, *, has_enter: bool = False) -> Cell:

@@ -21,6 +21,7 @@ from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import KeysListed
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.state import KeyIndex, Order
 from dfs_tui.files.tasks import load_preview
 from dfs_tui.local_pane.state import CompareResult, Comparison
@@ -84,7 +85,7 @@ def _entries(listed: Iterator[os.DirEntry[str]]) -> Iterator[KeyEntry]:
         yield KeyEntry(f"{name}/" if is_folder else name, 0, size, 0, 0, at_ms, 0, copies=-1)
 
 
-async def preview_file(path: str, entry: KeyEntry, width: int, height: int, text_bytes: int) -> FilePreview | str:
+async def preview_file(path: str, entry: KeyRow, width: int, height: int, text_bytes: int) -> FilePreview | str:
     """Return the preview of a local file for a window of this size, or an error message."""
 
     def read(piece: PieceMissing) -> Awaitable[bytes]:
@@ -362,7 +363,9 @@ async def synchronise(
         except Unconfirmed as question:
             questions.append(question)
 
-    with bridge.track_action(request.line(pair), f"{pair.shown} are not in sync yet", own.advice) as action:
+    with bridge.track_action(
+        request.line(pair), f"{pair.shown} are not in sync yet", own.advice, is_transfer=True
+    ) as action:
         async with bridge.noting_paused_links(action), transfers.track(own):
             job.moved(0)
             try:

@@ -31,7 +31,6 @@ _COLUMNS = (
     Column("node", "NODE", 8, priority=1),
     Column("text", "WHAT HAPPENED", 20, flex=1),
 )
-HOME_LOG_COLUMNS = (Column("time", "TIME", 8, priority=1), Column("text", "WHAT HAPPENED", 28, flex=1))
 LEVEL_TONES: dict[Level, Tone] = {Level.INFO: "dim", Level.WARNING: "warn", Level.ERROR: "bad"}
 
 
@@ -148,13 +147,6 @@ def _text_tone(line: LogLine) -> Tone:
     if line.level is Level.INFO:
         return "accent" if line.kind == "action" else ""
     return LEVEL_TONES[line.level]
-
-
-def home_log_cells(line: LogLine, glyphs: Glyphs) -> Row:
-    """Return the cells of a line in the home view's compact log, where the node and the text share a column."""
-    row = log_cells(line, glyphs)
-    who = f"{fmt.printable(line.node)} " if line.node else ""
-    return {"time": row["time"], "text": ((who, "dim"), *row["text"])}
 
 
 def kind_tabs(log: EventLog, incidents: int, actions: int) -> Cell:

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.natural_order import sorted_naturally
-from dfs_core.problems.released_texts import decode_event
+from dfs_core.problems.released_texts import decode_event, says_invited
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.widgets import format as fmt
@@ -40,6 +40,8 @@ class LogLine(msgspec.Struct, frozen=True):
     result: str = ""
     is_repeated: bool = False  # whether an event says the same, so that only the list of its kind or node shows it
     health: str = ""  # the cluster's new state, if the line reports a change of it
+    news: str = ""  # its wording in Home's Events; empty if it is only for the log
+    began_s: float = 0.0  # see `Noted`
 
 
 class EventLog:
@@ -72,7 +74,16 @@ class EventLog:
                 continue  # several nodes report the same cluster-wide event
             known.add((note.wall_s or -1.0, note.text))
             health = event.state if (event := decode_event(note.text)) else ""
-            line = LogLine(self._next_id(), note.wall_s or wall_s, note.level, note.node, note.text, health=health)
+            line = LogLine(
+                self._next_id(),
+                note.wall_s or wall_s,
+                note.level,
+                note.node,
+                note.text,
+                health=health,
+                news=_news_of(note),
+                began_s=note.began_s,
+            )
             # Nodes also send events from before the dashboard was opened.
             is_late = line.wall_s < next(reversed(self.lines.values()), line).wall_s
             is_arranged = is_arranged and not is_late and not health
@@ -165,10 +176,9 @@ class EventLog:
         """The sorted names of all nodes that have lines in the log."""
         return sorted_naturally({line.node for line in self.lines.values()} - {""})
 
-    def latest(self, count: int) -> list[LogLine]:
-        """Return the newest `count` events, newest first, ignoring the filters and leaving out separators."""
-        events = (line for line in reversed(self.lines.values()) if line.kind == "event" and not line.mark)
-        return list(islice(events, max(count, 0)))
+    def latest_news(self, count: int) -> list[LogLine]:
+        """Return the newest `count` lines that have `news`, newest first, ignoring the filters."""
+        return list(islice((line for line in reversed(self.lines.values()) if line.news), count))
 
     def _matches(self, line: LogLine) -> bool:
         if (line.is_repeated and not self.node) if self.kind is None else line.kind != self.kind:
@@ -180,6 +190,17 @@ class EventLog:
         if self.node and line.node != self.node:
             return False
         return self.filter.matches_words(f"{line.node} {line.text} {line.result}".rstrip())
+
+
+def _news_of(note: Noted) -> str:
+    """Return the wording of `note` for Home's Events, which omits reports of health, links and invitations."""
+    if note.news is not None:
+        return note.news
+    if not note.node:
+        return note.text
+    if decode_event(note.text) or says_invited(note.text):
+        return ""
+    return f"{note.node}: {note.text}"
 
 
 def _with_repeats_marked(lines: Iterable[LogLine]) -> Iterator[LogLine]:

@@ -59,7 +59,7 @@ class IncidentTotals:
 
     def summary(self, took_s: float) -> str:
         """Return a sentence about the end of the incident. Its subject is the cluster: a node may be gone for good."""
-        text = f"the cluster is healthy again after {fmt.duration(took_s)}"
+        text = healthy_again(took_s)
         if not self.worst_under:  # or they were never counted, which takes a majority and a few seconds
             return text
         readable = "no unreadable file was seen" if self.blind else "all files stayed readable"
@@ -67,6 +67,10 @@ class IncidentTotals:
         if self.worst_bytes and (self.repair_seen or self._away):  # otherwise the copies were only out of reach
             text += f"; {fmt.size(self.worst_bytes)} affected"
         return text
+
+
+def healthy_again(took_s: float) -> str:
+    return f"the cluster is healthy again after {fmt.duration(took_s)}"
 
 
 WHOLE_CLUSTER = "the cluster"  # the title of an incident that did not begin with a node
@@ -98,6 +102,7 @@ class IncidentStep(msgspec.Struct, frozen=True):
     sign: str  # the name of a glyph
     tone: Tone
     text: str
+    lost_node: str = ""  # the name of the node that has gone offline with this step
 
 
 @dataclass(slots=True)
@@ -157,10 +162,14 @@ class Timeline:
         begun_s, repaired_s = past[0][0].wall_s, past[-1][0].wall_s
         title = next((matched.lost for _, matched in past if matched.lost), WHOLE_CLUSTER)
         incident = Incident(title, begun_s - opened_s, begun_s, repaired_at=repaired_s - opened_s, is_recalled=True)
-        incident.steps = [
-            IncidentStep(next(self._ids), note.wall_s - opened_s, note.wall_s, *_SIGNS[note.level], note.text)
-            for note, _ in past
-        ]
+        lost_nodes: set[str] = set()
+        for note, matched in past:
+            lost_node = "" if matched.lost in lost_nodes else matched.lost
+            lost_nodes.add(matched.lost)
+            at = note.wall_s - opened_s
+            incident.steps.append(
+                IncidentStep(next(self._ids), at, note.wall_s, *_SIGNS[note.level], note.text, lost_node)
+            )
         self.incidents = sorted([*self.incidents, incident], key=lambda each: each.wall_s)[-INCIDENTS_MAX:]
 
     @property
@@ -201,7 +210,8 @@ class Timeline:
                 if was not in _AWAY:
                     self._reset_node(row.node)
                 once = f"down {row.node}" if row.state is NodeState.DOWN else ""
-                self._add_step(sign, tone, f"{row.name} {text}", once=once)
+                lost_node = "" if was in _AWAY else row.name
+                self._add_step(sign, tone, f"{row.name} {text}", once=once, lost_node=lost_node)
             elif row.state is NodeState.UP and self.current is not None:
                 back = self.current.totals.returned(row.node)
                 self._add_step("up", "good", f"{row.name} is up again" if back else f"{row.name} is up")
@@ -292,7 +302,7 @@ class Timeline:
         del self.incidents[:-INCIDENTS_MAX]
         return incident
 
-    def _add_step(self, sign: str, tone: Tone, text: str, *, once: str = "") -> None:
+    def _add_step(self, sign: str, tone: Tone, text: str, *, once: str = "", lost_node: str = "") -> None:
         """Add a step to the open incident, if there is one. Of the steps with the same `once` tag, only the first is
         added.
         """
@@ -301,9 +311,11 @@ class Timeline:
             return
         if once:
             incident.reported.add(once)
-        incident.steps.append(IncidentStep(next(self._ids), self._now, self._wall_s, sign, tone, text))
+        incident.steps.append(IncidentStep(next(self._ids), self._now, self._wall_s, sign, tone, text, lost_node))
         if len(incident.steps) > STEPS_MAX:  # the first step and the latest ones matter most
-            omitted = replace(incident.steps[1], sign="dot", tone="dim", text="earlier steps are not kept")
+            omitted = replace(
+                incident.steps[1], sign="dot", tone="dim", text="earlier steps are not kept", lost_node=""
+            )
             incident.steps[1:3] = [omitted]
 
     def rows(self) -> Iterator[tuple[Incident, IncidentStep]]:

@@ -146,37 +146,43 @@ class NodeActions(Controller):
     def can_start(self) -> bool:
         if self.app.own_node.is_selected:
             return self.bridge.view.connection is not ConnectionState.LIVE and not self.app.machine_page.prevents_start
-        return any(row.has_ended for row in self._local(self._to_start()))
+        return bool(self._to_start())
 
     def do_start(self) -> None:
         if self.app.own_node.is_selected:
             self.app.own_node.ask_start()
-            return
-        wanted, gone = self._to_start(), self._stopped()
-        if not wanted:
-            self.show_message("No node is selected.", Level.WARNING)
-        elif gone and self._is_one_running(wanted):
-            text = f"{names_of(wanted)} is already running; select one of {names_of(gone)} to start."
-            self.show_message(text, Level.WARNING)
-        elif found := self._selected_local("start", gone=True, among=wanted):
-            for row in found:
-                self._run_node("start", row.id)
+        elif rows := self._to_start():
+            self.start(rows)
             if self.app.pane.part in NODE_VIEWS:
                 self.app.lists.unmark()
+        elif selection := self._selection_in_any_view():
+            self._selected_local("start", gone=True, among=selection)  # shows why none of them can be started
+        else:
+            self.show_message("No node is selected.", Level.WARNING)
 
-    def _to_start(self) -> Sequence[NodeRow]:
-        """Return the selected nodes. If that is one that runs, and only one other is stopped, return that instead."""
-        found = self.chosen()
-        if self.app.pane.part not in NODE_VIEWS:
-            found = [row for row in node_rows(self.bridge.view) if row.id == self.app.views.node]
-        gone = self._stopped()
-        return gone if len(gone) == 1 and self._is_one_running(found) else found
+    def start(self, rows: Sequence[NodeRow]) -> None:
+        for row in rows:
+            self._run_node("start", row.id)
 
-    def _stopped(self) -> list[NodeRow]:
+    def names_to_start(self) -> list[str]:
+        return [row.name for row in self._to_start()]
+
+    def _to_start(self) -> list[NodeRow]:
+        """Return the stopped local nodes that are selected, or all of them if none is."""
+        stopped = self.stopped()
+        if not stopped:
+            return []
+        selection = self._selection_in_any_view()
+        return [row for row in stopped if row in selection] or stopped
+
+    def _selection_in_any_view(self) -> list[NodeRow]:
+        if self.app.pane.part in NODE_VIEWS:
+            return self.chosen()
+        return [row for row in node_rows(self.bridge.view) if row.id == self.app.views.node]
+
+    def stopped(self) -> list[NodeRow]:
+        """Return the local nodes that this dashboard can start."""
         return [row for row in self._local(node_rows(self.bridge.view)) if row.has_ended]
-
-    def _is_one_running(self, rows: Sequence[NodeRow]) -> bool:
-        return len(rows) == 1 and any(not row.has_ended for row in self._local(rows))
 
     def _consequences(self, rows: Sequence[NodeRow]) -> Consequences:
         moving = sum(not transfer.ended for transfer in self.bridge.transfers.values())
@@ -331,13 +337,15 @@ async def run_node(bridge: Bridge, what: str, name: str) -> None:
         "start": (lambda nodes: nodes.start(name), f"Started {name}", f"{name} did not start"),
         "stop": (lambda nodes: nodes.stop(name), f"Stopped {name}", f"{name} did not stop"),
         "restart": (lambda nodes: nodes.restart(name), f"Restarted {name}", f"{name} was not restarted"),
-        "kill": (lambda nodes: nodes.kill(name), f"Killed {name}; S starts it again", f"{name} was not killed"),
+        "kill": (lambda nodes: nodes.kill(name), f"Killed {name}", f"{name} was not killed"),
         "forget": (lambda nodes: nodes.remove(name), f"Discarded {name}: it was never created", f"{name} was kept"),
     }
     operation, done, error_prefix = operations[what]
     with bridge.track_action(f":node {'remove' if what == 'forget' else what} {name}", error_prefix) as action:
         await bridge.source.manage(operation)
         action.message = done
+        if what == "kill":
+            action.advice = "S starts it again"
 
 
 async def freeze_node(bridge: Bridge, name: str, pid: int, for_s: float) -> None:
@@ -356,7 +364,7 @@ async def propose_node(bridge: Bridge, new: NewNode) -> NodeProposal | str:
 
 async def add_node(bridge: Bridge, wanted: AddRequested) -> None:
     """Create a local node, join it to the cluster and start it. Its row shows the progress, or the error."""
-    bridge.note(Level.INFO, f"Adding {wanted.new.name or 'a node'} ...")
+    bridge.announce(f"Adding {wanted.new.name or 'a node'} ...")
     with bridge.track_action(wanted.line, "no node was added") as action:
         action.outcome = await bridge.source.manage(lambda nodes: nodes.add(wanted.new))
         action.message = f"Added {action.outcome}"
@@ -364,7 +372,7 @@ async def add_node(bridge: Bridge, wanted: AddRequested) -> None:
 
 async def bring_up(bridge: Bridge, wanted: int, stopped: Sequence[str], new: int) -> None:
     """Start the nodes in `stopped`, then add `new` more, so that `wanted` are running. Stops at the first failure."""
-    bridge.note(Level.INFO, f"Starting nodes: {_describe_bring_up(stopped, new)} ...")
+    bridge.announce(f"Starting nodes: {_describe_bring_up(stopped, new)} ...")
     done: list[str] = []
 
     async def start(nodes: Supervisor) -> None:
@@ -373,7 +381,7 @@ async def bring_up(bridge: Bridge, wanted: int, stopped: Sequence[str], new: int
             done.append(name)
         for _ in range(new):
             done.append(await nodes.add(NewNode()))
-            bridge.note(Level.INFO, f"Added {done[-1]}")
+            bridge.announce(f"Added {done[-1]}")
 
     with bridge.track_action(f":up {wanted}", "not all nodes are up") as action:
         try:

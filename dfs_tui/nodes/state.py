@@ -102,7 +102,7 @@ class NodeRow(msgspec.Struct, frozen=True):
         return has_bad_disk or self.full or self.state not in (NodeState.UP, NodeState.STARTING, NodeState.STOPPING)
 
 
-EDIT_HINT = "a edits it: "  # precedes the reason why creating a node failed, because the end of the row may be cut off
+EDIT_HINT = "A edits it: "  # precedes the reason why creating a node failed, because the end of the row may be cut off
 _PROCESS_STATES = {
     ProcessState.STARTING: NodeState.STARTING,
     ProcessState.LOCKED: NodeState.LOCKED,

@@ -13,6 +13,7 @@ from dfs_tui.nodes.secret_dialog import SecretDialog
 from dfs_tui.nodes.state import NodeRow, NodeState, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
+from dfs_tui.widgets.confirm_dialogs import Choice
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
@@ -45,18 +46,23 @@ class UnlockActions(Controller):
         return self.bridge.view.connection is ConnectionState.LOCKED or bool(self._locked())
 
     def do_unlock(self) -> None:
-        """Unlock this machine if it is locked, else the selected locked nodes, else the only locked one."""
+        """Unlock this machine if it is locked, else the selected locked nodes, else the one that the user picks."""
         locked, selected = self._locked(), self.app.lists.selected_rows()
         chosen = [row for row in locked if row.id in selected or len(locked) == 1]
-        if self.bridge.view.connection is ConnectionState.LOCKED or any(not row.is_refused for row in chosen):
+        if self.bridge.view.connection is ConnectionState.LOCKED:
             self._ask_for_secret()
         elif chosen:
-            self._ask_to_approve(chosen)
+            self._unlock(chosen)
         elif locked:
-            names = fmt.join_names([row.name for row in locked])
-            self.show_message(f"Select the node to unlock: {names} are locked.", Level.WARNING)
+            self.choose_from("Unlock which node?", [Choice(row.name, partial(self._unlock, [row])) for row in locked])
         else:
             self.show_message("No node is waiting to be unlocked.", Level.WARNING)
+
+    def _unlock(self, rows: Sequence[NodeRow]) -> None:
+        if all(row.is_refused for row in rows):
+            self._ask_to_approve(rows)
+        else:
+            self._ask_for_secret()
 
     def _ask_for_secret(self) -> None:
         bridge = self.bridge

@@ -6,11 +6,12 @@ from collections.abc import Callable
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 
-from dfs_core.client import KeyEntry, NodeStatus
+from dfs_core.client import NodeStatus
 from dfs_core.problems.advice import ARROW
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.released_texts import decode_message
 from dfs_tui.cluster.trends import CounterId
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.nodes.state import GONE, count_writable, node_rows
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
@@ -193,13 +194,13 @@ def outlook(view_model: ViewModel, *, unlimited: bool = True) -> list[Cell]:
         if not any(row.has_ended for row in missed):
             return []  # the problem of the locked nodes has the advice
         which = "one" if len(gone) > 1 and view.can_store else gone[0]
-        has_keys = view_model.changeable and view.can_run_nodes
-        is_only = sum(row.state in GONE for row in rows) == 1
-        with_key = f"S starts {gone[0]}" if is_only else f"select {gone[0]} and press S"
-        advice = with_key if has_keys and all(row.local for row in missed) else f"start {which}"
+        advice = f"start {which}"
+        if all(row.local for row in missed):
+            advice = view_model.start_phrase or advice
         if not view.can_store:  # no node can join without a majority
             return [cell(f"To store files again: {fmt.printable(advice)}", "warn")]
-        advice += ", A adds one" if view_model.changeable else " or add one"
+        adds = view_model.key_phrase("add", "adds one") if view_model.changeable else ""
+        advice += f", {adds}" if adds else " or add one"
         return [cell(f"Too few nodes for more copies: {fmt.printable(advice)}", "warn")]
     limit = view.repair_limit
     to_limit = limit > 0 or (unlimited and (report.under_chunks or report.repair.left))
@@ -284,7 +285,7 @@ UNDER_REPLICATED_COLUMNS = (
 )
 
 
-def under_replicated_cells(entry: KeyEntry, wanted: int, glyphs: Glyphs, *, width: int = 0) -> Row:
+def under_replicated_cells(entry: KeyRow, wanted: int, glyphs: Glyphs, *, width: int = 0) -> Row:
     """Return the cells of one row in the table of under-replicated keys. `wanted` is the target number of copies."""
     name = fmt.printable(entry.key)
     return {

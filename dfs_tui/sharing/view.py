@@ -97,17 +97,15 @@ def _key_cells(key: AccessEntry) -> Row:
     }
 
 
-def gateways_empty(*, changeable: bool) -> list[Cell]:
+def gateways_empty(view_model: ViewModel) -> list[Cell]:
     """Return the placeholder text for when no gateway is running."""
-    heading = cell("No drive or S3 gateway is running.", "strong")
-    if not changeable:
-        return [heading]
-    return [
-        heading,
-        cell("L here shares folders with a phone or a browser, and starts the drive."),
-        cell("L in Files (4) makes a link to a file or a folder."),
-        cell("B starts the S3 gateway, for rclone, restic and others."),
-    ]
+    lines = [cell("No drive or S3 gateway is running.", "strong")]
+    if key := view_model.working_key("share_folders"):
+        lines.append(cell(f"{key} here shares folders with a phone or a browser, and starts the drive."))
+        lines.append(cell("L in Files (4) makes a link to a file or a folder."))
+    if starts_s3 := view_model.key_phrase("s3", "starts the S3 gateway, for rclone, restic and others."):
+        lines.append(cell(starts_s3))
+    return lines
 
 
 def access_empty(keys: tuple[AccessEntry, ...] | str | None) -> list[Cell]:
@@ -179,7 +177,7 @@ class GatewaysPane(Pane):
         shared, report = shared_address(view_model.view), view_model.view.reference
         holder = fmt.printable(holder_text(shared, report.peers)) if report and shared.address else ""
         self.table.set_title("Gateways", holder or "tab switches between the lists")
-        empty = absent or gateways_empty(changeable=view_model.changeable)
+        empty = absent or gateways_empty(view_model)
         self.table.set_rows(list(found), lambda row: gateway_cells(found[row]), empty=empty)
         listed = view_model.view.access
         keys = self._access = grants(view_model.view)

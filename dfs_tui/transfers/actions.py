@@ -29,7 +29,8 @@ from dfs_tui.cluster.shared_value_types import Level, TransferState
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import ConnectionState, node_names
 from dfs_tui.files.file_types import is_binary
-from dfs_tui.nodes.state import GONE, node_rows
+from dfs_tui.files.key_row import KeyRow
+from dfs_tui.nodes.state import node_rows
 from dfs_tui.transfers import open_with
 from dfs_tui.transfers.download import DownloadRunner, continued_path
 from dfs_tui.transfers.drop_parser import paths_in
@@ -97,7 +98,7 @@ class TransferActions(Controller):
         self.ask(self._store_dialog(paths, folder, excluded, self.bridge.keys.entries), self._store)
 
     def _store_dialog(
-        self, paths: Sequence[str], folder: str, excluded: Excluded, existing: Mapping[str, KeyEntry], warning: str = ""
+        self, paths: Sequence[str], folder: str, excluded: Excluded, existing: Mapping[str, KeyRow], warning: str = ""
     ) -> StoreDialog:
         from dfs_tui.transfers.store_dialog import StoreDialog  # imported on first use, for a faster start
 
@@ -113,7 +114,7 @@ class TransferActions(Controller):
             excluded=excluded,
             make_samples=self._make_samples if self.app.preferences.guided else None,
             warning=warning,
-            outage=self.why_not_store,
+            outage=self._outage_statement,
         )
 
     def why_not_store(self) -> str:
@@ -124,21 +125,23 @@ class TransferActions(Controller):
 
     def outage(self) -> str:
         """Return a message that explains why the cluster accepts no change from anybody now, or "" if it does."""
-        if self.bridge.view_model(self.glyphs).view.connection is not ConnectionState.LIVE:
-            return "Cannot store files: no node is reachable. Press 1 to see the nodes."
-        if not self.bridge.view.can_store:
-            return f"Cannot store files: too few nodes are connected. {self._how_to_get_a_majority()}"
-        return ""
+        if not (statement := self._outage_statement()):
+            return ""
+        return f"{statement} {self._how_to_get_a_majority()}".rstrip()
+
+    def _outage_statement(self) -> str:
+        """Return `outage` without its advice, whose keys do not work in a dialog."""
+        if self.bridge.view.connection is not ConnectionState.LIVE:
+            return "Cannot store files: no node is reachable."
+        return "" if self.bridge.view.can_store else "Cannot store files: too few nodes are connected."
 
     def _how_to_get_a_majority(self) -> str:
-        gone = [row for row in node_rows(self.bridge.view) if row.state in GONE]
-        if gone and not any(row.has_ended for row in gone):
-            return "Press K to unlock one."
-        if self.bridge.view.can_run_nodes and any(row.local for row in gone):
-            return "Press 2, then S, to start one."
-        if gone:
+        view_model = self.app.view_model()
+        if advice := view_model.start_phrase or view_model.key_phrase("unlock", "unlocks a node"):
+            return f"{advice}."
+        if gone := [row for row in node_rows(self.bridge.view) if row.has_ended]:
             return f"Start {fmt.printable(gone[0].name)} on its machine, or check the network."
-        return "Press 2 to see them."
+        return view_model.key_phrase("to_do", "shows what to do.")
 
     def _make_samples(self) -> Path:
         from dfs_tui.transfers.sample_files import make_pictures  # imported here: few sessions need it
@@ -227,7 +230,7 @@ class TransferActions(Controller):
             self.ask_destination(entries, self.download_dir)
 
     def ask_destination(
-        self, entries: Sequence[KeyEntry], place: str, if_exists: IfExists = IfExists.NUMBER, name: str = ""
+        self, entries: Sequence[KeyRow], place: str, if_exists: IfExists = IfExists.NUMBER, name: str = ""
     ) -> None:
         """Ask the user where to download `entries`, proposing the path `place`, and then start the downloads.
 
@@ -372,7 +375,7 @@ class TransferActions(Controller):
         if (editor := await self._find_editor(path, self.app.local_pane.do_look_here)) is not None:
             await self._open_in(editor, path)
 
-    async def open_key(self, entry: KeyEntry) -> None:
+    async def open_key(self, entry: KeyRow) -> None:
         """Download a file to a temporary directory and open it. Offer to upload it each time it is modified."""
         if (editor := await self._find_editor(entry.key, self.app.keys.do_look)) is None:
             return
@@ -403,7 +406,8 @@ class TransferActions(Controller):
 
     def _offer_edit(self, opened: OpenedFile, current: KeyEntry | None) -> None:
         """Ask whether to store the changes to `opened`. The upload replaces no other version than `current`."""
-        existing = ChainMap({opened.key: current} if current else {}, self.bridge.keys.entries)  # the list may lag
+        newest = {opened.key: KeyRow.of(current)} if current else {}
+        existing = ChainMap(newest, self.bridge.keys.entries)  # the list may lag
         dialog = self._store_dialog((opened.path,), opened.key, NO_EXCLUDES, existing, opened.warning(current))
         self.ask(dialog, lambda confirmed: self.run(self._store_edit(opened, current, confirmed), "store", "transfers"))
 

@@ -135,7 +135,9 @@ class DownloadRunner:
     def _download_action(self, request: DownloadRequest) -> AbstractContextManager[RunningAction]:
         """Return a context that lists a download among the user's actions. It logs and suppresses a SourceError."""
         error_prefix = f"{request.key} {'was not fully retrieved' if request.is_folder else 'was not retrieved'}"
-        return self._bridge.track_action(retrieve_line(request), error_prefix, retrieve_again(request))
+        return self._bridge.track_action(
+            retrieve_line(request), error_prefix, retrieve_again(request), is_transfer=True
+        )
 
     def _report_failure(self, request: DownloadRequest, error: SourceError) -> None:
         """List and log a download that could not begin, just like one that fails later."""

@@ -177,6 +177,7 @@ class DropHandler(Controller):
     async def handle_drop(self, paths: Sequence[str]) -> None:
         """Open the upload dialog for the dropped `paths`, or upload a single small file immediately if enabled."""
         self.app.status.notices.end()
+        self.app.preferences.note_action()
         request = await self._instant_request(paths)
         if request is None:
             self.app.transfers.open_store(paths)

@@ -66,27 +66,28 @@ SOURCE = "dashboard"  # the program's name in the reports of its jobs, which oth
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]  # kinds of errors, each with its hint
 ELECTIONS_MAX = 3  # how often an upload continues after an election has interrupted it
 CHANGED_BY_OTHERS = "changed in the cluster in the meantime"
-_RETRY_HINT = "R retries and sends only what is missing"
+# A hint is also in the message line of other views, so it says where its key works.
+RETRY_HINT = "R in Transfers (5) retries"
 UPLOAD_ADVICE: Advice = (
-    (FileUnusable, "The file was not stored; fix the cause, then press R to retry"),
-    ((NotEnoughCopies, NoMajority, StoreFull, PeerError), _RETRY_HINT),
-    (OutcomeUnknown, "Check in Files (4) whether the file was stored before you retry with R"),
+    (FileUnusable, f"The file was not stored; once the cause is fixed, {RETRY_HINT}"),
+    ((NotEnoughCopies, NoMajority, StoreFull, PeerError), f"{RETRY_HINT}, and sends only what is missing"),
+    (OutcomeUnknown, f"Check in Files (4) whether the file was stored; if not, {RETRY_HINT}"),
 )
 DOWNLOAD_ADVICE: Advice = (
     (KeyNotFound, "The file has been removed. Nothing was written"),
-    (VersionNotFound, "Nothing was written; H on the file lists its versions"),
+    (VersionNotFound, "Nothing was written; H on the file in Files (4) lists its versions"),
     (
         (ChunkCorrupt, ChunkNotFound),
-        "Nothing was written; start the missing nodes and retry (R), or get an older version (H)",
+        f"Nothing was written; once the missing nodes run, {RETRY_HINT}. H in Files (4) lists older versions",
     ),
-    (IntegrityError, "The download was discarded; press R to retry"),
+    (IntegrityError, f"The download was discarded; {RETRY_HINT}"),
     (FileThere, "Your file is kept; to replace it, retrieve it again (r) with overwrite"),
-    (FileUnusable, "Nothing was written; fix the cause and retry (R), or choose another destination (r)"),
+    (FileUnusable, f"Nothing was written; choose another destination (r), or fix the cause: {RETRY_HINT}"),
     (
         NoMajority,
         'Only overwriting needs a majority: retrieve again (r) with "number", or "skip" for the missing files',
     ),
-    (PeerError, "Downloaded data is kept; start the missing nodes, then press R to resume"),
+    (PeerError, f"Downloaded data is kept; once the missing nodes run, {RETRY_HINT}"),
 )
 
 

@@ -17,10 +17,9 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client.progress.job_progress import amount_text, has_many_files, job_name
 from dfs_core.natural_order import sorted_naturally
-from dfs_core.util.rate_estimator import format_file_rate
+from dfs_core.util.rate_estimator import SETTLED_S, format_file_rate
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
-from dfs_tui.files.render import keys_empty
 from dfs_tui.transfers.state import Summary, Transfer, done_word, in_order, may_have_stored_more, summarise
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
@@ -243,9 +242,7 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
 
     Once all bytes are transferred, an upload shows "confirming" and a download shows "checking".
     """
-    if transfer.state is TransferState.PAUSED:
-        return cell("P resumes" if transfer.own else "", "dim")
-    if transfer.state is TransferState.QUEUED:
+    if transfer.state in (TransferState.QUEUED, TransferState.PAUSED):
         return ()
     if transfer.job_progress.is_confirming and _has_known_size(transfer):
         return cell("confirming" if transfer.direction is Direction.STORE else "checking", "accent")
@@ -255,8 +252,8 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
     remaining_s = transfer.job_progress.remaining_s(now) if _has_known_size(transfer) else None
     if remaining_s is not None:
         return cell(fmt.duration(remaining_s))
-    has_steady_rate = transfer.work_rate.settled(now)  # until then, an estimate may still come
-    return cell(glyphs.dash, "dim") if has_steady_rate else ()
+    is_estimate_due = now - transfer.begun_at >= SETTLED_S
+    return cell(glyphs.dash, "dim") if is_estimate_due else ()
 
 
 def _outcome_cells(transfer: Transfer, glyphs: Glyphs) -> Row:
@@ -297,7 +294,6 @@ def _interrupted_cells(transfer: Transfer, glyphs: Glyphs) -> dict[str, Cell]:
     return {
         "progress": cell(f"{glyphs.stopped} {transfer.state} {percent}", "warn"),
         "size": cell(_done_of_size(transfer) if is_progress_known else _total_size(transfer), "dim"),
-        "left": cell("R continues" if transfer.own else "", "dim"),
     }
 
 
@@ -522,11 +518,4 @@ def nothing_running(view_model: ViewModel) -> Cell:
 
 def transfers_empty(view_model: ViewModel) -> list[Cell]:
     """Return the lines to show instead of an empty transfer list."""
-    if explanation := why_empty(view_model, "Transfers"):
-        return explanation
-    has_no_files = not view_model.keys.entries and not view_model.keys.loading
-    if has_no_files and not unseen_note(view_model):
-        return keys_empty(view_model)
-    stores: Cell = (("s", "accent"), (" stores, ", "dim")) if view_model.changeable else ()
-    key_hints = stores + cell("r", "accent") + cell(" retrieves the selected file", "dim")
-    return [nothing_running(view_model), EMPTY_CELL, key_hints]
+    return why_empty(view_model, "Transfers") or [nothing_running(view_model)]

@@ -9,9 +9,10 @@ from typing import ClassVar
 from textual import work
 from textual.binding import Binding, BindingType
 
-from dfs_core.client import IfExists, KeyEntry
+from dfs_core.client import IfExists
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.state import leaf_of, parent_of
 from dfs_tui.transfers.state import DownloadRequest
 from dfs_tui.widgets import format as fmt
@@ -43,7 +44,7 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
 
     def __init__(
         self,
-        entries: Sequence[KeyEntry],
+        entries: Sequence[KeyRow],
         place: str,
         list_folder: ListDirectory,
         glyphs: Glyphs,

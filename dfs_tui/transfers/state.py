@@ -297,12 +297,9 @@ def _apply_job(transfers: Transfers, link: str, job: Job, now: float) -> Transfe
 
 def _new_job_row(job: Job, state: TransferState, now: float) -> Transfer:
     """Return the row for the first report of another program's job."""
-    if state in ENDED:  # measure from the job's real start, so that the row has its mean rate
-        begun_at = now - job.elapsed_s
-        job_progress = JobProgress.begin(replace(job, bytes_done=0), begun_at).observe(job, now)
-    else:
-        begun_at = now
-        job_progress = JobProgress.begin(job, now)
+    begun_at = now - job.elapsed_s  # measure from the job's real start, so that the row has a rate at once
+    at_start = replace(job, bytes_done=0, files_done=0, files_failed=0)
+    job_progress = JobProgress.begin(at_start, begun_at).observe(job, now)
     return Transfer(_job_row_id(job.id), job_progress, state, begun_at, own=False)
 
 

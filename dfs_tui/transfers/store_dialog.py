@@ -26,11 +26,11 @@ from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.widgets import Input, Static
 
-from dfs_core.client import KeyEntry
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.util.format import shell_line
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.transfers.file_list_dialog import FileListDialog
 from dfs_tui.transfers.retrieve_dialog import option_line
 from dfs_tui.transfers.state import PendingUpload, UploadRequest
@@ -98,7 +98,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         scan: ScanPaths,
         list_folder: ListDirectory,
         dropped: DroppedPaths,
-        existing: Mapping[str, KeyEntry],
+        existing: Mapping[str, KeyRow],
         room: Callable[[], int],
         glyphs: Glyphs,
         folder: str = "",
@@ -577,7 +577,8 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
             label = "files   " if other_files else "file    "
             more = f" and {other_files:,} more" if other_files else ""
             lines.append(((label, "dim"), (first_key, "strong"), (more, "dim")))
-        lines += self._size_lines(preview)
+        if not preview.is_refused:
+            lines += self._size_lines(preview)
         if self._patterns_row.display:
             selected = 1 if self._excluded.caches else 0
             lines.append(((_INDENT, ""), *option_line("ctrl+g", _CACHES, selected)))
@@ -624,6 +625,8 @@ def _fate(skipped: SkippedPath) -> str:
 
 def _amount(preview: Preview, path: str, ellipsis: str) -> str:
     """Return how many files and bytes the scan has found in the chosen `path`."""
+    if preview.is_refused:
+        return ""
     total = preview.by_root.get(path)
     if total is None:
         return ellipsis

@@ -22,7 +22,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
 from dfs_tui.files.undo import upload_step
 from dfs_tui.transfers.own_job import FAILURES_LOGGED_MAX, OwnJob
-from dfs_tui.transfers.progress import CHANGED_BY_OTHERS, UPLOAD_ADVICE, UploadTracker, hint_for, with_hint
+from dfs_tui.transfers.progress import CHANGED_BY_OTHERS, RETRY_HINT, UPLOAD_ADVICE, UploadTracker, hint_for, with_hint
 from dfs_tui.transfers.state import PendingUpload, UploadRequest, failure_text
 from dfs_tui.transfers.upload_history import UploadHistory
 from dfs_tui.transfers.upload_plan import Conflict, Plan
@@ -59,8 +59,8 @@ class UploadRunner:
         own_job, tracker = self._own_job, self.tracker
         request = tracker.request
         fatal_error = None
-        undo_hint = ""
-        with self._bridge.track_action(store_line(request), request.plan.name, store_again(request)) as action:
+        line, again = store_line(request), store_again(request)
+        with self._bridge.track_action(line, request.plan.name, again, is_transfer=True) as action:
             async with self._bridge.noting_paused_links(action), self._transfers.track(own_job):
                 try:
                     await self._store_files()
@@ -70,10 +70,10 @@ class UploadRunner:
                 finally:  # the files of a cancelled upload can be undone too
                     if pushes_undo and tracker.new_versions:
                         what_is_undone = self._push_undo()
-                        undo_hint = f"; z undoes {what_is_undone}"
+                        action.advice = f"z undoes {what_is_undone}"
                 own_job.hint = own_job.hint or tracker.hint
                 own_job.job.end(fatal_error)
-            self._report(action, undo_hint)
+            self._report(action)
         return own_job.job.state == TransferState.DONE and not tracker.left_alone
 
     async def _store_files(self) -> None:
@@ -124,7 +124,7 @@ class UploadRunner:
         self._transfers.keep_undo(own_job, step)
         return what
 
-    def _report(self, action: RunningAction, undo_hint: str) -> None:
+    def _report(self, action: RunningAction) -> None:
         """Log the notes and failures of the upload, and put its outcome into `action`."""
         own_job, job, tracker = self._own_job, self._own_job.job, self.tracker
         for text in dict.fromkeys(tracker.notes):  # without the duplicates from repeated attempts
@@ -143,11 +143,11 @@ class UploadRunner:
         if tracker.left_alone:
             action.level = Level.WARNING
             skipped = f"{fmt.count(len(tracker.left_alone))} skipped: {CHANGED_BY_OTHERS}"
-            action.message = f"{job.name}: {action.outcome} stored, {skipped}{undo_hint}"
+            action.message = f"{job.name}: {action.outcome} stored, {skipped}"
             return
         files = f" ({action.outcome})" if job.files > 1 else ""
         same = f"; {fmt.count(job.files_unchanged)} already had the same content" if job.files_unchanged else ""
-        action.message = f"Stored {job.name}{files}{same}{undo_hint}"
+        action.message = f"Stored {job.name}{files}{same}"
 
 
 def _new_history(bridge: Bridge, keys: frozenset[str]) -> UploadHistory:
@@ -167,7 +167,7 @@ async def wait_for_scan(
         return amend(pending)
     if pending.unscanned is not None:
         pending = replace(pending, unscanned=amend(pending.unscanned))
-    transfers.bridge.note(Level.INFO, f"{pending.name} will be stored as soon as it has been read")
+    transfers.bridge.announce(f"{pending.name} will be stored as soon as it has been read")
     request = await _track_scan(transfers, pending, row)
     if request is None:
         return None
@@ -192,7 +192,7 @@ async def _track_scan(transfers: OwnTransfers, pending: PendingUpload, row: str)
             if isinstance(result, UploadRequest):
                 return result
             why_not = result
-            own_job.hint = "Press R to retry" if own_job.work else ""
+            own_job.hint = RETRY_HINT if own_job.work else ""
             own_job.job.end(why_not)
     finally:
         scan.cancel()
@@ -215,7 +215,7 @@ def _log_plan(bridge: Bridge, plan: Plan) -> None:
     """Log the totals and the skipped files, which the dialog was closed too early to show."""
     totals = f"{fmt.plural(plan.file_count, 'file')}, {fmt.size(plan.size_bytes)}"
     existing = f"; {fmt.count(plan.existing)} already in the cluster" if plan.existing else ""
-    bridge.note(Level.INFO, f"Storing {plan.name}: {totals}{existing}")
+    bridge.announce(f"Storing {plan.name}: {totals}{existing}")
     if plan.skipped:
         first, *others = plan.skipped
         more = f" and {fmt.count(len(others))} more" if others else ""

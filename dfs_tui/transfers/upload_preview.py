@@ -98,6 +98,11 @@ class Preview:
         return len(self.choices.roots) == len(self.roots) == 1 and not self.roots[0].folder
 
     @property
+    def is_refused(self) -> bool:
+        """Whether the destination or an exclude pattern is invalid, so that no file was counted."""
+        return bool(self._error)
+
+    @property
     def suggestion(self) -> str:
         """The initial value of the dialog's destination field: the name of a single file, otherwise ""."""
         return self.roots[0].key if self.is_single else ""

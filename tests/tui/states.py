@@ -156,7 +156,7 @@ async def _transfers(drive, keep):
     receive(events.TransferReported("n1", replace(moving, bytes_copied=130 * mib)))
     why = (
         "n2: chunk 5f0c71aa93de is on no reachable node (n2 no link to it; n3 no link to it). "
-        "Downloaded data is kept; start the missing nodes, then press R to resume"
+        "Downloaded data is kept; once the missing nodes run, R in Transfers (5) retries"
     )
     receive(events.TransferEnded("own/45", TransferState.DONE))
     receive(events.TransferEnded("own/5", TransferState.FAILED, why))

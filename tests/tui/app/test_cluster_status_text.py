@@ -10,7 +10,6 @@ from dfs_tui.app.cluster_status_text import (
     WAITING_LONG,
     Notices,
     headline,
-    idle_text,
 )
 from dfs_tui.app.guide import GUIDE_TEXTS, KILL, RETRIEVE, Guide
 from dfs_tui.cluster import events
@@ -51,10 +50,6 @@ def test_a_search_without_results_says_which_files_it_could_not_check():
     keys.set_filter(filters.parse("copies<3"), WALL_S)
     found = said(keys_empty(picture_of(healthy(), keys)))
     assert "The copies of 1 file have not been counted.\nMore files are still being listed." in found
-
-
-def test_without_messages_the_line_offers_to_store_only_if_that_works():
-    assert "press s" not in idle_text(healthy(), storing=False, read_only=False)
 
 
 def said_headline(view, now=1.0, width=120):

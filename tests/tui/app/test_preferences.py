@@ -213,7 +213,10 @@ async def test_the_first_minute_leads_new_users_through_a_lost_node(tmp_path):
         await drive.sees("First minute 4/4")
         await drive.press("S")
         await drive.sees("Nothing was lost")
-        await drive.press("question_mark", "escape")
+        (tmp_path / "letter.txt").write_text("text")
+        await drive.paste(str(tmp_path / "letter.txt"))
+        await drive.sees("enter Store")
+        await drive.press("escape")
         assert "First minute" not in drive.text
         await drive.until(lambda: path.is_file() and json.loads(path.read_text())["welcomed"])
     async with dashboard(state=path) as drive:

@@ -89,8 +89,10 @@ async def test_a_dead_node_is_started_from_any_view(drive):
     for name in ("n3", "n4"):
         drive.cluster.kill(name)
     await drive.pass_time(0.5)
-    await drive.press("S")
-    assert "n1 is already running; select one of n3 and n4 to start" in drive.message
     await drive.press("1", "j", "j", "j", "5", "S")
     await drive.until(lambda: drive.cluster.nodes["n4"].state is ProcessState.RUNNING)
-    assert drive.cluster.nodes["n3"].state is ProcessState.KILLED
+    assert drive.cluster.nodes["n3"].state is ProcessState.KILLED, "only the selected one starts"
+    drive.cluster.kill("n2")
+    await drive.pass_time(0.5)
+    await drive.press("S")
+    await drive.until(lambda: all(node.state is ProcessState.RUNNING for node in drive.cluster.nodes.values()))

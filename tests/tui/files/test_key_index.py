@@ -1,13 +1,16 @@
 """The table of all keys behaves like a sorted dictionary, however its keys are spread over pages."""
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs_core.client import KeyEntry
+from dfs_tui.cluster.events import KeyStored
 from dfs_tui.files import key_index
 from dfs_tui.files.key_index import KeyEntryTable, KeySequence
-from tests.tui.values import entry_of, replace
+from dfs_tui.files.key_row import KeyRow
+from tests.tui.values import replace
 from tests.tui.worlds import index_of
 
 NAMES = st.text("aB/ß0", min_size=1, max_size=3)
@@ -20,13 +23,24 @@ def _small_pages() -> object:
         yield
 
 
-def entry(key: str, size: int = 1) -> KeyEntry:
-    return replace(entry_of(key, size + 1, size, float(size), size % 4, stored_by=f"n{size % 3}"), chunks=0)
+def entry(key: str, size: int = 1) -> KeyRow:
+    return KeyRow(key, size + 1, size, 1000 * size, size % 4, stored_by=f"n{size % 3}")
+
+
+def test_a_row_has_the_listed_value_of_each_field_that_it_has():
+    fields = msgspec.structs.fields(KeyEntry)
+    listed = KeyEntry(**{field.name: field.type(at) for at, field in enumerate(fields, 1) if field.type in (int, str)})
+    stored = replace(listed, key="z")
+    index = index_of(listed)
+    index.apply([KeyStored(stored)], 0.0)
+    for whole in (listed, stored):
+        row = msgspec.structs.asdict(index.entries[whole.key])
+        assert row == {name: getattr(whole, name) for name in row}
 
 
 @given(st.lists(st.one_of(st.tuples(NAMES, st.integers(-1, 9)), st.lists(NAMES, max_size=7).map(sorted)), max_size=20))
 def test_the_table_behaves_like_a_dictionary(steps):
-    table, wanted = KeyEntryTable(), dict[str, KeyEntry]()
+    table, wanted = KeyEntryTable(), dict[str, KeyRow]()
     for step in steps:
         if isinstance(step, list):
             page = [entry(key) for key in step]

@@ -15,6 +15,7 @@ from dfs_tui.cluster.events import KeyRemoved, KeysListed, KeysRestarted, KeySto
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files.detail import key_detail
 from dfs_tui.files.folder_listing import FolderList
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.side_columns import ROWS_MAX, ShortListingCache, content_lines
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.app_driver import dashboard, screen_lines
@@ -119,7 +120,7 @@ async def test_the_details_of_a_renamed_file_list_its_earlier_versions(world):
         await world.put("draft", data=data)
     await world.client.move(world.key("draft"), world.key("final"))
     bridge.key_detail = await bridge.files.inspect(world.key("final"))
-    text = "\n".join(map(text_of, key_detail(bridge.key_detail.entry, bridge.view_model(ASCII), 80, 30)))
+    text = "\n".join(map(text_of, key_detail(KeyRow.of(bridge.key_detail.entry), bridge.view_model(ASCII), 80, 30)))
     assert f"renamed from {world.key('draft')}" in text and "1 B" in text.partition("HISTORY")[2]
 
 

@@ -11,6 +11,7 @@ from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.events import KeyEvent, KeyRemoved, KeysListed, KeysRestarted, KeyStored
 from dfs_tui.files import state
 from dfs_tui.files.detail import chunk_map, key_detail, key_preview
+from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.preview import FilePreview
 from dfs_tui.files.render import key_cells
 from dfs_tui.files.state import COLUMNS, KeyIndex, KeyLocations, Order
@@ -168,7 +169,7 @@ def test_below_returns_all_keys_in_a_folder():
 
 
 def test_old_data_is_dimmed():
-    row = key_cells(entry("a"), 3, WALL_S, ASCII, stale=True)
+    row = key_cells(KeyRow.of(entry("a")), 3, WALL_S, ASCII, stale=True)
     assert {tone for spans in row.values() for _, tone in spans} == {"dim"}
 
 
@@ -231,7 +232,7 @@ FACTS = facts_of(
 
 def said(facts: KeyDetail | str | None, entry: KeyEntry = ENTRY) -> str:
     picture: ViewModel = replace(picture_of(healthy()), key_detail=facts)
-    return "\n".join(text_of(line) for line in key_detail(entry, picture, 48, 30))
+    return "\n".join(text_of(line) for line in key_detail(KeyRow.of(entry), picture, 48, 30))
 
 
 @pytest.mark.parametrize(
@@ -291,7 +292,7 @@ def test_the_preview_comes_first_and_all_details_follow_only_if_there_is_room():
     looked = FilePreview("40 lines", [cell(f"line {number}") for number in range(40)])
     picture = replace(picture_of(healthy()), key_detail=FACTS, preview=looked)
     for height, content in ((20, 15), (70, 40)):
-        lines = [text_of(line) for line in key_preview(ENTRY, picture, 48, height)]
+        lines = [text_of(line) for line in key_preview(KeyRow.of(ENTRY), picture, 48, height)]
         assert (len(lines), lines[:content]) == (height, [f"line {number}" for number in range(content)])
         assert any("1 of 3 complete" in line for line in lines)
         assert any("HISTORY" in line for line in lines) == (height == 70)

@@ -343,10 +343,11 @@ class GeneratedCluster:
             self._events.append(events.KeyStored(key.entry))
 
     def _elect(self):
-        if self.leader in self.nodes and self.nodes[self.leader].state is ProcessState.RUNNING:
-            return
         up = self._up()
         majority = len(up) > len(self.nodes) // 2
+        has_lost_majority = 2 * sum(map(self._is_alive, self.nodes.values())) < len(self.nodes)
+        if any(node.name == self.leader for node in up) and not has_lost_majority:
+            return
         quiet = all(self.now - node.since >= ELECTION_S for node in self.nodes.values() if not self._is_alive(node))
         before, self.leader = self.leader, up[0].name if up and majority and quiet else ""
         if self.leader and self.now and before != self.leader:

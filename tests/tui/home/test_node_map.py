@@ -162,3 +162,11 @@ async def test_after_a_removal_the_cursor_returns_to_this_machine():
         table.select("dead")
         table.set_nodes(rows[1:], lambda _: {}, ())
         assert table.cursor_id == "own"
+
+
+@pytest.mark.parametrize(("width", "size"), [(20, "25.2 MiB"), (16, "25 MiB"), (12, "25M")])
+def test_a_narrow_card_shortens_its_figures_and_keeps_its_state_and_uptime(width, size):
+    row = NodeRow("id", "n1", NodeState.UP, size_bytes=26_424_115, capacity_bytes=1 << 30, up_s=17 * 60.0)
+    _, state, _, uptime, _ = map(text_of, card(row, (width, 5), UNICODE, selected=False, focused=False).lines)
+    assert state.strip("│ ").split(maxsplit=2) == ["●", "up", size]
+    assert uptime.strip("│ ").endswith(" 17 min")

@@ -5,7 +5,10 @@ from functools import partial
 import pytest
 
 from dfs_core.client import Client
+from dfs_core.problems.cluster_kinds import UNREACHABLE
+from dfs_core.problems.health_kinds import FEW_COPIES
 from dfs_core.problems.node_kinds import GATEWAY_DOWN, SCRUB_OVERDUE
+from dfs_core.util.format import short_id
 from dfs_tui.cluster import events
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import SystemClock
@@ -55,3 +58,20 @@ async def test_delete_dismisses_a_suggestion_for_the_cluster_unless_read_only(ow
         assert await own_world.client.dismissed_suggestions() == ["no_vault"]
         await drive.press("escape")
         assert "No vault" not in drive.text
+
+
+async def test_the_row_of_an_outage_has_the_texts_remedies_and_mutes_of_all_its_problems():
+    async with dashboard(size=(120, 36)) as drive:
+        offline = [
+            UNREACHABLE(f"{name} is offline", nodes=[short_id(drive.cluster.nodes[name].node)]) for name in ("n2", "n3")
+        ]
+        await report(drive, *offline, FEW_COPIES("some files have too few copies"), SCRUB_OVERDUE("overdue"))
+        assert "To do: 2 problems" in drive.text
+        await drive.press("C")
+        assert "error       n2 and n3 are offline" in drive.text
+        assert "n2 is offline; n3 is offline; some files have too few copies" in drive.text
+        await drive.press("enter")
+        assert {"Remove n2", "Remove n3", "List the files"} <= {item.label for item in drive.menu_items}
+        await drive.press("escape", "C", "m")
+        await drive.choose("Mute few_copies")
+        assert "Mute the alerts of few_copies" in drive.text

@@ -91,8 +91,8 @@ def test_marks_and_the_latest_lines_ignore_the_filter_and_the_latest_lines_omit_
     log.show("damaged", Level.ERROR)
     log.show_node("n2")
     assert [log.lines[name].mark for name in log.visible] == [False, True]
-    assert [line.text for line in log.latest(2)] == ["Stored notes/q3.md", "a damaged copy"]
-    assert log.latest(0) == []
+    assert [line.text for line in log.latest_news(2)] == ["Stored notes/q3.md", "a damaged copy"]
+    assert log.latest_news(0) == []
     log.show_since(60.0, WALL_S + 61)
     assert shown(log) == [], "but it grows old as the lines around it do"
 

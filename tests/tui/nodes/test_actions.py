@@ -99,7 +99,7 @@ async def test_a_node_that_could_not_be_created_can_be_discarded_or_edited_and_r
     drive.app.bridge.receive(LocalNodesListed((*here, failed)))
     await drive.look()
     assert "✖ not made" in drive.text
-    assert "a edits it: port 7421 is taken" in drive.text
+    assert "A edits it: port 7421 is taken" in drive.text
     assert "nodes 5/5" in drive.text and "10 of 10 connections" in drive.text, "it is no node of the cluster"
     assert all(row.name != "tea" for row in node_rows(drive.app.bridge.view) if row.node), "chaos would not kill it"
     await drive.press("g", "S")
@@ -126,7 +126,7 @@ async def test_with_all_nodes_down_the_dashboard_shows_the_next_step():
             drive.cluster.kill(name)
         await drive.pass_time(1.0)
         assert "STOPPED" in drive.text
-        assert "S starts the selected one" in drive.message
+        assert "S starts n1." in drive.message
         await drive.press("S")
         await drive.sees("nodes 1/2")
 

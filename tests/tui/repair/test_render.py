@@ -78,7 +78,7 @@ def test_without_a_majority_the_advice_names_a_node_that_votes():
     first, *voters = alone.peers
     alone = replace(alone, peers=[replace(first, voter=False), *voters], voters=[peer.node for peer in voters])
     view = view_of(SourceOpened("local", can_run_nodes=True), gone, NodeReported("n3", alone))
-    assert [*map(text_of, outlook(picture_of(view)))] == ["To store files again: select n2 and press S"]
+    assert [*map(text_of, outlook(picture_of(view)))] == ["To store files again: start n2"]
 
 
 def test_too_few_nodes_for_the_copies_are_named_instead_of_the_limit():
@@ -87,10 +87,10 @@ def test_too_few_nodes_for_the_copies_are_named_instead_of_the_limit():
     view = reduce(reduce(healthy(), gone, 1.0), NodeReported("n1", short), 1.0)
 
     def said(**changes: object) -> str:
-        return "".join(map(text_of, outlook(replace(picture_of(view), **changes))))
+        return "".join(map(text_of, outlook(replace(picture_of(view), nodes_to_start=["n3"], **changes))))
 
     assert said() == "Too few nodes for more copies: S starts n3, A adds one"
-    assert said(changeable=False) == "Too few nodes for more copies: start n3 or add one"
+    assert said(working_key=lambda _: "") == "Too few nodes for more copies: start n3 or add one"
     leaderless = view
     for name in ("n1", "n2", "n3"):
         leaderless = reduce(leaderless, NodeReported(name, replace(short, leader="")), 2.0)

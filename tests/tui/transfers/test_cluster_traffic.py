@@ -104,7 +104,7 @@ async def test_a_failed_job_is_logged_once_and_shown_to_later_dashboards(world, 
     await row_of(bridge, "broken", "failed")
     async with bridge_to(world.node) as later:
         await row_of(later, "broken", "failed")
-    lines = [line.text for line in bridge.log.latest(100) if "broken" in line.text]
+    lines = [line.text for line in bridge.log.latest_news(100) if "broken" in line.text]
     assert lines == ["upload of broken failed (command line): no space"]
 
 

@@ -13,6 +13,7 @@ from dfs_tui.cluster.events import (
 )
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.transfers import state
+from dfs_tui.transfers.render import time_left
 from dfs_tui.transfers.state import (
     ENDED_MAX,
     Transfer,
@@ -20,6 +21,7 @@ from dfs_tui.transfers.state import (
     in_order,
     summarise,
 )
+from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import replace, transfer_of
 from tests.tui.worlds import transfers_of
 
@@ -162,3 +164,16 @@ def test_a_refused_command_loses_its_row():
     job = Job("1", "retrieve", "missing")
     book = transfers_of(JobReported("n1", job))
     assert book and not transfers_of(JobReported("n1", Job("1", "retrieve", "missing", state="refused")), before=book)
+
+
+def test_time_left_is_filled_once_a_transfer_has_run_for_two_seconds():
+    def left(book, now):
+        return text_of(time_left(one(book), now, ASCII))
+
+    running = Job("j", "store", "film", files=1, size=1000, bytes_done=200, elapsed_s=2.0)
+    assert left(transfers_of(JobReported("n1", running), now=50.0), 50.0) == "8.0 s", "it began before the dashboard"
+    book = transfers_of(replace(QUEUED, files=1), TransferAdvanced("own/1", 0, 0))
+    book = state.apply_event(book, TransferAdvanced("own/1", 200, 0), 1.0)
+    assert (left(book, 1.9), left(book, 2.0)) == ("", "4.0 s")
+    repeated = state.apply_event(book, TransferAdvanced("own/1", 0, 0), 2.5)
+    assert left(repeated, 2.5) == ASCII.dash, "a new attempt has no estimate yet"

@@ -89,7 +89,7 @@ async def test_storing_is_disabled_while_most_nodes_are_down():
             drive.cluster.kill(name)
         await drive.until(lambda: not drive.app.bridge.view.can_store)
         await drive.press("s")
-        assert "too few nodes are connected. Press 2, then S" in drive.message
+        assert "too few nodes are connected. S starts" in drive.message
         drive.app.bridge.receive(SourceOpened("attached", can_run_nodes=False))
         drive.app.pump()
         assert "Start n1 on its machine" in drive.app.transfers.why_not_store()

@@ -266,3 +266,9 @@ async def test_a_single_file_has_no_patterns_and_needs_a_valid_key():
         assert "cannot be empty" in dialog.text
         await dialog.press("enter")
         assert dialog.app.answers == []
+
+
+async def test_two_files_of_one_name_are_refused_without_a_wrong_size():
+    async with shown(lambda: dialog_of("/d/a.txt", "/e/a.txt"), (80, 30)) as dialog:
+        await dialog.sees("two paths would be stored as a.txt")
+        assert "0 B" not in dialog.text

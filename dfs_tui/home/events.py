@@ -1,0 +1,58 @@
+"""The lines of Home's box "Events": one sentence for each thing that has happened, the newest first.
+
+Log has every line of every node. Events has the `news` of those lines, and a line for each node that went offline. It
+leaves out what a node reports while the dashboard carries out an action, because the action's result says the same.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from operator import attrgetter
+
+from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.logs.state import EventLog, LogLine
+from dfs_tui.logs.timeline import WHOLE_CLUSTER, Incident, Timeline, healthy_again
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Column, Row, Tone, cell
+
+EVENT_COLUMNS = (Column("time", "TIME", 8, priority=1), Column("text", "WHAT HAPPENED", 28, flex=1))
+EVENTS_MAX = 50
+ECHO_LAG_S = 1.0  # how long after the end of an action its effect may be reported
+ACTION_MAX_S = 60.0  # during a longer action, too much else can happen
+_TONES: dict[Level, Tone] = {Level.INFO: "", Level.WARNING: "warn", Level.ERROR: "bad"}
+
+
+def latest_events(log: EventLog, timeline: Timeline) -> list[LogLine]:
+    """Return the lines of the box."""
+    lines = log.latest_news(EVENTS_MAX)
+    results = [line for line in lines if line.began_s and line.wall_s - line.began_s <= ACTION_MAX_S]
+    for incident in timeline.incidents:
+        lines += _outage_lines(incident)
+    lines.sort(key=attrgetter("wall_s"), reverse=True)
+    return [line for line in lines[:EVENTS_MAX] if not any(_is_echo(line, result) for result in results)]
+
+
+def _outage_lines(incident: Incident) -> Iterator[LogLine]:
+    """Yield a line for each node that went offline. The end has a line in the log, if the dashboard has seen it."""
+    for step in incident.steps:
+        if step.lost_node:
+            yield _line(step.id, step.wall_s, Level.WARNING, step.lost_node, f"{step.lost_node} went offline")
+    if incident.is_recalled and incident.title != WHOLE_CLUSTER:
+        last = incident.steps[-1]
+        ending = fmt.sentence(healthy_again(incident.repaired_at - incident.begun_at))
+        yield _line(last.id, last.wall_s, Level.INFO, "", ending)
+
+
+def _line(step_id: str, wall_s: float, level: Level, node: str, news: str) -> LogLine:
+    return LogLine(f"i{step_id}", wall_s, level, node, news, news=news)
+
+
+def _is_echo(line: LogLine, result: LogLine) -> bool:
+    """Return whether `line` is about a node, and only an effect of the action that has this `result`."""
+    if not line.node or line.level is Level.ERROR:
+        return False
+    return result.began_s <= line.wall_s <= result.wall_s + ECHO_LAG_S
+
+
+def event_cells(line: LogLine) -> Row:
+    return {"time": cell(fmt.clock(line.wall_s), "dim"), "text": cell(fmt.printable(line.news), _TONES[line.level])}
