@@ -9,6 +9,7 @@ from tests.support.terminal import KEYS_IGNORED_S, Terminal
 
 ENTER, ESC, UP, DOWN, PALETTE = "\r", "\x1b", "\x1b[A", "\x1b[B", "\x10"
 MENU = "enter chooses"
+FOOTER = r"\? Help|esc (closes|Close|Cancel)"  # of a view or a dialog
 PAGE = "f missing files"
 RETURN = "Press enter to return to the dashboard"
 _FRAMES = re.compile("[\u2500-\u259f]")
@@ -28,7 +29,7 @@ class Screen:
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
         self.terminal = Terminal([], machine.environment, module="tests.emergencies.dashboard.launcher", size=(80, 24))
-        self.sees(r"\? Help")
+        self.sees(FOOTER)
 
     @property
     def text(self) -> str:
@@ -145,7 +146,7 @@ class Screen:
     def comes_back(self, output: str = "Done") -> None:
         """Wait until the command that has the terminal has ended with the pattern `output`, and return from it."""
         self.sees(f"{output}.*{RETURN}")
-        self.enter(r"\? Help")
+        self.enter(FOOTER)
 
     def close(self) -> None:
         """Close the terminal's window."""

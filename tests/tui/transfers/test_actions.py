@@ -35,8 +35,9 @@ async def test_an_upload_shows_durable_bytes_and_details_and_continues_after_a_p
     await drive.sees("○ paused")
     assert "1 paused" in drive.text
     assert not drive.cluster.transfers, "nothing is sent any more"
+    assert "P Resume" in drive.text.splitlines()[-1]
     await drive.press("a")
-    assert drive.text.count("Resume") == 2 and "Pause" not in drive.text, "in the menu and the footer"
+    assert "Resume" in drive.text and "Pause" not in drive.text
     assert "retry transfers" not in drive.text and "clear the list" not in drive.text
     await drive.press("escape", "q")
     await drive.sees("1 transfer is paused")
