@@ -3,7 +3,7 @@
     python -m bench.reader [FILES [MIB]]     defaults: 100000, 2048
 
 A local node stores FILES small files and one of MIB, all random, and takes a snapshot. Both programs then get only its
-chunks. Linux only, since it reads /proc.
+chunks, and the reader also gets the whole data directory, with the catalog. Linux only, since it reads /proc.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import filecmp
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -42,8 +43,8 @@ def small_file(number: int) -> SmallFile:
     return SmallFile(f"{number // 1000}/{number}", new_upload_id(), 10**18, 0o644, content)
 
 
-async def fill(folder: Path, files: int, mib: int) -> None:
-    """Leave the chunks of the files and their snapshots in `folder`/disk."""
+async def fill(folder: Path, files: int, mib: int) -> Path:
+    """Return the data directory of a stopped node. `folder`/disk has only the chunks of its files and snapshots."""
     with (folder / "large").open("wb") as file:
         file.writelines(os.urandom(MIB) for _ in range(mib))
     cluster = LocalCluster(folder)
@@ -61,7 +62,8 @@ async def fill(folder: Path, files: int, mib: int) -> None:
         await cluster.down()
     (folder / "disk").mkdir()
     for name in ("chunks", "packs"):
-        (folder / node.data_dir / name).rename(folder / "disk" / name)
+        shutil.copytree(folder / node.data_dir / name, folder / "disk" / name, copy_function=os.link)
+    return folder / node.data_dir
 
 
 class Run(NamedTuple):
@@ -86,16 +88,27 @@ def timed(*arguments: str | Path) -> Run:
     return Run(time.monotonic() - started, cpu_seconds, peak)
 
 
+def assert_same_files(ours: Path, theirs: Path, count: int) -> None:
+    written = [path.relative_to(ours) for path in ours.rglob("*") if path.is_file()]
+    assert len(written) == count
+    assert all(filecmp.cmp(ours / path, theirs / path, shallow=False) for path in written)
+
+
 def measure(folder: Path, files: int, mib: int) -> Iterator[Figure]:
-    asyncio.run(fill(folder, files, mib))
+    data_dir = asyncio.run(fill(folder, files, mib))
     sheet, disk, ours, theirs = (folder / name for name in (SHEET_NAME, "disk", "reader", "dfs"))
-    reader = timed(read_dfs.__file__, disk, "--sheet", sheet, "--to", ours)
     choice = "--from", disk, "--at", "2100-01-01", "--to", theirs
     dfs = timed("-m", "dfs_core", "recovery", "files", sheet, *choice)
-    written = [path.relative_to(ours) for path in ours.rglob("*") if path.is_file()]
-    assert len(written) == files + 1
-    assert all(filecmp.cmp(ours / path, theirs / path, shallow=False) for path in written)
-    for name, run, target in (("the reader", reader, MEMORY_MIB_MAX), ("recovery files", dfs, 0)):
+    reader = timed(read_dfs.__file__, disk, "--sheet", sheet, "--to", ours)
+    assert_same_files(ours, theirs, files + 1)
+    shutil.rmtree(ours)
+    with_catalog = timed(read_dfs.__file__, data_dir, "--sheet", sheet, "--to", ours)
+    assert_same_files(ours, theirs, files + 1)
+    for name, run, target in (
+        ("the reader", reader, MEMORY_MIB_MAX),
+        ("the reader with a catalog", with_catalog, MEMORY_MIB_MAX),
+        ("recovery files", dfs, 0),
+    ):
         yield Figure(f"{name}: peak memory", run.peak_mib, "MiB", target=target)
         yield Figure(f"{name}: time", run.seconds, "s", cpu_ms=1000 * run.cpu_seconds)
     yield Figure("the reader's time, relative to recovery files", 100 * reader.seconds / dfs.seconds, "%")

@@ -285,7 +285,9 @@ def code_starts(letters: str) -> list[int]:
     prefixed_starts = sorted(starts & after_prefixes)
     if prefixed_starts:
         return prefixed_starts[:CODES_MAX]
-    return [max(starts)] if starts else []
+    if not starts or PREFIX.search(letters, max(starts)):  # the real code is still to come
+        return []
+    return [max(starts)]
 
 
 def decode_letters(letters: str) -> bytes:
@@ -385,6 +387,8 @@ def find_disks(given: list[Path], cluster: bytes) -> Disks:
     """Find the cluster's directories: those given, their subdirectories dfs-<id>, and the disks added to a node."""
     candidates = []
     for directory in given:
+        if directory.is_dir() and not os.access(directory, os.R_OK | os.X_OK):
+            raise Stop(f"only an administrator may read {directory}. Put sudo before the command")
         if not entries(directory, DISK_ENTRIES):
             raise Stop(f"found no chunks in {directory}. Give the folder that has 'chunks', often var/lib/dfs")
         candidates.append(directory.resolve())
@@ -1645,7 +1649,9 @@ class States:
     def report_damaged_catalogs(self, chosen: State) -> None:
         """Name the other catalogs that are damaged. That is a problem only if one may have newer files."""
         for state in self.all:
-            if isinstance(state, Snapshot) or state is chosen or state in self.errors:  # `choose` has named the last
+            if isinstance(state, Snapshot) or state is chosen:
+                continue
+            if state in self.errors:  # `choose` has named it
                 continue
             summary = self.summary(state)
             if summary is None and state.log_index == 0:  # its real log index may be the highest
@@ -1688,8 +1694,8 @@ class States:
                 continue
             named_generations.add(generation)
             report.warn(
-                f"the {state}, with {files_text(summary.files)}, is of another generation: the cluster was recovered"
-                f" from a disaster, and may have lost some of these files. Choose it with --snapshot {state.name}"
+                f"the {state}, with {files_text(summary.files)}, is of another generation: a recovery from a disaster"
+                f" lies between the two, so it may have other files. Choose it with --snapshot {state.name}"
             )
 
     def generation_of(self, state: State) -> tuple[int, bytes]:
@@ -2288,8 +2294,8 @@ def choose_state(states: States, catalog: Catalog, disks: Disks, name: str | Non
         if disks.directories:
             advise_other_disks(disks)
         if states.all:
-            raise Stop("no snapshot is readable, and no catalog")
-        raise Stop("found no snapshot that this sheet opens, and no catalog")
+            raise Stop("no snapshot is readable, and no catalog either")
+        raise Stop("found no snapshot that this sheet opens, and no readable catalog")
 
     summary = states.summaries[chosen]
     report.say(f"using the {chosen}, with {files_text(summary.files)}")

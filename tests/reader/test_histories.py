@@ -232,6 +232,10 @@ class History:
         assert read_dfs.main([str(place / source), "--sheet", str(self.sheet), "--to", str(ours)]) == 0
         assert self.files_in(ours) == self.files_in(theirs), name
         self.count(root)
+        own = place / f"reader with a catalog after {name}"
+        full_node = place / self.world.folders[self.world.node.node_id]
+        assert read_dfs.main([str(full_node), str(place / "n2"), "--sheet", str(self.sheet), "--to", str(own)]) == 0
+        assert self.files_in(own) == self.files_in(theirs), name
 
     def files_in(self, top: Path):
         """Return the content, mode and date of all that is below `top`. dfs does not restore the dates of folders."""

@@ -15,25 +15,26 @@ import tomllib
 import tracemalloc
 from pathlib import Path
 from random import Random
+from unittest.mock import patch
 
 import pytest
-from blake3 import blake3
 
 from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.crypto.seal import seal, seal_manifest_part
+from dfs_core.crypto.seal import seal
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.limits import MIB
 from dfs_core.model.content.chunking import pad
-from dfs_core.model.content.manifest import ChunkRef, Head, Page, encode_head, encode_page
-from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
+from dfs_core.model.content.manifest import ChunkRef, Page, encode_page
+from dfs_core.model.ids import Address, ClusterId, split_addresses
 from dfs_core.reader import read_dfs
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local.pack_deletions import PackDeletions
 from dfs_core.util.zstd import zstd
+from tests.reader.heir import Heir
 from tests.reader.stored_cluster import FILES, FIRST, MTIME_NS, StoredCluster, files_in, stored_cluster, take_snapshot
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.contents import noise
@@ -42,37 +43,6 @@ from tests.world import CHUNK, World
 
 SOURCE = Path(read_dfs.__file__).read_text(encoding="utf-8")
 LINK = stat.S_IFLNK | 0o777
-
-
-class Heir:
-    """Runs the reader on a copy of the vault. `said` and `printed` are its last standard error and output."""
-
-    def __init__(self, cluster: StoredCluster, place: Path, capsys) -> None:
-        self.cluster, self.place, self.capsys = cluster, place, capsys
-        self.sheet, self.back, self.directories = place / "sheet.txt", place / "back", [cluster.vault]
-        self.sheet.write_text(cluster.sheet.text())
-
-    def run(self, *words) -> int:
-        code = read_dfs.main([str(word) for word in words])
-        self.printed, self.said = self.capsys.readouterr()
-        return code
-
-    def read(self, *options) -> int:
-        return self.run(*self.directories, "--sheet", self.sheet, *options)
-
-    def recover(self, *options) -> tuple[int, dict[str, bytes]]:
-        return self.read("--to", self.back, *options), files_in(self.back)
-
-    def add_files(self, files: dict[str, bytes], modes: dict[str, int] | None = None) -> None:
-        """Add a snapshot that also has these small files. No node checks their keys."""
-        sheet, versions = self.cluster.sheet, []
-        sealing = {"secrets": sheet.secrets, "epoch": 1, "cluster_id": sheet.cluster, "part": 0}
-        for key, content in files.items():
-            version_id = VersionId(blake3(key.encode()).digest(16))
-            plain = encode_head(Head(CHUNK, len(content), blake3(content).digest(), content))
-            head = seal_manifest_part(plain, key=key, version_id=version_id, **sealing)
-            versions.append([key, version_id.digest, len(content), 0, (modes or {}).get(key, 0), 0, head])
-        self.cluster.add_root(self.cluster.root(2) | {"reverted": versions})
 
 
 @pytest.fixture(scope="module")
@@ -215,6 +185,9 @@ def test_a_full_destination_stops_the_reader_and_leaves_no_partial_file(heir):
             code, found = heir.recover()
             assert found.items() <= FILES.items()
             assert found == FILES if code == 0 else re.search("stopped: .*(is full|No space left)", heir.said)
+            if "\nwriting 13 files" in heir.said:
+                assert heir.said.endswith(f"\n{len(found)} of 13 files written\n")
+                assert ("warning: the files do not fit" in heir.said) == (code == 1), heir.said
             outcomes.add((code, bool(found)))
         assert outcomes == {(1, False), (1, True), (0, True)}
     finally:
@@ -331,6 +304,18 @@ def test_the_chunks_may_be_spread_over_nodes_disks_and_a_bucket(heir, cluster, t
     assert heir.recover() == (0, FILES)
     assert heir.run(tmp_path, "--sheet", heir.sheet) == 1
     assert "Give the folder that has 'chunks'" in heir.said
+
+
+def test_the_other_places_of_the_same_machine_are_named(heir, cluster, tmp_path):
+    added_disk = tmp_path / "added" / "dfs-00000000000a"
+    (added_disk / "chunks").mkdir(parents=True)
+    assert heir.run(added_disk.parent, "--sheet", heir.sheet) == 1
+    assert "dfs-00000000000a, above all the one with var/lib/dfs" in heir.said
+    shutil.rmtree(cluster.vault / "packs")
+    (cluster.vault / "packs").symlink_to("/mnt/gone/packs")
+    (cluster.vault / "node.toml").write_text('chunks = "s3://bucket/prefix"')
+    assert heir.read() == 1
+    assert "  - the disk that had the folder /mnt/gone/packs\n  - the storage s3://bucket/prefix; download" in heir.said
 
 
 def test_the_highest_log_index_wins_whatever_the_number_and_any_snapshot_can_be_chosen(heir, cluster):
@@ -450,6 +435,91 @@ def test_the_code_may_be_typed_or_piped_and_copied_by_hand(heir, cluster, monkey
         assert heir.run(cluster.vault, "--to", heir.back) == 1
         assert "the code is mistyped or incomplete" in heir.said
     assert not heir.back.exists()
+
+
+def test_one_mistyped_letter_is_corrected_and_named_wherever_it_is(cluster):
+    secrets = ClusterSecrets({**cluster.sheet.secrets.epochs, 2: bytes(range(32))}, 2)
+    for sheet, positions in (
+        (cluster.sheet, range(154)),
+        (RecoverySheet(cluster.sheet.cluster, secrets), (0, 62, 63, 185, 211)),  # also in the number of epochs
+    ):
+        letters = sheet.code().removeprefix("dfsr1-")
+        for position in positions:
+            typed = mistype(letters, position)
+            (corrected,) = read_dfs.sheets_in(f"dfsr1- {typed}\nand other words")
+            group = slice(position // 5 * 5, position // 5 * 5 + 5)
+            place = f"group {position // 5 % 8 + 1} of line {position // 40 + 1}"
+            correction = f"{place} should be '{letters[group]}', not '{typed[group]}'"
+            assert corrected == (sheet.cluster.digest, sheet.secrets.epochs, correction)
+
+
+def test_the_prefix_of_the_code_may_be_missing(heir, cluster, monkeypatch):
+    letters = cluster.sheet.code().removeprefix("dfsr1-")
+    heir.sheet.write_text(cluster.sheet.text().replace("dfsr1-", ""))
+    assert heir.read() == 0
+    assert "corrected" not in heir.said
+    monkeypatch.setattr(sys, "stdin", typed := Terminal(f"{mistype(letters, 12)}\nnot read"))
+    assert heir.run(cluster.vault) == 0
+    assert f"corrected a mistyped letter: group 3 of line 1 should be '{letters[10:15]}'" in heir.said
+    assert typed.read() == "not read"
+
+
+def test_a_code_in_the_name_of_a_vault_is_not_taken_for_the_sheet(heir, cluster, monkeypatch):
+    false_code = RecoverySheet(ClusterId(bytes(16)), ClusterSecrets({9: bytes(range(32))}, 9)).code()
+    sheet = RecoverySheet(cluster.sheet.cluster, cluster.sheet.secrets, [(false_code, [])])
+    monkeypatch.setattr(sys, "stdin", Terminal(sheet.text()))
+    assert heir.run(cluster.vault) == 0
+
+
+def test_python_3_8_gets_the_prepared_message():
+    program = compile(ast.parse(SOURCE, feature_version=(3, 8)), "read_dfs.py", "exec")
+    assert not re.search(r"(?m)^ *with \($", SOURCE), "a newer Python parses this whatever the feature_version"
+    with patch.object(sys, "version_info", (3, 8, 0)), pytest.raises(SystemExit, match=r"needs Python 3\.11 or newer"):
+        exec(program, {})
+
+
+def test_progress_is_shown_only_on_a_terminal_and_leaves_no_trace(heir, monkeypatch):
+    monkeypatch.setattr(read_dfs, "PROGRESS_SECONDS", 0)
+    assert heir.recover() == (0, FILES)
+    assert "\r" not in heir.said
+    plain_lines = heir.said.split("\n")
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert heir.recover() == (0, FILES)
+    assert "\r12 of 13 files written so far" in heir.said
+    assert [line.split("\r")[-1] for line in heir.said.split("\n")] == plain_lines
+
+
+@pytest.mark.parametrize(
+    ("mounts", "is_memory"),
+    [
+        ("/dev/sda1 / ext4 rw 0 0\ntmpfs /run tmpfs rw 0 0", False),
+        ("/dev/sda1 / ext4 rw 0 0\ntmpfs PLACE tmpfs rw 0 0", True),
+        ("/cow / overlay rw,lowerdir=/filesystem.squashfs,upperdir=/cow/upper,workdir=/cow/work 0 0", True),
+        ("tmpfs /run/live/overlay tmpfs rw 0 0\noverlay / overlay rw,upperdir=/run/live/overlay/rw 0 0", True),
+        ("/cow / overlay rw,upperdir=/cow/upper 0 0\n/dev/sdb1 PLACE exfat rw 0 0", False),
+        ("overlay / overlay rw,upperdir=/var/lib/containers/1/diff 0 0", False),
+    ],
+    ids=["disk", "tmpfs", "live Ubuntu", "live Debian", "a disk on a live system", "container"],
+)
+def test_a_destination_in_memory_gets_a_warning_before_and_after_the_files(heir, monkeypatch, mounts, is_memory):
+    heir.back = heir.place / "my disk" / "files"
+    point = str(heir.back.parent.resolve()).replace(" ", "\\040")
+    (heir.place / "mounts").write_text(mounts.replace("PLACE", point))
+    monkeypatch.setattr(read_dfs, "MOUNTS", heir.place / "mounts")
+    assert heir.recover() == (0, FILES)
+    assert heir.said.count(f"warning: {heir.back} is in memory") == (2 if is_memory else 0)
+
+
+def test_without_a_destination_the_temporary_files_avoid_memory(heir, monkeypatch):
+    (large := heir.place.resolve() / "large").mkdir()
+    os.utime(large, (0, 0))
+    (heir.place / "mounts").write_text(f"tmpfs / tmpfs rw 0 0\n/dev/sda1 {large} ext4 rw 0 0")
+    monkeypatch.setattr(read_dfs, "MOUNTS", heir.place / "mounts")
+    monkeypatch.setattr(read_dfs, "LARGE_TEMPORARY_DIRECTORY", large)
+    monkeypatch.delenv("TMPDIR", raising=False)
+    assert heir.read() == 0
+    assert large.stat().st_mtime > 0, "it was used"
+    assert not any(large.iterdir())
 
 
 @pytest.mark.slow

@@ -1,15 +1,22 @@
-"""The reader rebuilds the files from each stored directory of a release that has a snapshot."""
+"""The reader rebuilds the files from each stored directory of a release that has a snapshot or a catalog."""
 
+import re
 import shutil
 import tarfile
+from contextlib import closing
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from blake3 import blake3
 
+from dfs_core.catalog.query import CatalogReader
 from dfs_core.cli.main import main
 from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet
+from dfs_core.crypto.seal import open_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.model.content.manifest import decode_head
+from dfs_core.model.ids import VersionId
 from dfs_core.reader import read_dfs
 from dfs_core.store.data_dir import MARKER_NAME, Marker
 from dfs_core.store.offline_chunk_scan import chunks_in_directory
@@ -19,6 +26,7 @@ from .archives import HERE, WRITTEN
 from .program import extract
 
 WITH_SNAPSHOTS = {"format-1", "held", "disks", "migrated", "recovered", "segments"}
+UNREADABLE = {"databases", "locked"}  # these have no secrets, and autolock
 
 
 def has_snapshot(directory: Path) -> bool:
@@ -60,3 +68,40 @@ def test_the_reader_gets_the_files_of_recovery_files(tmp_path, name):
         for key in files_in(ours):
             mine, other = (ours / key).lstat(), (theirs / key).lstat()
             assert (mine.st_mode, mine.st_mtime_ns) == (other.st_mode, other.st_mtime_ns), key
+
+
+def hashes_of_current_files(catalog: Path, sheet: RecoverySheet) -> list[bytes]:
+    """Return the hashes that dfs itself finds in a catalog. That changes the directory."""
+    hashes = []
+    with closing(CatalogReader(catalog)) as reader:
+        for version in reader.list(limit=10_000):
+            if not version.key.endswith(read_dfs.FOLDER_ENTRY) and not version.key.startswith("‛uploads/"):
+                sealing = {"secrets": sheet.secrets, "cluster_id": sheet.cluster, "key": version.key}
+                sealed = reader.current(version.key).head
+                head = open_manifest_part(sealed, **sealing, version_id=VersionId(version.version_id), part=0)
+                hashes.append(decode_head(head).hash)
+    return sorted(hashes)
+
+
+@pytest.mark.parametrize("name", sorted({path.name.split(".")[0] for path in HERE.glob("*.tar.xz")} - UNREADABLE))
+def test_the_reader_gets_the_files_of_each_catalog_also_if_it_has_to_salvage_them(tmp_path, capsys, name):
+    with tarfile.open(HERE / f"{name}.tar.xz") as archive:
+        extract(archive, tmp_path)
+    for home in tmp_path.iterdir():
+        catalog, *other_catalogs = sorted(home.rglob("catalog.sqlite"))
+        for path in (*other_catalogs, *home.rglob("disks.json")):  # that list has the paths of another machine
+            path.unlink()
+        sheet = sheet_of(home)
+        source = [*(str(path.parent) for path in home.rglob("chunks")), "--sheet", str(sheet)]
+        assert read_dfs.main([*source, "--to", str(home / "intact")]) == 0
+        (choice,) = re.findall(r"using the catalog (\w+)", capsys.readouterr().err)
+        files = files_in(home / "intact")
+
+        if files:
+            with patch.object(read_dfs.DatabaseFile, "copy_to", return_value="it is damaged"):
+                assert read_dfs.main([*source, "--snapshot", choice, "--to", str(home / "salvaged")]) == 1
+            assert "files may be missing" in capsys.readouterr().err
+            assert files_in(home / "salvaged") == files
+
+        hashes = sorted(blake3(content).digest() for content in files.values())
+        assert hashes == hashes_of_current_files(catalog, RecoverySheet.parse(sheet.read_text()))
