@@ -1849,7 +1849,7 @@ def substitute_name(name: str, distinction: bytes) -> str:
 
 
 class Destination:
-    """Writes files, in the order of their keys, into the folder that contains `work`. It replaces nothing."""
+    """Writes files, in the order of their keys, into the folder that contains `work`. It overwrites nothing."""
 
     def __init__(self, catalog: Catalog, work: Path) -> None:
         self.catalog = catalog
@@ -1873,13 +1873,24 @@ class Destination:
             parent = self.open_folder(folder + slash)
             path = self.path_for(parent, key, is_taken=self.catalog.is_folder(key))
 
-        if not os.path.lexists(path):
-            verified = self.write_temporary(version, content)
-            if not os.path.lexists(path):  # again, because a large file takes long
-                verified.rename(path)
+        in_the_way = FileExistsError(f"{path} has other content, and is not replaced. Use a new folder for --to")
+        outdated_path = None
+        if os.path.lexists(path):
+            present = self.version_at(path, key)
+            if present is None:
+                raise in_the_way
+            if self.hash_of(present) == self.hash_of(version) and is_symlink(present) == is_symlink(version):
                 return
-        if not self.has_content(path, version):
-            raise FileExistsError(f"{path} has other content, and is not replaced. Use a new folder for --to")
+            # An earlier run lacked a disk, and so wrote an earlier version.
+            outdated_path = path.with_name(substitute_name(path.name, present.version_id))
+
+        verified = self.write_temporary(version, content)
+        if outdated_path and not os.path.lexists(outdated_path):
+            path.rename(outdated_path)
+            report.say(f"a newer version of {key} is intact, so the earlier one is now {outdated_path}")
+        if os.path.lexists(path):  # again, because a large file takes long
+            raise in_the_way
+        verified.rename(path)
 
     def write_temporary(self, version: Version, content: Iterator[bytes]) -> Path:
         """Write a file under a temporary name, so that only a verified file gets its own."""
@@ -1896,11 +1907,20 @@ class Destination:
                 path.chmod(version.mode & FILE_PERMISSIONS)
         return path
 
-    def has_content(self, path: Path, version: Version) -> bool:
-        wanted_kind = stat.S_IFLNK if is_symlink(version) else stat.S_IFREG
-        if stat.S_IFMT(path.lstat().st_mode) != wanted_kind:
-            return False
-        return hash_of_file(path) == open_head(self.catalog.store.sheet, version).file_hash
+    def version_at(self, path: Path, key: str) -> Version | None:
+        """Return the newest version of `key` that has the content of `path`, or None if that is something else."""
+        current = self.catalog.file(key)
+        if current is None or not (path.is_symlink() or path.is_file()):
+            return None
+        present_hash = hash_of_file(path)
+        for version in self.catalog.versions(current):
+            with suppress(Unreadable):
+                if self.hash_of(version) == present_hash and is_symlink(version) == path.is_symlink():
+                    return version
+        return None
+
+    def hash_of(self, version: Version) -> bytes:
+        return open_head(self.catalog.store.sheet, version).file_hash
 
     def open_folder(self, prefix: str) -> Path:
         """Return the path of the folder whose keys begin with `prefix`, which is created if necessary."""

@@ -210,6 +210,18 @@ def test_an_incomplete_file_gets_its_newest_intact_version_and_a_lost_one_is_nam
     assert heir.recover("--snapshot", choice)[1].items() >= {*before.items(), ("purged", FIRST["purged"])}
 
 
+def test_a_run_with_more_disks_adds_the_current_version_and_keeps_the_earlier_one(heir, cluster, original):
+    cluster.lose(cluster.chunks["docs/report"][0])
+    for _ in range(2):
+        assert heir.recover() == (1, FILES | {"docs/report": FIRST["docs/report"]})
+        assert heir.said.endswith("only an earlier version was intact.\n13 of 13 files written\n")
+    heir.directories.append(original.vault)
+    code, found = heir.recover()
+    (aside,) = found.keys() - FILES.keys()
+    assert (code, found) == (0, FILES | {aside: FIRST["docs/report"]})
+    assert f"the earlier one is now {heir.back.resolve() / aside}" in heir.said
+
+
 def test_an_earlier_snapshot_is_not_suggested_if_it_lacks_the_file_too_but_the_other_machine_is(heir, cluster):
     cluster.lose(cluster.chunks["docs/photo"][0])
     assert heir.read("--to", heir.back) == 1

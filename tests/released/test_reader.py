@@ -79,7 +79,7 @@ def hashes_of_current_files(catalog: Path, sheet: RecoverySheet) -> list[bytes]:
                 sealing = {"secrets": sheet.secrets, "cluster_id": sheet.cluster, "key": version.key}
                 sealed = reader.current(version.key).head
                 head = open_manifest_part(sealed, **sealing, version_id=VersionId(version.version_id), part=0)
-                hashes.append(decode_head(head).hash)
+                hashes.append(decode_head(head).content_hash)
     return sorted(hashes)
 
 
