@@ -19,7 +19,7 @@ from .rendering import Screen, save_gif
 SIZE = (120, 32)
 NODES = 3
 BASE_PORT = int(os.environ.get("BASE_PORT", "3000"))
-VIDEO_BYTES = 1_200_000_000  # enough for transfers of more than two seconds, which have a TIME LEFT
+VIDEO_BYTES = 800_000_000  # enough for transfers of more than two seconds, which have a TIME LEFT
 LAPSE_FRAMES, LAPSE_FRAME_S = 10, 0.35  # a time lapse has at most this many frames, however slow the machine is
 
 

@@ -188,3 +188,17 @@ async def test_enter_alone_destroys_nothing(state):
                 await close_all(drive)
         done = [entry.line for entry in drive.app.bridge.activity.entries.values()]
         assert [line for line in done if not line.startswith(HARMLESS)] == []
+
+
+async def test_the_key_that_unlocks_asks_which_of_several_locked_nodes_is_meant():
+    async with cluster_in("healthy") as drive:
+        for name in ("n2", "n3"):
+            drive.cluster.kill(name)
+            drive.cluster.nodes[name].state = ProcessState.LOCKED
+        await drive.pass_time(1.0)
+        drive.app.bridge.receive(drive.cluster.local_nodes())
+        await drive.press("4")
+        await drive.sees("Locked: n2, n3.  K unlocks.")
+        await drive.press("K")
+        await drive.choose("n3")
+        assert "Type the passphrase" in drive.text
