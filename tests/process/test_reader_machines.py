@@ -331,9 +331,11 @@ def test_each_machine_gives_the_files_that_lie_whole_on_it(estates, ending, tmp_
 def test_the_advice_to_add_the_other_disks_leads_to_all_files(estates, tmp_path):
     estate = estates["killed"]
     stores = [store for machine in estate.machines for store in machine.stores]
+    read(estate.machines[0].stores[:1], estate, tmp_path)
     reading = read(stores[::-1], estate, tmp_path)
+    current = {key: data for key, data in reading.files.items() if "~" not in key}  # outdated ones were set aside
     files = estate.snapshot_files if estate.shape.has_autolock else estate.last_files
-    assert reading.files == {key: versions[-1].content for key, versions in files.items()}
+    assert current == {key: versions[-1].content for key, versions in files.items()}
     assert reading.exit_code == 0, reading.output
 
 
