@@ -224,7 +224,7 @@ RECONNECT_OPERATORS = Advice(
     "on each of their machines, run 'dfs-core status --connect VAULT' with a vault's address, then 'dfs-core status';"
     " if that fails, delete its operator directory and let it join again"
 )
-UPLOAD_NEWER = Advice("synced folders upload them by themselves; upload others with 'sync' or 'put -r'")
+UPLOAD_NEWER = Advice("most synced folders upload them by themselves; upload the others with 'sync' or 'put -r'")
 END_STEP = Advice("then 'dfs-core recovery lift' or 'dfs-core dismiss {kind}' ends this step")
 SKIP_STEP = Advice("'dfs-core dismiss {kind}' skips this step")
 

@@ -77,8 +77,9 @@ NEWER_FILES = Kind(
     "newer_files",
     WARNING,
     "recovery",
-    "Your computers may have files that are newer than the restored state. Synced folders upload them by themselves."
-    " Upload others with `sync` or `put -r`, and confirm that, also with `recovery lift` at a terminal.",
+    "Your computers may have files that are newer than the restored state. Most synced folders upload them by"
+    " themselves. Upload the others with `sync` or `put -r`, and confirm that, also with `recovery lift` at a"
+    " terminal.",
     command="dismiss newer_files",
 )
 ALERTS_LOST = Kind(

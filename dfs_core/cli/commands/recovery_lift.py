@@ -65,9 +65,9 @@ async def lift(client: Client, yes: bool) -> int:
 
 
 async def _lift_unattended(client: Client, *, yes: bool) -> None:
-    status = await client.status()
+    missing, status = await _state_of_recovery(client)
     lost_file_warnings = _lost_file_warnings(status)
-    warnings = [*lost_file_warnings, *_unchecked_warnings(status, await _missing_files(client))]
+    warnings = [*lost_file_warnings, *_unchecked_warnings(status, missing)]
     _warn([*warnings, *map(_open_step_warning, _open_steps(status))])
     if lost_file_warnings and not yes:
         confirmed(_FILES_QUESTION)  # raises the error that asks for --yes
@@ -77,7 +77,7 @@ async def _lift_unattended(client: Client, *, yes: bool) -> None:
 async def _lift_with_owner(client: Client) -> int:
     with confirmed_reads():  # a node lists no steps until it has a majority
         access_keys = await with_wait_notice(client, access_key_lines(client))
-    status = await client.status()
+    missing, status = await _state_of_recovery(client)
     steps = _open_steps(status)
     questions = [step for step in steps if kind_of(step) is LOST_MACHINES]
     reviewed_steps = [step for step in steps if kind_of(step) in _ENDED_BY_REVIEW]
@@ -86,7 +86,6 @@ async def _lift_with_owner(client: Client) -> int:
         if not await _settle_lost_machines(client, step):
             return OK
 
-    missing = await _missing_files(client)
     if reviewed_steps:
         await _show_review(client, reviewed_steps, access_keys)
     _show_missing_files(missing)
@@ -96,7 +95,7 @@ async def _lift_with_owner(client: Client) -> int:
     to_give_up = await _offer_giving_up(client)
 
     question = _REVIEW_QUESTION if reviewed_steps else _FILES_QUESTION
-    if (reviewed_steps or warnings) and not confirmed(question):
+    if (steps or warnings) and not confirmed(question):
         out("not confirmed: deleting is not resumed, and no file is given up")
         return OK
     if reviewed_steps:
@@ -162,12 +161,16 @@ def _open_steps(status: NodeStatus) -> list[Problem]:
     return [problem for problem in problems_of(status) if kind_of(problem) in BEFORE_LIFT]
 
 
-async def _missing_files(client: Client) -> MissingFilesFound | None:
-    """Return the files that the recovery has lost. Returns None if the node is too old to name them."""
+async def _state_of_recovery(client: Client) -> tuple[MissingFilesFound | None, NodeStatus]:
+    """Return the files that the recovery has lost, or None if the node is too old to name them, and its status.
+
+    The status comes second, because the first request makes a node that has just joined fetch the open steps.
+    """
     try:
-        return await client.missing_files()
+        missing = await client.missing_files()
     except PeerTooOld:
-        return None
+        missing = None
+    return missing, await client.status()
 
 
 def _warn(warnings: Sequence[str]) -> None:

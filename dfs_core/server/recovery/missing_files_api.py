@@ -23,6 +23,7 @@ from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.databases.db_repair import CATALOG_NAME
 from dfs_core.server.dispatch import answers
 from dfs_core.server.node_names import NameRegistry
+from dfs_core.server.records.record_store import RecordStore
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.lost_file_list import has_same_content
 from dfs_core.server.recovery.vault_comparison import SILENT, UNREADABLE, VaultComparison
@@ -69,13 +70,16 @@ class MissingFilesApi:
         reader: FileReader,
         comparison: VaultComparison,
         abandoned_files: AbandonedFiles,
+        records: RecordStore,
     ) -> None:
         self._context, self._names, self._data_dir, self._reader = context, names, data_dir, reader
         self._comparison, self._abandoned_files = comparison, abandoned_files
+        self._records = records
         self._paged: dict[int, _Result] = {}  # the last result with several pages, by `before_ms`
 
     @answers(FindMissingFiles)
     async def _find(self, exchange: Exchange, request: FindMissingFiles) -> None:
+        await self._records.synchronize()  # a node that has just joined lacks the findings and the open steps
         result = self._paged.get(request.before_ms) if request.after else None
         if result is None:
             result = await self._since_theft(request.before_ms) if request.before_ms else self._after_recovery()

@@ -209,6 +209,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             reader=full.reader,
             comparison=full.recovery.vault_comparison,
             abandoned_files=full.recovery.abandoned_files,
+            records=full.records,
         ),
         OpenInvitationsApi(context, parts.local.info.names, full.admission),
         TheftApi(context, parts.local.info.names, full.admission, full.removal, full.follow_up),

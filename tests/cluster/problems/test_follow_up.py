@@ -157,6 +157,14 @@ async def test_an_unattended_lift_ends_no_step_and_the_owner_can_review_later(ow
     assert code == 2 and "nothing to lift" in output
 
 
+async def test_lift_asks_also_on_a_node_that_has_just_joined(own_world):
+    world = own_world
+    await lose_voter_and_force(world)
+    new = await world.join("full")
+    _, output = await world.run("recovery", "lift", node=new, answers=["yes"])
+    assert "--stolen" in output and world.node.full.recovery.gc_pause_reason
+
+
 async def test_lift_leaves_the_steps_of_a_theft(own_world):
     world = own_world
     await lose_voter_and_force(world)
