@@ -55,7 +55,8 @@ def test_the_only_node_is_restored_from_its_disks(site):
     desk.run("dfs-core recovery snapshot")
     lose_system_disk(desk)
     output = new.follow_block(ONLY_FULL_NODE, DISK1=disks[0], DISK2=disks[1])
-    assert "dfs-core disk add" in output and "vault" not in output
+    next_steps = output.partition("Type 'yes'")[2]
+    assert "dfs-core disk add" in next_steps and "vault" not in next_steps
     new.start()
     for disk in disks:
         new.follow_block(DIED, 1, DISK=disk)

@@ -67,6 +67,7 @@ def get_files_back(screen: Screen, only: str = "", shows: str = "") -> None:
 
 
 def _owners_word(screen: Screen, number: int, step: str, label: str, problem: str) -> None:
+    """End `step` on the page, whose first open step has `number`."""
     screen.step(f"Recovery, step {number} of 7", step)
     screen.choose(label, "does not remind you")
     answer(screen, label, f"Noted: {label}")
@@ -80,8 +81,8 @@ def finish_recovery(screen: Screen, *, restored: bool = False, is_replaced: bool
     After a restore, `lift` asks for the owner's word. Otherwise the owner gives it step by step, on the page.
     """
     if restored:
+        _owners_word(screen, 1, "Set up alerts", "Skip this step", "sends no alerts")
         _lift_with_open_steps(screen)
-        _owners_word(screen, 6, "Set up alerts", "Skip this step", "sends no alerts")
         return
     review(screen, "Recovery, step 1 of 7", "may have undone", shows="set the expected backups again")
     screen.step("Recovery, step 1 of 7", "Locate", "Where are the lost machines")
