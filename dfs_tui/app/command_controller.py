@@ -47,11 +47,12 @@ class Commands(Controller):
         from dfs_tui.app.command_prompt import PromptDialog  # dialogs are imported when one is opened
 
         past = self.app.preferences.saved_state.commands
-        dialog = PromptDialog("Search", self._offers, self.glyphs, past=past, paths=self._paths, line=line)
+        dialog = PromptDialog("Search", self.offers, self.glyphs, past=past, paths=self._paths, line=line)
         bridge = self.bridge
         self.show_dialog(dialog, lambda line: self._after_prompt(line, bridge) if line is not None else None)
 
-    def _offers(self, text: str) -> list[CommandCompletion]:
+    def offers(self, text: str) -> list[CommandCompletion]:
+        """Return the rows of the search for `text`."""
         return offers_for(self.app, text, command_parser.completions(text, self._completion_sources()))
 
     async def _paths(self, line: str) -> Sequence[CommandCompletion]:

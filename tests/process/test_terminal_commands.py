@@ -42,7 +42,7 @@ def test_a_disk_is_added_the_sheet_saved_and_an_interrupted_autolock_repeated(cl
     assert str(disk) in [json.loads(line)["path"] for line in cli.ok("disk", "list", "--json").splitlines()]
 
     sheet = tmp_path / "sheet.txt"
-    search(terminal, "print", "Write the recovery sheet to a file")
+    search(terminal, "print", "write the recovery sheet to a file")
     terminal.sees("USB stick")
     terminal.press("\x15")
     terminal.paste(str(sheet))

@@ -10,6 +10,7 @@ from rich.terminal_theme import TerminalTheme
 
 from dfs_tui.cluster.events import SourceFailed
 from dfs_tui.keymap import VIEWS
+from dfs_tui.textual_internals.accessors import painted_lines
 from tests.tui.app_driver import dashboard, make_tree
 
 pytestmark = pytest.mark.slow
@@ -71,9 +72,8 @@ def colours_of(style, system, terminal):
 
 def painted(app):
     """Return the segments of each line, as the last repaints have left them."""
-    with app._context():
-        lines = app.screen._compositor.whole_lines(range(app.size.height))
-        return [[segment for strip in line for segment in strip] for line in lines]
+    lines = painted_lines(app.screen, range(app.size.height))
+    return [[segment for strip in line for segment in strip] for line in lines]
 
 
 def seen(app, lines, terminal):

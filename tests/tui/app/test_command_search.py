@@ -29,7 +29,7 @@ FIRST = {
 
 
 def rows(drive, text):
-    return [offer.line for offer in drive.app.commands._offers(text)]
+    return [offer.line for offer in drive.app.commands.offers(text)]
 
 
 async def test_the_best_match_comes_first(drive):
