@@ -2187,7 +2187,8 @@ def machines_known_in(data_directory: Path) -> dict[bytes, str]:
             names[node] = record[NAME_TEXT].decode()
     machines = {}
     for member in msgpack.unpackb(documents["members"])["members"]:
-        if member["role"] in ROLE_NAMES and member["state"] != "removed":
+        keeps_chunks = member["role"] in ROLE_NAMES and member["capacity"] > 0  # a witness is a vault without room
+        if keeps_chunks and member["state"] != "removed":
             machines[member["node"]] = member_text(member, names)
     return machines
 

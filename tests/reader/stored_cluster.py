@@ -114,6 +114,7 @@ async def stored_cluster(place: Path) -> StoredCluster:
         world.resume("resync", "rebalance")
         world.on_disk.add("n2")
         await world.join("vault")
+        await world.join("witness")
         await store(FIRST | {"private/‛folder": b"", "empty/‛folder": b"", "‛uploads/bucket~1/00001": b"part"})
         roots = [await take_snapshot(world)]
         await client.remove("removed")

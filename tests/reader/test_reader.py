@@ -227,7 +227,7 @@ def test_an_earlier_snapshot_is_not_suggested_if_it_lacks_the_file_too_but_the_o
     assert heir.read("--to", heir.back) == 1
     assert "--snapshot" not in heir.said
     assert len(re.findall(r"(?m)^  - the disks of the full node \w{8} named '", heir.said)) == 1
-    assert "the disks of the vault" not in heir.said, "it was given"
+    assert "the disks of the vault" not in heir.said, "it was given, and the witness has no files"
     assert "'dfs-core recovery files'" in heir.said
     assert heir.said.endswith("\n12 of 13 files written\n")
 
@@ -428,7 +428,9 @@ class Terminal(io.StringIO):
 
 
 def mistype(text: str, position: int) -> str:
-    return text[:position] + ("n" if text[position] == "m" else "m") + text[position + 1 :]
+    """Change the highest bit of a letter, because the low bits of a code's last letter are only padding."""
+    wrong = "w" if text[position] in "abcdefghijklmnop" else "m"
+    return text[:position] + wrong + text[position + 1 :]
 
 
 def test_the_code_may_be_typed_or_piped_and_copied_by_hand(heir, cluster, monkeypatch):
