@@ -140,6 +140,20 @@ async def test_the_printed_commands_work_with_odd_names_and_keep_the_permissions
     assert "-r/edited" in await theft.shell(*commands(output, "restore"))
 
 
+async def test_the_put_takes_no_deleted_name_for_its_destination(theft):
+    purged = [".hidden/file", "visible/file"]
+    await store(theft.world, *purged)
+    await theft.take_snapshot()
+    await theft.client.remove(purged, purge=True)
+    (put,) = commands((await theft.fetch())[1], "put")
+    shutil.rmtree("back/.hidden")
+    before = await theft.versions()
+    refusal = await theft.shell(f"{put} 2>&1 || true")
+    assert await theft.versions() == before
+    put_of_others = re.search("to store the others: (.*)", refusal)[1]
+    assert await theft.changed_by(f"cd back && {put_of_others}") == {"visible/file"}
+
+
 async def test_only_selects_whole_names_and_bounds_the_restore(theft):
     keys = ["a/b/purged", "a/b/edited", "a/b2/purged", "a/b2/edited", "a/c/edited", "a/alone", "a/b.txt"]
     await store(theft.world, *keys)

@@ -37,6 +37,8 @@ def store_command(target: Path, where: NodeSelector, *, skips_taken: bool = Fals
     if skips_taken and TAKEN_DIRECTORY in names:
         names.remove(TAKEN_DIRECTORY)
     hidden = [shell_word(name) for name in names if name.startswith(".")]  # the shell's * does not match them
+    if hidden:  # the user may delete the last of them, which `put` would then take for the destination
+        put += " --prefix /"
     has_visible_names = len(hidden) < len(names)
     paths = ["./*", *hidden] if has_visible_names else hidden
     return f"{enter} && {put} {' '.join(paths)}"
