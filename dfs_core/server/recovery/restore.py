@@ -599,8 +599,7 @@ async def _running_cluster(survivors: Survivors, request: RestoreRequest) -> Clu
 
     Raises Refused if such a node responds only to a vault.
     """
-    addresses = [*survivors.addresses_of("full"), *survivors.addresses_of("vault")]
-    await survivors.connect(addresses, timeout_s=UNNAMED_TIMEOUT_S)
+    await survivors.connect(survivors.addresses_of("full"), timeout_s=UNNAMED_TIMEOUT_S)
     await survivors.drop_unlisted()
     if request.ignores_full_nodes:
         return None
