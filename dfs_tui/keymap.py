@@ -118,13 +118,13 @@ def describe_scope(action: Action, joint: str = ", ") -> str:
     if BOARD in action.views:
         return "in Home while a node is offline"
     if PAST in action.views:
-        return "in Files with past or deleted (d) files"
+        return "in Files with past or deleted files"
     if set(_LOST) & set(action.views):
         return "while no node answers"
     names = dict.fromkeys(view for view in action.views if view in VIEW_TITLES)
     views = [VIEW_TITLES[view] for view in names if view not in PARTS or PARTS[view][0] not in names]
     if action.views and not views:
-        return "in Files with the local pane (m)"
+        return "in Files with the local pane"
     if len(views) > 1:
         return f"in {', '.join(views[:-1])}{joint}{views[-1]}"
     return f"in {views[0]}" if views else "everywhere"
@@ -149,7 +149,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("look", "i", "Preview", "show the text, image or archive's contents", _KEYS),
         Action("new_name", "f2", "Rename", "give the selected file or folder a new name", _KEYS),
         Action("new_folder", "f7", "New folder", "create a folder in the open folder", _KEYS),
-        Action("cut", "X ctrl+x", "Cut", "choose files to move; p pastes them", _KEYS),
+        Action("cut", "X ctrl+x", "Cut", "choose files to move with Paste", _KEYS),
         Action("paste", "p ctrl+v", "Paste", "move the cut files into the open folder", _KEYS),
         Action("remove", "delete", "Delete", "delete the marked or selected files", _KEYS),
         ReadAction("file_actions", "a", "Actions", "list all actions for the selected files", _KEYS),
@@ -303,10 +303,10 @@ ACTIONS: tuple[Action, ...] = (
     *_group(
         "General",
         ReadAction("command", "colon", "Command", "find an action, or type a command"),
-        ReadAction("palette", "ctrl+p", "Find action", "open the same list as :"),
+        ReadAction("palette", "ctrl+p", "Find action", "open the same list as Command"),
         ReadAction("try_now", "R", "Retry now", "reconnect now, even if retries were stopped", _LOST),
         ReadAction("edit_place", "ctrl+l", "Edit address", "connect to the cluster at another address", _LOST),
-        ReadAction("stop_trying", "x", "Cancel retries", "stop reconnecting until you press R", (RECONNECTING,)),
+        ReadAction("stop_trying", "x", "Cancel retries", "stop reconnecting until you retry", (RECONNECTING,)),
         ReadAction("to_do", "C", "To do", "list problems and suggestions, with remedies"),
         ReadAction("settings", "", "Settings", "change settings, such as copies and history"),
         ReadAction("alerts", "", "Alerts", "choose who is told about problems"),

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 from dfs_core.local import LocalCluster
-from dfs_tui.app.guide import CLOSING, GUIDE_TEXTS, KILL, START, STORE
+from dfs_tui.app.guide import CLOSING, KILL, START, STORE, guide_text
 from dfs_tui.cluster import connect
 from dfs_tui.cluster.source import SystemClock
 
@@ -65,7 +65,7 @@ async def record(path: Path) -> None:
     async with _practice_cluster() as camera:
         preferences = camera.app.preferences
         film = Film(camera)
-        await camera.until_shown(GUIDE_TEXTS[STORE])
+        await camera.until_shown(guide_text(STORE))
         await film.show(2.5)
         await camera.drop(video)
         await film.show(2.0)

@@ -12,6 +12,7 @@ import msgspec
 
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.actions import freeze_node, run_node
 from dfs_tui.nodes.render import consequences
 from dfs_tui.nodes.state import GONE, node_rows
@@ -73,7 +74,9 @@ def plan(nodes: Sequence[str], seconds: float, seed: int) -> Plan:
     ChaosError if there are too few nodes.
     """
     if len(nodes) < NODES_MIN:
-        raise ChaosError(f"it needs {NODES_MIN} running local nodes; A adds one, S starts one")
+        raise ChaosError(
+            f"it needs {NODES_MIN} running local nodes; {KEY_OF['add']} adds one, {KEY_OF['start']} starts one"
+        )
     rng = random.Random(seed)
     max_down = (len(nodes) - 1) // 2
     steps: list[Step] = []

@@ -20,6 +20,7 @@ from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.shell_commands import operands, with_node_options
 
 Copyable = ActivityEntry | Gateway | Grant | KeyEntry | KeyRow | LogLine | NodeRow | PeerLink | Transfer
+UNKNOWN_HASH = "\0"  # the id of the item for a hash that must first be fetched; no value has this character
 _COMMANDS = ("Command", "Metadata", "Revoke")  # the labels of the items that are commands
 
 
@@ -31,7 +32,11 @@ def items_of(row: Copyable | None, local_path: str = "", node_options: Sequence[
     """
     found = _texts_of(row, local_path) if row is not None else []
     found = [(label, with_node_options(text, node_options) if label in _COMMANDS else text) for label, text in found]
-    return [MenuItem(text, label, fmt.clip_middle(text, 44, "...")) for label, text in found if text]
+    return [MenuItem(text, label, _shown(text)) for label, text in found if text]
+
+
+def _shown(text: str) -> str:
+    return "of the file's content" if text == UNKNOWN_HASH else fmt.clip_middle(text, 44, "...")
 
 
 def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str]]:
@@ -41,7 +46,7 @@ def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str]]:
         case KeyEntry(key=key) | KeyRow(key=key):
             return [
                 ("Name", key),
-                ("Hash", row.hash if isinstance(row, KeyEntry) else ""),
+                ("Hash", row.hash if isinstance(row, KeyEntry) else UNKNOWN_HASH),
                 ("Version", str(row.version)),
                 ("Command", f"dfs-core get {operands(key)}"),
                 ("Metadata", f"dfs-core stat {operands(key)}"),

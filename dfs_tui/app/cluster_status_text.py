@@ -17,6 +17,7 @@ from dfs_tui.cluster.known_clusters import JOINED_LABEL, title_of
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, ConnectionState
 from dfs_tui.home.health import HEALTH_TONES, current_problems
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.logs.state import LEVELS
 from dfs_tui.nodes.state import GONE, HEALTH_LAG_S, RESPONDING, UNRESPONSIVE, NodeState, node_rows
 from dfs_tui.transfers.state import summarise
@@ -270,7 +271,11 @@ def unreachable_warning(view_model: ViewModel, *, in_nodes_view: bool) -> Cell:
     text = (
         f"{view_model.glyphs.attention} {len(silent)} of {len(rows)} nodes {verb} not answer: {fmt.printable(named)}."
     )
-    return cell(text, "warn") if in_nodes_view else ((text, "warn"), ("  Press 2 for details.", "dim"))
+    return (
+        cell(text, "warn")
+        if in_nodes_view
+        else ((text, "warn"), (f"  Press {KEY_OF['view_nodes']} for details.", "dim"))
+    )
 
 
 def message_lines(message: Cell, width: int, ellipsis: str) -> list[Cell]:

@@ -22,6 +22,7 @@ from dfs_tui.cluster.known_clusters import Cluster
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import ClusterSource, SourceError
 from dfs_tui.cluster.state import ConnectionState, KnownCluster
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import CLUSTERS, RECONNECTING, UNCONNECTED, overlay
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -70,7 +71,11 @@ class Clusters(Controller):
         """
         found = [label for label in self.known if label == name] or [label for label in self.known if name in label]
         if len(found) != 1:
-            which = f"Which one: {', '.join(found)}?" if found else "w lists the known clusters, :attach adds others."
+            which = (
+                f"Which one: {', '.join(found)}?"
+                if found
+                else f"{KEY_OF['view_clusters']} lists the known clusters, :attach adds others."
+            )
             self.show_message(f"There is no cluster {name} here. {which}", Level.WARNING)
             return False
         if found[0] != self.shown:
@@ -188,7 +193,7 @@ class Clusters(Controller):
         self.bridge.refresh_now = before.refresh_now
         self.bridge.keys.set_order(before.keys.order, before.wall())
         self.bridge.folders.flat, self.bridge.folders.order = before.folders.flat, before.folders.order
-        back = " w goes back." if self.shown != label and self.shown in self.known else ""
+        back = f" {KEY_OF['view_clusters']} goes back." if self.shown != label and self.shown in self.known else ""
         self._shown = label
         self.app.watch_source()
         self.show_message(f"Switched to {label}.{back}")
@@ -218,7 +223,9 @@ class Clusters(Controller):
 
     def do_stop_trying(self) -> None:
         self.bridge.source.refresh(dial=False)
-        self.show_message("Stopped reconnecting: R tries again, ctrl+l edits the address.")
+        self.show_message(
+            f"Stopped reconnecting: {KEY_OF['try_now']} tries again, {KEY_OF['edit_place']} edits the address."
+        )
 
     def do_edit_place(self) -> None:
         link = self.bridge.view.next_try()
@@ -253,7 +260,10 @@ class Clusters(Controller):
         if self.app.shares.gateways.listed():
             losses.append("The links that this dashboard serves will stop working.")
         if self.bridge.steps.busy_message:
-            half = "the change may stay half done. To undo it later, you will need each file's history (H)."
+            half = (
+                "the change may stay half done."
+                f" To undo it later, you will need each file's history ({KEY_OF['history']})."
+            )
             losses.append(f"Files are still being changed. If you quit now, {half}")
         return losses
 
@@ -301,7 +311,7 @@ class Clusters(Controller):
         return [*here.started_here, *(f"{name} of another cluster" for name in before)]
 
     def _finish_first(self, stop_nodes: bool) -> None:
-        self.quit_message = "Quitting when the transfers are done; q quits now ..."
+        self.quit_message = f"Quitting when the transfers are done; {KEY_OF['quit']} quits now ..."
         self.app.draw()
         self.run(self._finish(self._losses(), stop_nodes=stop_nodes), "finish", "leave")
 
@@ -315,7 +325,7 @@ class Clusters(Controller):
         self._exit_code = exit_code
         self.quit_message = "Stopping the nodes ..." if stop_nodes else "Quitting ..."
         if not stop_nodes and self.bridge.view.connection is ConnectionState.OPENING and self._nodes_to_stop():
-            self.quit_message = "Quitting when the nodes have started; q quits now and stops them ..."
+            self.quit_message = f"Quitting when the nodes have started; {KEY_OF['quit']} quits now and stops them ..."
         self.app.draw()
         self.run(self._close(stop_nodes=stop_nodes), "leave", "leave")
 

@@ -19,6 +19,7 @@ from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.shared_value_types import Level, NewNode, address_of
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.state import COLUMNS, Order
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import VIEW_NAMES, in_view
 from dfs_tui.logs.action_history import CannotRepeat, activity_lines, repeating_command
 from dfs_tui.nodes.new_node_form import parse_add_arguments
@@ -31,6 +32,7 @@ from dfs_tui.widgets.text_dialog import TextDialog
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
+_MENUS = ("actions", "file_actions", "worker_actions", "menu")  # each view has one of these actions
 _ACTIONS = {"rm": "remove"}  # commands whose action has a different id in the keymap
 
 
@@ -95,7 +97,10 @@ class Commands(Controller):
             self.app.perform(name)
             return
         self.app.enter(views[0])
-        how = f"press {table.first_key(name)}" if action.keys else "press a, and choose it"
+        how = f"press {KEY_OF[name]}"
+        if not action.keys:
+            menu = next(menu for menu in _MENUS if in_view(table.by_id[menu], self.app.key_context))
+            how = f"press {KEY_OF[menu]}, and choose it"
         self.show_message(f"{self.app.label_of(name)} works in this view: {how}.")
 
     def _after_prompt(self, line: str, bridge: Bridge) -> None:
@@ -213,7 +218,9 @@ class Commands(Controller):
             self.show_message(f"{what} {wanted}", Level.WARNING)
             return False
         if not self.bridge.listed.has(found[0]):  # the command would act on the row under the cursor instead
-            self.show_message(f"{found[0]} is not in this list: esc shows the current files.", Level.WARNING)
+            self.show_message(
+                f"{found[0]} is not in this list: {KEY_OF['back']} shows the current files.", Level.WARNING
+            )
             return False
         self.bridge.marks.reset()
         if wanted not in entries:

@@ -53,6 +53,7 @@ from dfs_tui.files.view import KeysPane
 from dfs_tui.follow_up.actions import FollowUpActions
 from dfs_tui.home.actions import ToDoActions
 from dfs_tui.home.machine_check import MachineCheck
+from dfs_tui.key_names import KEY_OF, use_key_table
 from dfs_tui.keymap import (
     BASE_VIEW,
     BOARD,
@@ -255,6 +256,7 @@ class DfsApp(BaseApp):
     def configure(self, settings: Settings) -> None:
         """Apply the user's settings. Call this before the app runs."""
         self.settings = settings
+        use_key_table(settings.table)
         for key in set(settings.table.keys) - set(DEFAULT_KEY_TABLE.keys):
             self.bind(key, f"press('{key}')", show=False)
 
@@ -330,7 +332,7 @@ class DfsApp(BaseApp):
         tiny = width < WIDTH_MIN or height < HEIGHT_MIN
         self.screen_stack[0].set_class(tiny, "-tiny")
         if tiny:
-            text = f"The window is {width} x {height}.\ndfs needs {WIDTH_MIN} x {HEIGHT_MIN}.\n\nq quits"
+            text = f"The window is {width} x {height}.\ndfs needs {WIDTH_MIN} x {HEIGHT_MIN}.\n\n{KEY_OF['quit']} quits"
             self.screen_stack[0].query_one("#too-small", Static).update(text)
         self.call_after_refresh(self.draw)
         self.draw_soon()  # some widgets were drawn before they had their new width
@@ -589,6 +591,8 @@ class DfsApp(BaseApp):
 
     def working_key(self, action: str) -> str:
         """Return the key that runs the action in this view now, or "". A sentence on screen names no other key."""
+        if self.lists.filter_keys():  # it would be typed into the filter
+            return ""
         table = self.settings.table
         keys = table.working_keys(table.by_id[action], self.key_context)
         return key_name(keys[0]) if keys and self.can_do(action) else ""
@@ -674,7 +678,9 @@ class DfsApp(BaseApp):
         """Show a hint if a printable key has no binding. Bound keys also pass through here, and are left alone."""
         known = event.key in NAVIGATION_KEYS or event.key in self.settings.table.keys
         if event.is_printable and not known and len(self.screen_stack) == 1:
-            self.status.show_message(f"{event.character} does nothing here; ? lists the actions.", Level.WARNING)
+            self.status.show_message(
+                f"{event.character} does nothing here; {KEY_OF['help']} lists the actions.", Level.WARNING
+            )
 
     def on_paste(self, event: events.Paste) -> None:
         """Treat text that is pasted outside of an input field as the possible paths of dropped files."""
@@ -763,7 +769,9 @@ class DfsApp(BaseApp):
     def on_worker_state_changed(self, event: Worker.StateChanged) -> None:
         if event.state is WorkerState.ERROR and event.worker.name == "watch":
             self.bridge.receive(
-                SourceFailed("The dashboard has stopped receiving events; quit with q and start it again.")
+                SourceFailed(
+                    f"The dashboard has stopped receiving events; quit with {KEY_OF['quit']} and start it again."
+                )
             )
 
     def report_error(self, error: Exception) -> None:

@@ -62,9 +62,10 @@ class RunningAction:
     Set `message` to the result for the log, and `outcome` if the list of actions should show a different text. If the
     action fails, `error_prefix` is put in front of the error message. `side_effect` is added to either as a warning.
     `advice` names a key for the next step. It follows the message, but not in Home's Events, where it would get old.
+    `stops` names a node that goes offline on purpose, so that Events does not report that too.
     """
 
-    message = outcome = error_prefix = side_effect = advice = ""
+    message = outcome = error_prefix = side_effect = advice = stops = ""
     level = Level.INFO
     failed = False
 
@@ -189,7 +190,7 @@ class Bridge(ClusterData):
             text = f"{action.side_effect} {text}".rstrip()
         if text:
             advised = f"{text}; {advice}" if advice else text
-            self.receive(events.Noted(level, advised, news=text, began_s=began_s))
+            self.receive(events.Noted(level, advised, news=text, began_s=began_s, stops=action.stops))
 
     def noting_paused_links(self, action: RunningAction) -> AbstractAsyncContextManager[None]:
         """Return a block for changes to files. The links that they pause are named in the result of `action`."""

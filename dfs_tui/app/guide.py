@@ -6,21 +6,26 @@ import msgspec
 
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.state import GONE, NodeState, is_creating_nodes, node_rows
 from dfs_tui.repair.render import is_unreadable
 from dfs_tui.transfers.state import Transfer
 from dfs_tui.widgets.cells import Cell
 
 STORE, KILL, RETRIEVE, START, CLOSING = range(1, 6)
-GUIDE_TEXTS = {
-    STORE: "Drop a file here, or press s and enter twice for samples.",
-    KILL: "Press ctrl+k, then x, to kill the selected node.",
-    RETRIEVE: "The node is dead. Press r, then enter, to retrieve a file.",
-    START: "The other nodes had it. Press S to start the dead node.",
-    CLOSING: "Nothing was lost. C leads from practice to a real cluster.",
+_TEXTS = {
+    STORE: "Drop a file here, or press {store} and enter twice for samples.",
+    KILL: "Press {kill}, then x, to kill the selected node.",
+    RETRIEVE: "The node is dead. Press {retrieve}, then enter, to retrieve a file.",
+    START: "The other nodes had it. Press {start} to start the dead node.",
+    CLOSING: "Nothing was lost. {to_do} leads from practice to a real cluster.",
 }
 _VIEWS = {KILL: ("cluster", "nodes"), RETRIEVE: ("cluster", "keys"), START: ("cluster", "nodes")}  # where its keys work
 _DIRECTIONS = {STORE: Direction.STORE, RETRIEVE: Direction.RETRIEVE}
+
+
+def guide_text(step: int) -> str:
+    return _TEXTS[step].format_map(KEY_OF)
 
 
 class Guide(msgspec.Struct, frozen=True):
@@ -66,15 +71,15 @@ class Guide(msgspec.Struct, frozen=True):
         if is_creating_nodes(cluster) or any(row.state is NodeState.STARTING for row in node_rows(cluster)):
             return "One moment: nodes are starting."
         if any(not each.ended for each in self._transfers(view_model)):
-            return "The transfer is not finished yet. 5 shows its progress."
+            return f"The transfer is not finished yet. {KEY_OF['view_transfers']} shows its progress."
         if self._is_blocked(view_model) and view_model.start_phrase:
             return f"Too few nodes are running. {view_model.start_phrase}."
         if self.step in _VIEWS and view not in _VIEWS[self.step]:
-            return "Press 1 to go back to Home."
+            return f"Press {KEY_OF['view_cluster']} to go back to Home."
         report = cluster.reference
         if self.step == CLOSING and report is not None and is_unreadable(report):
             return "Some data cannot be read now. :repair shows which files."
-        return GUIDE_TEXTS[self.step]
+        return guide_text(self.step)
 
     def _is_blocked(self, view_model: ViewModel) -> bool:
         """Return whether so many nodes are dead that the keys of the current step would be refused."""

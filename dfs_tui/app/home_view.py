@@ -34,6 +34,7 @@ from dfs_tui.home.newest_files import NewestFiles
 from dfs_tui.home.node_map import NodeMap
 from dfs_tui.home.storage import storage_lines
 from dfs_tui.home.to_do_line import ToDoLine, count_problems, to_do_text
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.logs.timeline import TIMELINE_COLUMNS, WHOLE_CLUSTER, Incident, incident_step_cells
 from dfs_tui.nodes.render import leader_legend
 from dfs_tui.nodes.state import node_rows
@@ -285,5 +286,5 @@ class ClusterPane(Pane):
         duration = "" if incident.repaired_at else f"for {fmt.duration(view_model.now - incident.begun_at)}, "
         self.events.set_columns(TIMELINE_COLUMNS)
         title = "Missing copies" if incident.title == WHOLE_CLUSTER else f"Outage of {fmt.printable(incident.title)}"
-        self.events.set_title(title, f"{duration}t shows more")
+        self.events.set_title(title, f"{duration}{KEY_OF['view_timeline']} shows more")
         self.events.set_rows(list(steps), lambda name: incident_step_cells(incident, steps[name], view_model.glyphs))

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from textual.containers import Container
 from textual.widgets import Static
 
 from dfs_core.client import KeyDetail
-from dfs_tui.app.clipboard import Copyable, items_of
+from dfs_tui.app.clipboard import UNKNOWN_HASH, Copyable, items_of
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.folder_listing import FOLDER_SORTS, PARENT
 from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.state import COLUMNS, Order
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import MACHINE, NEWEST
 from dfs_tui.local_pane.state import SORTS
 from dfs_tui.logs.render import line_of
@@ -328,7 +330,7 @@ class ListActions(Controller):
         elif self.app.pane.part != self.app.view_name:
             self.app.enter(self.app.view_name)
         elif self.app.view_name == "keys":  # stay, so that one esc too many does not leave the files
-            self.show_message("This is the top folder; press 1 for the Home view.")
+            self.show_message(f"This is the top folder; press {KEY_OF['view_cluster']} for the Home view.")
         elif self.app.view_name != "cluster":
             self.app.enter("cluster")
 
@@ -347,11 +349,25 @@ class ListActions(Controller):
             self.copy_text("\n".join(self.app.keys.selected()))
             return
         local_path = path_retrieved_to(self.app.pane.main_table().cursor_id, self.bridge.transfers)
-        items = items_of(self._copyable(), local_path, self.node_options())
+        row = self._copyable()
+        items = items_of(row, local_path, self.node_options())
         if not items:
             self.show_message("There is nothing to copy in this row.", Level.WARNING)
             return
-        self.ask(MenuDialog("Copy what?", items, self.glyphs), self.copy_text)
+        self.ask(MenuDialog("Copy what?", items, self.glyphs), partial(self._copy_item, row))
+
+    def _copy_item(self, row: Copyable | None, text: str) -> None:
+        if text == UNKNOWN_HASH and isinstance(row, KeyRow):
+            self.run(self._copy_hash(row), "copy", "copy", exclusive=True)
+        else:
+            self.copy_text(text)
+
+    async def _copy_hash(self, row: KeyRow) -> None:
+        detail = await self.bridge.files.inspect(row.key, row.version)
+        if isinstance(detail, str):
+            self.show_message(f"The hash was not copied: {detail}", Level.WARNING)
+        else:
+            self.copy_text(detail.entry.hash)
 
     def node_options(self) -> tuple[str, ...]:
         """Return the options that make a `dfs-core` command use the cluster on screen."""

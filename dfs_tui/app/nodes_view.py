@@ -18,6 +18,7 @@ from textual.widget import Widget
 from dfs_core.client import FreeableFound
 from dfs_tui.cluster.empty_view_placeholders import brief, why_empty
 from dfs_tui.cluster.pane_base import Pane
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.logs.detail import node_event_lines
 from dfs_tui.nodes.load_graphs import (
     height_for,
@@ -334,7 +335,7 @@ class NodesPane(Pane):
         lines = summary_lines(found, view_model.view.reference, self.space.size.width, glyphs)
         self.space.set_lines(lines or brief(view_model.view, "Sizes"))
         if self.part != "space":
-            self.space.set_title("Space", "u shows what uses it")
+            self.space.set_title("Space", f"{KEY_OF['view_space']} shows what uses it")
             return
         actions = self.app.space
         when = measured_text(measured, is_measuring=actions.is_measuring, is_outdated=actions.is_outdated)

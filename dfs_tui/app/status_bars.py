@@ -25,6 +25,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import node_names
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import LAST_HINTS
 from dfs_tui.transfers.render import DOCK_ROWS, dock_lines, summary_line
 from dfs_tui.transfers.state import summarise
@@ -123,7 +124,7 @@ class Status(Controller):
             return ""
         if self.app.view_name == "keys" and self.bridge.past is not None:
             restores = view_model.key_phrase("restore", "restores the marked or selected files; ")
-            return f"{restores}esc shows the current files."
+            return f"{restores}{KEY_OF['back']} shows the current files."
         return idle_text(view_model, can_store=self.app.can_do("store"))
 
     def dock(self, view: str) -> None:

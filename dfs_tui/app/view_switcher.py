@@ -8,6 +8,7 @@ from textual.widgets import ContentSwitcher
 
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import LIST_ACTIONS, PARTS, VIEW_TITLES, in_view
 from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.row_marks import ViewHistory
@@ -110,7 +111,7 @@ class ViewSwitcher(Controller):
 
     def do_freeze(self) -> None:
         if self.bridge.freeze():
-            self.show_message("The screen is frozen; press f to resume updates.")
+            self.show_message(f"The screen is frozen; press {KEY_OF['freeze']} to resume updates.")
         else:
             self.app.pump()
             self.show_message("Resumed.")

@@ -18,6 +18,7 @@ from textual.worker import Worker
 
 from dfs_core.client.texts.permission_text import permission_refusal
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import DISRUPTIVE, key_name
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, Glyphs, MenuItem
@@ -85,7 +86,9 @@ class Controller:
         """Return whether the cluster can make no change now, and show that. `change` continues "Cannot …"."""
         if self.bridge.view.can_store:
             return False
-        self.show_message(f"Cannot {change}: too few nodes are connected. Press C for what to do.", Level.WARNING)
+        self.show_message(
+            f"Cannot {change}: too few nodes are connected. Press {KEY_OF['to_do']} for what to do.", Level.WARNING
+        )
         return True
 
     def refuse_unless_manager(self, change: str) -> bool:

@@ -23,6 +23,7 @@ from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.node_processes import Supervisor
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Clock, SourceError
+from dfs_tui.key_names import KEY_OF
 
 NODES = 5
 BASE_PORT = 17400  # keeps clear of the ports of a local cluster that is currently stopped
@@ -32,7 +33,8 @@ DAY_NS = 86400 * 10**9
 WELCOME = """\
 This is a real cluster of five nodes on this machine. It is deleted when you quit.
 
-Kill a node (1, ctrl+k) and watch the cluster replace its copies. Delete a file (Delete) and undo that (z).
+Kill a node ({view_cluster}, {kill}) and watch the cluster replace its copies. \
+Delete a file ({remove}) and undo that ({undo}).
 """
 
 
@@ -88,7 +90,7 @@ def _files() -> Iterator[tuple[str, bytes, int]]:
     """Yield the key, the content and the age in days of each sample file."""
     from PIL import Image, ImageOps
 
-    yield "welcome.txt", WELCOME.encode(), 0
+    yield "welcome.txt", WELCOME.format_map(KEY_OF).encode(), 0
     sky = Image.linear_gradient("L").resize((900, 600))
     evenings = ("midnightblue", "orange"), ("indigo", "salmon"), ("steelblue", "gold"), ("black", "tomato")
     for number, colours in enumerate(evenings * 3, 1):

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.problems.advice import GET_CERTIFICATE
 from dfs_tui.cluster.state import ClusterView, ConnectionState
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, cell
 
@@ -13,8 +14,6 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 
-_EDITS = ("ctrl+l", " edits the address")
-_QUIT: Cell = (("q", "accent"), (" quits; fix the problem above, then start again", "dim"))
 CERTIFICATE = GET_CERTIFICATE()
 
 
@@ -59,7 +58,7 @@ def how_to_store(view_model: ViewModel) -> Cell:
 def how_to_unlock(view_model: ViewModel) -> Cell:
     """Return the line that says how to unlock this machine."""
     if view_model.changeable:
-        return _key_hint("K", " asks for the passphrase or the recovery sheet")
+        return _key_hint(KEY_OF["unlock"], " asks for the passphrase or the recovery sheet")
     return _key_hint("dfs-core unlock", " unlocks it")
 
 
@@ -74,8 +73,10 @@ def failed(view: ClusterView) -> list[Cell]:
     """Return lines that explain why the cluster could not be opened or started."""
     why = cell(fmt.printable(view.failure), "warn")
     if not view.opened:  # the source failed before it tried to start anything
-        return [cell("There is no cluster to show.", "bad"), (), why, (), _key_hint("R", " tries again, ", *_EDITS)]
-    return [cell("The cluster could not be started.", "bad"), (), why, (), _QUIT]
+        hint = _key_hint(KEY_OF["try_now"], " tries again, ", KEY_OF["edit_place"], " edits the address")
+        return [cell("There is no cluster to show.", "bad"), (), why, (), hint]
+    hint = _key_hint(KEY_OF["quit"], " quits; fix the problem above, then start again")
+    return [cell("The cluster could not be started.", "bad"), (), why, (), hint]
 
 
 def lost(view: ClusterView, now: float) -> list[Cell]:
@@ -84,13 +85,13 @@ def lost(view: ClusterView, now: float) -> list[Cell]:
     The advice comes first because short boxes cut off the last lines.
     """
     link = view.next_try()
-    key = "R" if view.attached else "ctrl+r"
+    key = KEY_OF["try_now" if view.attached else "refresh"]
     if link is None:
         return [(("No node answers; ", "warn"), *_key_hint(key, " tries now"))]
     why = [cell(fmt.printable(link.reason), "warn")]
     head = "The node refuses access; " if link.denied else "No node answers; "
     if link.retry_at < 0:
-        first: Cell = ((head, "warn"), ("not retrying, ", "dim"), *_key_hint("R", " tries again"))
+        first: Cell = ((head, "warn"), ("not retrying, ", "dim"), *_key_hint(KEY_OF["try_now"], " tries again"))
     else:
         waits = max(link.retry_at - now, 0.0)
         when = f"retrying in {fmt.age(waits + 0.999)}, " if waits > 0 else "trying again now, "
@@ -99,8 +100,10 @@ def lost(view: ClusterView, now: float) -> list[Cell]:
         why.append(cell(f"{CERTIFICATE[0].upper()}{CERTIFICATE[1:]}"))
     if not view.attached:
         return [first, *why]
-    more = _EDITS if link.retry_at < 0 else (*_EDITS, ", ", "x", " stops trying")
-    return [first, *why, (), _key_hint(*more)]
+    hint = _key_hint(KEY_OF["edit_place"], " edits the address")
+    if link.retry_at >= 0:
+        hint += _key_hint(", ", KEY_OF["stop_trying"], " stops trying")
+    return [first, *why, (), hint]
 
 
 def _key_hint(*words: str) -> Cell:

@@ -261,7 +261,8 @@ class Noted(msgspec.Struct, frozen=True):
     """A line for the log. `node` is empty if it comes from the dashboard itself. A `wall_s` of 0 means now.
 
     `news` is the wording for Home's Events if that is not `text`, or "" if the line is only for the log. The result of
-    an action that nodes may report too has the Unix time `began_s` of the action's start.
+    an action that nodes may report too has the Unix time `began_s` of the action's start, and in `stops` the name
+    of a node that it has taken offline.
     """
 
     level: Level
@@ -270,6 +271,7 @@ class Noted(msgspec.Struct, frozen=True):
     wall_s: float = 0.0
     news: str | None = None
     began_s: float = 0.0
+    stops: str = ""
 
 
 class ActivityBegun(msgspec.Struct, frozen=True):

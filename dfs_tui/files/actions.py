@@ -16,6 +16,7 @@ from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.version_list_and_diff import comparison_lines
 from dfs_tui.files.view import KeysPane
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import MenuItem
@@ -73,7 +74,9 @@ class KeyActions(Controller):
     def refuse_past(self) -> bool:
         """Return whether the view lists past or deleted files. If so, tell the user that they cannot be changed."""
         if self.bridge.past is not None:
-            self.show_message("Past and deleted files are read-only: esc shows the current files.", Level.WARNING)
+            self.show_message(
+                f"Past and deleted files are read-only: {KEY_OF['back']} shows the current files.", Level.WARNING
+            )
         return self.bridge.past is not None
 
     def refuse_incomplete(self, rows: Iterable[str]) -> bool:
@@ -142,7 +145,7 @@ class KeyActions(Controller):
         named = [*folders, *(key for key in keys if not key.startswith(prefixes))]
         size_bytes = sum(self.bridge.keys.entries.sizes(keys).values())
         its = "All of its versions stay in its history" if len(keys) == 1 else "Their versions stay in their histories"
-        undo = f"z restores {'it' if len(keys or folders) == 1 else 'them'}."
+        undo = f"{KEY_OF['undo']} restores {'it' if len(keys or folders) == 1 else 'them'}."
         text = [*self.key_lines(named), "", f"{its}; {undo}" if keys else undo]
         title = f"Delete {fmt.plural(len(keys), 'file')} ({fmt.size(size_bytes)})?"
         if not keys:
@@ -224,7 +227,11 @@ class KeyActions(Controller):
             if len(taken) == 1
             else "The replaced versions stay in the history"
         )
-        text = [*self.key_lines(taken), "", f"{its}; z brings {'it' if len(taken) == 1 else 'them'} back."]
+        text = [
+            *self.key_lines(taken),
+            "",
+            f"{its}; {KEY_OF['undo']} brings {'it' if len(taken) == 1 else 'them'} back.",
+        ]
         self.confirm_change(title, text, Answer("Replace", operation), danger=True)
 
     # -- copies
@@ -363,7 +370,7 @@ class KeyActions(Controller):
         elif self.bridge.steps.next_undo():
             self.run(self.bridge.steps.undo(), "undo")
         else:
-            self.show_message("There is nothing to undo; H shows a file's history.", Level.WARNING)
+            self.show_message(f"There is nothing to undo; {KEY_OF['history']} shows a file's history.", Level.WARNING)
 
     async def _offer_undo(self, step: Step) -> None:
         """Ask whether to undo a step, unless a purge has made that impossible."""

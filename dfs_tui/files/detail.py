@@ -12,6 +12,7 @@ from dfs_core.client.texts.rename_text import rename_note
 from dfs_core.natural_order import natural_key
 from dfs_tui.cluster.state import node_names
 from dfs_tui.files.key_row import KeyRow
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of
@@ -64,7 +65,7 @@ def settings_lines(settings: Sequence[tuple[str, str]], width: int, height: int,
         for number, part in enumerate(fmt.wrap(fmt.printable(phrase), max(width - max(len(name), 7) - 1, 10)))
     ]
     if len(lines) > max(height, 1):
-        lines[max(height, 1) - 1 :] = [cell(f"{glyphs.ellipsis} i shows all settings", "dim")]
+        lines[max(height, 1) - 1 :] = [cell(f"{glyphs.ellipsis} {KEY_OF['look']} shows all settings", "dim")]
     return lines
 
 
@@ -111,7 +112,7 @@ def key_detail(entry: KeyRow, view_model: ViewModel, width: int, height: int) ->
     preview = view_model.preview
     if preview is None or isinstance(preview, str):
         return [*lines, (("CONTENT ", "accent"), (fmt.printable(preview or "reading ..."), "dim"))]
-    heading: Cell = (("CONTENT ", "accent"), (preview.what, "dim"), ("  i shows all", "dim"))
+    heading: Cell = (("CONTENT ", "accent"), (preview.what, "dim"), (f"  {KEY_OF['look']} shows all", "dim"))
     return [*lines, heading, *preview.lines[: max(height - len(lines) - 1, 0)]]
 
 
@@ -202,7 +203,11 @@ def chunk_map(detail: KeyDetail, wanted: int, glyphs: Glyphs, width: int) -> lis
 def _history(key: str, history: Sequence[KeyEntry]) -> list[Cell]:
     if not history:
         return []
-    more = "  H lists all" if len(history) > _VERSIONS else "  H compares and restores"
+    more = (
+        f"  {KEY_OF['history']} lists all"
+        if len(history) > _VERSIONS
+        else f"  {KEY_OF['history']} compares and restores"
+    )
     lines: list[Cell] = [(("HISTORY", "accent"), (more, "dim"))]
     for version in history[:_VERSIONS]:
         size = "renamed" if version.renamed_to else "removed" if version.removed else fmt.size(version.size)

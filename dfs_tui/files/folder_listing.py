@@ -168,7 +168,9 @@ def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *
     }
 
 
-def folder_summary(row: str, folders: FolderList, glyphs: Glyphs, *, stale: bool, changeable: bool) -> list[Cell]:
+def folder_summary(
+    row: str, folders: FolderList, glyphs: Glyphs, *, stale: bool, working_key: Callable[[str], str]
+) -> list[Cell]:
     """Return the lines below the preview of the folder `row`: its number of files, size, newest file and copies."""
     totals, targets = folders.totals[row], folders.target_copies
     share = fmt.percent(totals.size_bytes, folders.all.size_bytes, ended=totals.keys == folders.all.keys)
@@ -180,10 +182,12 @@ def folder_summary(row: str, folders: FolderList, glyphs: Glyphs, *, stale: bool
         (("changed ", "dim"), (fmt.when(totals.stored_s), "")),
         (("copies  ", "dim"), *copies),
     ]
-    retrieves: Cell = () if stale else (("  r", "accent"), (" retrieve", "dim"))
-    changes: Cell = (("  a", "accent"), (" actions", "dim")) if changeable else ()
+    hints: Cell = (("enter", "accent"), (" open", "dim"))
+    for action, label in (("retrieve", "retrieve"), ("file_actions", "actions")):
+        if key := working_key(action):
+            hints += ((f"  {key}", "accent"), (f" {label}", "dim"))
     return [
         *(figures if totals.keys else []),
         (("target  ", "dim"), (str(targets.of(row)), ""), (f"  {fmt.printable(targets.reason(row))}", "dim")),
-        (("enter", "accent"), (" open", "dim"), *retrieves, *changes),
+        hints,
     ]

@@ -20,6 +20,7 @@ from dfs_core.util.format import shell_word
 from dfs_tui.cluster.source import NoResponse, SourceError
 from dfs_tui.files.plan_execution import add_warnings, execute_plan
 from dfs_tui.files.state import describe_rows, parent_of
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import operands
 
@@ -49,7 +50,10 @@ class MoveTask:
         what, was = describe_rows([old for old, _ in self._plan.values()]), "was" if one else "were"
         new, (old, _) = next(iter(self._plan.items()))
         where = f"{new}{'/' * old.endswith('/')}" if one else parent_of(new) or "/"
-        again = "To repeat it, mark the files in Files (4), then choose Move or Duplicate in the menu (a)."
+        again = (
+            f"To repeat it, mark the files in Files ({KEY_OF['view_keys']}),"
+            f" then choose Move or Duplicate in the menu ({KEY_OF['file_actions']})."
+        )
         again = f":{self._command} {shell_word(old)} to {shell_word(new)}" if one else again
         folders: list[tuple[str, str]] = []  # those that an undo moves back, as in `Step`
         with (
@@ -73,16 +77,16 @@ class MoveTask:
                         if self._moves
                         else "does not remove the copy"
                     )
-                    action.error_prefix = f"It is not known whether {result}; z {then}"
+                    action.error_prefix = f"It is not known whether {result}; {KEY_OF['undo']} {then}"
                 elif changes:
-                    action.error_prefix = f"{result} only in part (z undoes that)"
+                    action.error_prefix = f"{result} only in part ({KEY_OF['undo']} undoes that)"
                 raise
             finally:
                 folders[:] = [pair for pair in folders if pair[0] in outcome.begun]
             folders += await self._moved_numbers(plan)
             action.outcome = f"{fmt.plural(plan.files, 'file')} {self._did}"
             action.message = f"{self._did.capitalize()} {what} to {where}"
-            action.advice = "z undoes it" if changes else ""
+            action.advice = f"{KEY_OF['undo']} undoes it" if changes else ""
             add_warnings(action, (each for each in outcome.warnings if not isinstance(each, Overwrite)))  # confirmed
 
     async def _moved_numbers(self, plan: TransferPlan) -> list[tuple[str, str]]:

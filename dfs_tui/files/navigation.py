@@ -7,6 +7,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import KeyIndex, Order, PastListing, parent_of
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets.confirm_dialogs import ask_point_in_time
 
 
@@ -122,7 +123,8 @@ class FolderNavigation(Controller):
         row = self.app.keys.pane.table.cursor_id
         if self.bridge.folders.is_shown(self.bridge.listed):
             self.show_message(
-                "This folder is open already. After a search of all folders, J opens the folder of a result."
+                "This folder is open already."
+                f" After a search of all folders, {KEY_OF['reveal']} opens the folder of a result."
             )
         elif not row:
             self.show_message("No file is selected.", Level.WARNING)

@@ -14,6 +14,7 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files import folder_rows
 from dfs_tui.files.move_task import MovePlan, target_of
 from dfs_tui.files.state import describe_rows, leaf_of, parent_of
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import ask_destination, ask_file_name, stem_of
@@ -36,7 +37,9 @@ class OrganizeActions(Controller):
         if self.app.keys.refuse_past():
             return None
         if not self.bridge.folders.is_shown(self.bridge.keys):
-            self.show_message("This list shows all folders: press J to open the folder of a file.", Level.WARNING)
+            self.show_message(
+                f"This list shows all folders: press {KEY_OF['reveal']} to open the folder of a file.", Level.WARNING
+            )
             return None
         return self.bridge.folders.path
 
@@ -45,7 +48,7 @@ class OrganizeActions(Controller):
     def do_new_name(self) -> None:
         rows = self._selection("rename")
         if len(rows) > 1:
-            self.show_message("Rename works on one file or folder; esc clears the marks.", Level.WARNING)
+            self.show_message(f"Rename works on one file or folder; {KEY_OF['back']} clears the marks.", Level.WARNING)
         elif rows:
             (row,), folder = rows, parent_of(rows[0])
             dialog = ask_file_name(
@@ -91,7 +94,7 @@ class OrganizeActions(Controller):
             self.show_message("The cut was cancelled.")
         else:
             self.bridge.cut = frozenset(rows)
-            self.show_message(f"Cut {describe_rows(rows)}: open another folder, then press p to paste.")
+            self.show_message(f"Cut {describe_rows(rows)}: open another folder, then press {KEY_OF['paste']} to paste.")
         self.app.lists.unmark()
 
     def can_paste(self) -> bool:
@@ -108,7 +111,7 @@ class OrganizeActions(Controller):
             self.show_message("The cut files are in this folder already.", Level.WARNING)
         else:
             self.bridge.cut = frozenset()
-            self.show_message("There is nothing to paste: X cuts files and folders.", Level.WARNING)
+            self.show_message(f"There is nothing to paste: {KEY_OF['cut']} cuts files and folders.", Level.WARNING)
 
     # -- moving and copying to a typed destination
 

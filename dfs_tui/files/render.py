@@ -9,6 +9,7 @@ from dfs_tui.cluster.empty_view_placeholders import how_to_store, why_empty
 from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.state import LOOKUPS_MAX
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
@@ -67,11 +68,17 @@ def keys_empty(view_model: ViewModel) -> list[Cell]:
             found.append(cell(f"The copies of {fmt.plural(uncounted, 'file')} have not been counted.", "warn"))
         if view_model.listed.loading:
             found.append(cell("More files are still being listed.", "warn"))
-        return [*found, (), cell("esc clears the filter", "dim")]
+        return [*found, (), cell(f"{KEY_OF['back']} clears the filter", "dim")]
     if view_model.past is not None:
         none = "There are no deleted files." if view_model.past.deleted else "No files existed at that time."
         status = "Loading files ..." if view_model.listed.loading else none
-        return [cell(status, "strong"), (), cell("esc shows the current files; the menu (a) has other times", "dim")]
+        return [
+            cell(status, "strong"),
+            (),
+            cell(
+                f"{KEY_OF['back']} shows the current files; the menu ({KEY_OF['file_actions']}) has other times", "dim"
+            ),
+        ]
     absent = why_empty(view_model, "Files")
     if absent:
         return absent

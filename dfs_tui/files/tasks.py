@@ -34,6 +34,7 @@ from dfs_tui.files.plan_execution import add_warnings, execute_plan
 from dfs_tui.files.state import PastListing, describe_rows
 from dfs_tui.files.undo import made
 from dfs_tui.files.version_list_and_diff import TEXT_BYTES_MAX, Comparison, compare
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import operands
 
@@ -47,6 +48,11 @@ PREVIEW_BYTES_MAX = 64 << 20  # the most that a preview reads of an image or arc
 PART_BYTES = 1 << 20  # nodes report a larger read, or the read of a whole file, as a transfer
 VERIFY_TIMEOUT_S = 86400.0  # timeout for verifying a key, which reads every byte of every copy
 PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; an older node sends all deleted files as one page
+
+
+def _how_to_repeat(template: str) -> str:
+    """Return the advice for an action that can be undone, but has no command that repeats it."""
+    return f"{KEY_OF['undo']} undoes, {KEY_OF['redo']} redoes. {template.format_map(KEY_OF)}"
 
 
 async def _read_unlisted(client: Client, key: str, version: KeyEntry | KeyRow, start: int, end: int) -> bytes:
@@ -241,7 +247,9 @@ class FileOperations:
         names, one = describe_rows(named), len(named) == 1
         line = f"dfs-core rm {_quoted(keys)}" if keys else f"dfs-core rm -r {_quoted([row[:-1] for row in folders])}"
         again = (
-            f":rm {shell_word(named[0])}" if one else "To repeat it, mark the files in Files (4), then press Delete."
+            f":rm {shell_word(named[0])}"
+            if one
+            else f"To repeat it, mark the files in Files ({KEY_OF['view_keys']}), then press {KEY_OF['remove']}."
         )
         error_prefix = f"{names} {'was' if one else 'were'} not removed"
         with (
@@ -257,22 +265,23 @@ class FileOperations:
                 await execute_plan(self.bridge, action, plan, outcome := Outcome(), changes, len(keys), count)
             except NoResponse:
                 action.error_prefix = (
-                    f"It is not known whether {names} {'was' if one else 'were'} removed; z undoes any removal"
+                    f"It is not known whether {names} {'was' if one else 'were'} removed;"
+                    f" {KEY_OF['undo']} undoes any removal"
                 )
                 raise
             except SourceError:
                 if done := sum(not is_folder_key(key) for group in changes for key in group):
-                    action.error_prefix = f"Only {done:,} of {names} were removed; z restores them"
+                    action.error_prefix = f"Only {done:,} of {names} were removed; {KEY_OF['undo']} restores them"
                 raise
             gone = [key for group in changes for key in group if not is_folder_key(key)]
             action.outcome = f"{fmt.plural(len(gone), 'file')} removed"
             action.message = f"{names} {'was' if one else 'were'} already removed"
             if 0 < len(gone) < len(keys):
                 action.message = f"Removed {len(gone):,} of {names}, as the rest was already gone"
-                action.advice = "z undoes that"
+                action.advice = f"{KEY_OF['undo']} undoes that"
             elif gone or (changes and not keys):
                 action.message = f"Removed {names}"
-                action.advice = f"z restores {'it' if one else 'them'}"
+                action.advice = f"{KEY_OF['undo']} restores {'it' if one else 'them'}"
             add_warnings(action, outcome.warnings)
 
     async def move_or_copy(self, plan: MovePlan, *, moves: bool, replaces: Container[str] = ()) -> None:
@@ -286,7 +295,8 @@ class FileOperations:
         """Create the empty folder `path` as an undoable step, by storing its folder entry."""
         from dfs_core.client.tree import FOLDER_MODE  # imported here for a faster start
 
-        key, again = folder_key(path), "z undoes, Z redoes. To create another folder, press f7 in Files (4)."
+        key = folder_key(path)
+        again = _how_to_repeat("To create another folder, press {new_folder} in Files ({view_keys}).")
         with (
             self.bridge.steps.record_changes(f"creation of {path}/") as changes,
             self.bridge.track_action(
@@ -302,12 +312,12 @@ class FileOperations:
                 raise
             changes.append({key: made(stored.version)})
             action.message = f"Created {path}/"
-            action.advice = "z undoes it"
+            action.advice = f"{KEY_OF['undo']} undoes it"
 
     async def restore(self, key: str, version: int) -> bool:
         """Make an older version of `key` current again, or undelete it if `version` is 0. Return True on success."""
         line = f"dfs-core restore {_restore_arguments(key, version)}"
-        again = "z undoes, Z redoes. To restore another version, press H on a file in Files (4)."
+        again = _how_to_repeat("To restore another version, press {history} on a file in Files ({view_keys}).")
         with (
             self.bridge.steps.record_changes(f"restore of {key}") as changes,
             self.bridge.track_action(line, f"{key} was not restored", again) as action,
@@ -316,11 +326,13 @@ class FileOperations:
             try:
                 await execute_plan(self.bridge, action, plan, outcome := Outcome(), changes, 1, lambda: None)
             except NoResponse:
-                action.error_prefix = f"It is not known whether {key} was restored; if it was, z cannot undo it"
+                action.error_prefix = (
+                    f"It is not known whether {key} was restored; if it was, {KEY_OF['undo']} cannot undo it"
+                )
                 raise
             action.outcome = f"version #{max(change.now for change in changes[0].values())}"
             action.message = f"Restored {f'version #{version} of ' if version else ''}{key}"
-            action.advice = "z undoes it"
+            action.advice = f"{KEY_OF['undo']} undoes it"
             add_warnings(action, outcome.warnings)
         return not action.failed
 
@@ -329,7 +341,7 @@ class FileOperations:
         names = fmt.names_or_count(keys)
         wanted = {key: past.keys.entries[key].version for key in keys}  # version 0 means undelete
         line = _restore_commands(wanted, folders, past)
-        again = "z undoes, Z redoes. To restore more, press d (deleted) in Files (4), or type :at TIME."
+        again = _how_to_repeat("To restore more, press {trash} (deleted) in Files ({view_keys}), or type :at TIME.")
         with (
             self.bridge.steps.record_changes(f"restore of {names}") as changes,
             self.bridge.track_action(line, f"The restore of {names} did not complete", again) as action,
@@ -342,7 +354,9 @@ class FileOperations:
                     self.bridge, action, plan, outcome, changes, files, action.start_counting(files, "restored")
                 )
             except NoResponse:
-                action.error_prefix = f"It is not known whether the restore of {names} completed; press U again"
+                action.error_prefix = (
+                    f"It is not known whether the restore of {names} completed; press {KEY_OF['restore']} again"
+                )
                 raise
             finally:
                 if past.deleted:
@@ -355,7 +369,7 @@ class FileOperations:
             action.message = f"Nothing to restore: {names} did not change"
             if changes:
                 action.message = f"Restored {fmt.names_or_count(restored or folders)}"
-                action.advice = "z undoes it"
+                action.advice = f"{KEY_OF['undo']} undoes it"
             if left_out:
                 action.outcome += f", {len(left_out):,} left out"
                 action.level = Level.WARNING

@@ -20,6 +20,7 @@ from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.folder_transfer import transfer_folder
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError, to_source_error
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
@@ -385,7 +386,7 @@ class UndoStack:
         The changes made so far can be undone even if the block fails. The arguments are those of `Step`.
         """
         done: list[Group] = []
-        with self.running(f"The {description} is still running; press z when it is done."):
+        with self.running(f"The {description} is still running; press {KEY_OF['undo']} when it is done."):
             try:
                 yield done
             finally:
@@ -452,11 +453,11 @@ class UndoStack:
     def record_upload(self, names: str, made: Mapping[str, int]) -> None:
         """Record the upload of new files as an undoable step, and tell the user. See `upload_step`."""
         self.push(upload_step(names, made, {}))
-        self.bridge.announce(f"{names} {'is' if len(made) == 1 else 'are'} stored; z undoes it")
+        self.bridge.announce(f"{names} {'is' if len(made) == 1 else 'are'} stored; {KEY_OF['undo']} undoes it")
 
     async def undo(self) -> None:
         """Undo the last step. Changes that fail but can be retried, as when nodes are offline, stay on the stack."""
-        await self._revert(self._steps, self._undone, ":undo", "Undid the {}", "Z redoes it")
+        await self._revert(self._steps, self._undone, ":undo", "Undid the {}", f"{KEY_OF['redo']} redoes it")
 
     async def redo(self, step: Step | None = None) -> None:
         """Redo the step that was undone last, without uploading any data.
@@ -468,7 +469,7 @@ class UndoStack:
                 Level.WARNING, f"The {step.description} was not redone: another change was made in the meantime"
             )
             return
-        await self._revert(self._undone, self._steps, ":redo", "Redid the {}", "z undoes it")
+        await self._revert(self._undone, self._steps, ":redo", "Redid the {}", f"{KEY_OF['undo']} undoes it")
 
     async def _revert(self, steps: list[Step], others: list[Step], line: str, message: str, hint: str) -> None:
         """Pop the last step from the stack `steps`, revert it, and push the opposite step onto the stack `others`.

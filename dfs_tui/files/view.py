@@ -18,6 +18,7 @@ from dfs_tui.files.key_index import end_of
 from dfs_tui.files.render import KEY_COLUMNS, key_cells, keys_empty
 from dfs_tui.files.side_columns import ParentColumn, ShortListingCache, content_lines
 from dfs_tui.files.state import KeyIndex, leaf_of
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import GAP, Cell, Column, Row, cell, text_of, widen_column
 from dfs_tui.widgets.input_events import ActionRequested
@@ -195,8 +196,7 @@ class KeysPane(Pane):
         if not row.endswith("/") or not index.has(row):
             return []
         stale = view_model.view.connection is not ConnectionState.LIVE
-        changeable = view_model.changeable and view_model.past is None
-        summary = folder_summary(row, view_model.folders, glyphs, stale=stale, changeable=changeable)
+        summary = folder_summary(row, view_model.folders, glyphs, stale=stale, working_key=view_model.working_key)
         summary[-1:-1] = settings_lines(view_model.folder_settings, width, height - len(summary) - 1, glyphs)
         listing = self._previewed_folder.get(index, row)
         content = content_lines(listing, index, width, height - len(summary) - 1, glyphs)
@@ -219,17 +219,18 @@ class KeysPane(Pane):
             f"{dot}{fmt.count(len(marks))} marked{dot}{fmt.size(self._marked_size(index, marks))}" if len(marks) else ""
         )
         if view_model.cut:
-            marked += f"{dot}{fmt.count(len(view_model.cut))} cut: p pastes"
+            marked += f"{dot}{fmt.count(len(view_model.cut))} cut: {KEY_OF['paste']} pastes"
         if marks.anchor:
-            marked += f"{dot}marking: v ends it"
+            marked += f"{dot}marking: {KEY_OF['range']} ends it"
         if index.filter:
             text = fmt.clip(fmt.printable(index.filter.text), 40, view_model.glyphs.ellipsis)
             if one_folder:
                 found = f"{fmt.count(len(folders.rows(index)))} of {fmt.count(folders.row_count)}"
-                hint = f"{dot}e searches all folders"
+                hint = view_model.key_phrase("folders", "searches all folders")
             else:
                 found = f"{fmt.count(len(index.visible))} of {total}"
-                hint = f"{dot}J opens its folder" if index.visible else ""
+                hint = view_model.key_phrase("reveal", "opens its folder") if index.visible else ""
+            hint = f"{dot}{hint}" if hint else ""
             undecided = len(index.unlocated) + index.uncounted_for_filter
             unknown = f"{dot}{fmt.count(undecided)} unknown" if undecided else ""
             return f"{found}{' so far' * index.loading}{dot}/{text}{unknown}{marked or hint}"

@@ -23,6 +23,7 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.follow_up.missing_files import MissingFiles
 from dfs_tui.follow_up.page import StepsPage
 from dfs_tui.follow_up.plans import RECOVERY, THEFT, Plan, Progress, next_step, plan_of, progress_of
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.state import RESPONDING, node_rows
 from dfs_tui.sharing.actions import revoke_access
 from dfs_tui.widgets import format as fmt
@@ -208,7 +209,12 @@ class FollowUpActions(Controller):
         effect = f"This locks out the programs and devices that use {names}, and ends their links."
         if len(problems) == 1:
             effect = fmt.sentence(problems[0].statement)
-        text = [effect, "", "It cannot be undone. In Sharing (7), A makes a new access key, and L one for a device."]
+        text = [
+            effect,
+            "",
+            f"It cannot be undone. In Sharing ({KEY_OF['view_gateways']}), {KEY_OF['add_access']} makes a new"
+            f" access key, and {KEY_OF['share_folders']} one for a device.",
+        ]
         revoke = Answer("Revoke", lambda: self._run_step(_revoke_all(bridge, keys), "revoke"))
         self.confirm(f"Revoke {fmt.plural(len(keys), 'access key')}?", text, revoke, danger=True)
 
@@ -236,7 +242,7 @@ async def _report_secrets(bridge: Bridge) -> None:
     if error := await bridge.result_or_error(bridge.source.call(lambda client: client.report_theft())):
         bridge.note(Level.ERROR, f"Nothing was changed: {error}")
     else:
-        bridge.note(Level.WARNING, "The cluster needs new secrets: C shows the steps")
+        bridge.note(Level.WARNING, f"The cluster needs new secrets: {KEY_OF['to_do']} shows the steps")
     bridge.source.refresh()
 
 

@@ -18,6 +18,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.local_fs import list_directory
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.state import RESPONDING, NodeRow, node_rows
 from dfs_tui.own_node.recovered_files import PUT_RECOVERED
 from dfs_tui.widgets import format as fmt
@@ -62,7 +63,11 @@ class LostFiles(Controller):
         elif vaults:
             self.show_message("No vault is running: start one, and try again.", Level.WARNING)
         else:
-            self.show_message("There is no vault. In Files (4), d shows the deleted files that remain.", Level.WARNING)
+            self.show_message(
+                f"There is no vault. In Files ({KEY_OF['view_keys']}),"
+                f" {KEY_OF['trash']} shows the deleted files that remain.",
+                Level.WARNING,
+            )
 
     def from_snapshot(self, vaults: Sequence[str], arrived_ms: int) -> None:
         """Get files from the snapshot that reached the vaults at these addresses at `arrived_ms`."""
@@ -166,7 +171,8 @@ def _remarks(result: LostFilesWritten, target: Path) -> list[str | Cell]:
         lines.append(f"Not stored, because the name is taken: {fmt.plural(result.name_taken, 'file')} in {place}")
     if result.in_history:
         lines.append(
-            f"The history still has {fmt.plural(result.in_history, 'changed file')}, which Files (4) can restore. That"
+            f"The history still has {fmt.plural(result.in_history, 'changed file')},"
+            f" which Files ({KEY_OF['view_keys']}) can restore. That"
             " undoes your own changes too."
         )
     lines += [cell(fmt.printable(f"$ {command}"), "accent") for command in result.restore_commands[:_COMMANDS_MAX]]

@@ -1,12 +1,13 @@
 """The lines of Home's box "Events": one sentence for each thing that has happened, the newest first.
 
 Log has every line of every node. Events has the `news` of those lines, and a line for each node that went offline. It
-leaves out what a node reports while the dashboard carries out an action, because the action's result says the same.
+leaves out a node's plain report during an action of this dashboard, because the action's result says the same. A node's
+warnings and errors always stay.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
 from dfs_tui.cluster.shared_value_types import Level
@@ -26,10 +27,11 @@ def latest_events(log: EventLog, timeline: Timeline) -> list[LogLine]:
     """Return the lines of the box."""
     lines = log.latest_news(EVENTS_MAX)
     results = [line for line in lines if line.began_s and line.wall_s - line.began_s <= ACTION_MAX_S]
+    lines = [line for line in lines if not _is_echo(line, results)]
     for incident in timeline.incidents:
-        lines += _outage_lines(incident)
+        lines += [line for line in _outage_lines(incident) if not _is_intended(line, results)]
     lines.sort(key=attrgetter("wall_s"), reverse=True)
-    return [line for line in lines[:EVENTS_MAX] if not any(_is_echo(line, result) for result in results)]
+    return lines[:EVENTS_MAX]
 
 
 def _outage_lines(incident: Incident) -> Iterator[LogLine]:
@@ -47,10 +49,17 @@ def _line(step_id: str, wall_s: float, level: Level, node: str, news: str) -> Lo
     return LogLine(f"i{step_id}", wall_s, level, node, news, news=news)
 
 
-def _is_echo(line: LogLine, result: LogLine) -> bool:
-    """Return whether `line` is about a node, and only an effect of the action that has this `result`."""
-    if not line.node or line.level is Level.ERROR:
-        return False
+def _is_echo(line: LogLine, results: Sequence[LogLine]) -> bool:
+    """Return whether `line` is a node's plain report during one of the actions that have these `results`."""
+    return bool(line.node) and line.level is Level.INFO and any(_is_during(line, result) for result in results)
+
+
+def _is_intended(outage: LogLine, results: Sequence[LogLine]) -> bool:
+    """Return whether one of those actions has itself taken the node of the line `outage` offline."""
+    return any(result.stops and result.stops == outage.node and _is_during(outage, result) for result in results)
+
+
+def _is_during(line: LogLine, result: LogLine) -> bool:
     return result.began_s <= line.wall_s <= result.wall_s + ECHO_LAG_S
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.state import NodeRow
 from dfs_tui.own_node.commands import command_on
 from dfs_tui.widgets.answers import Answer
@@ -53,5 +54,8 @@ async def _run(app: DfsApp, data_dir: Path, command: CoreCommand) -> None:
         return
     await app.terminal.hand_over(command)
     if problem := await app.own_node.start(data_dir):  # also if the command was declined, or has failed
-        bridge.note(Level.ERROR, f"The node is not ready: {problem}. S tries again, l shows its log.")
+        bridge.note(
+            Level.ERROR,
+            f"The node is not ready: {problem}. {KEY_OF['start']} tries again, {KEY_OF['node_log']} shows its log.",
+        )
     bridge.source.refresh()

@@ -19,6 +19,7 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import Order
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import MACHINE
 from dfs_tui.local_pane import tasks
 from dfs_tui.local_pane.render import summary
@@ -66,7 +67,8 @@ class LocalPaneActions(Controller):
             self._hide()
         elif self.app.is_web:
             self.show_message(
-                "A browser has no local pane: drop files on the window to upload; r downloads.", Level.WARNING
+                f"A browser has no local pane: drop files on the window to upload; {KEY_OF['retrieve']} downloads.",
+                Level.WARNING,
             )
         else:
             self.run(self._show(), "machine", "machine", exclusive=True)
@@ -176,7 +178,7 @@ class LocalPaneActions(Controller):
             await self._read(folder.path)
         except SourceError as error:
             folder.error = str(error)
-            self.show_message(f"{error}; ctrl+r tries again", Level.WARNING)
+            self.show_message(f"{error}; {KEY_OF['refresh']} tries again", Level.WARNING)
 
     # -- navigation
 
@@ -263,11 +265,11 @@ class LocalPaneActions(Controller):
         The pane must show one folder of current files, without a filter.
         """
         if self.bridge.past is not None:
-            return "The cluster pane shows past or deleted files: press esc there first."
+            return f"The cluster pane shows past or deleted files: press {KEY_OF['back']} there first."
         if self.bridge.listed.filter:
-            return "The cluster pane is filtered: press esc there to remove the filter."
+            return f"The cluster pane is filtered: press {KEY_OF['back']} there to remove the filter."
         if self.bridge.folders.flat:
-            return "The cluster pane lists all files: press e there to show one folder."
+            return f"The cluster pane lists all files: press {KEY_OF['folders']} there to show one folder."
         return ""
 
     # -- comparing
@@ -375,7 +377,7 @@ class LocalPaneActions(Controller):
             return
         again = partial(self._synchronise, pair, request, {})
         accept = partial(again, lambda options: options.accepting(question))
-        missed = f"{pair.shown}: some changes need your confirmation; press ctrl+s to sync again."
+        missed = f"{pair.shown}: some changes need your confirmation; press {KEY_OF['synchronise']} to sync again."
         if question.returned:
             text = [f"{question.path}: {question.fact}.", "", f'"Upload" will {question.wish}.']
             text += ["", f'"Delete here" will {DELETE_RETURNED}.']
@@ -384,5 +386,11 @@ class LocalPaneActions(Controller):
         else:
             title, answers = "Continue the sync?", [Answer("Yes, continue", accept)]
             text = [question.problem, "", f"{question.wish[:1].upper()}{question.wish[1:]}?"]
-            text += ["", "To restore the files instead, press esc, then ctrl+s, and reverse the direction."]
+            text += [
+                "",
+                (
+                    f"To restore the files instead, press {KEY_OF['back']}, then {KEY_OF['synchronise']},"
+                    " and reverse the direction."
+                ),
+            ]
         self.confirm(title, text, *answers, danger=True, missed=missed)

@@ -21,6 +21,7 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import KeyIndex, parent_of
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import MACHINE
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload_plan import Conflict, Plan
@@ -95,7 +96,7 @@ class PaneCopy(Controller):
                 self.run(self._store(bridge, UploadRequest(chosen, origin, folder)), "copy")
             self.app.lists.unmark()
 
-        about = "Only files that differ get a new version; z undoes it."
+        about = f"Only files that differ get a new version; {KEY_OF['undo']} undoes it."
         self._confirm_overwrite(found.first_existing, found.existing.files, about, store, is_local=False)
 
     async def _store(self, bridge: Bridge, request: UploadRequest) -> None:

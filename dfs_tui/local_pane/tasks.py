@@ -24,6 +24,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.state import KeyIndex, Order
 from dfs_tui.files.tasks import load_preview
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.local_pane.state import CompareResult, Comparison
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.progress import SOURCE
@@ -163,7 +164,7 @@ async def compare(bridge: Bridge, found: Comparison, summarise: Callable[[Compar
     shown = fmt.tilde(found.path)
     line, again = (
         f"dfs-core check {path_and_key(shown, found.key)}",
-        "To compare again, press = in Files (4).",
+        f"To compare again, press {KEY_OF['compare']} in Files ({KEY_OF['view_keys']}).",
     )
     with bridge.track_action(line, f"{shown} was not compared", again) as action:
         await nearest_directory(found.path)  # fails quickly if the disk does not respond
@@ -347,7 +348,12 @@ async def synchronise(
 
     job = RunningJob("retrieve" if request.direction == "down" else "store", pair.key, fmt.tilde(pair.path), syncs=True)
     job.set_total(sum(sizes.values()), max(len(sizes), 1))
-    own = OwnJob("", job, frozenset(sizes), advice="To resume the sync, press ctrl+s in Files (4).")
+    own = OwnJob(
+        "",
+        job,
+        frozenset(sizes),
+        advice=f"To resume the sync, press {KEY_OF['synchronise']} in Files ({KEY_OF['view_keys']}).",
+    )
     watcher = _SyncWatcher(own, sizes)
     transfers = bridge.own_transfers
     questions: list[Unconfirmed] = []
@@ -373,7 +379,7 @@ async def synchronise(
                     own, run, watcher.settle, lambda: transfers.show(own), wait_s=SYNC_TIMEOUT_S
                 )
             except SourceError as error:
-                own.text = f"{error}. ctrl+s in Files resumes the sync"
+                own.text = f"{error}. {KEY_OF['synchronise']} in Files resumes the sync"
                 raise
             finally:
                 for problem in watcher.failures:

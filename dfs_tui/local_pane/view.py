@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dfs_tui.files.view import KeysTable
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.local_pane.render import LOCAL_COLUMNS, comparison_cell, local_cells, with_comparison_column
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
@@ -72,5 +73,5 @@ class LocalTable(KeysTable):
         if self._controller.reading:
             return [cell("reading ...", "accent")]
         if self._controller.folder.index.filter:
-            return [cell("No file matches.", "strong"), (), cell("esc clears the filter", "dim")]
+            return [cell("No file matches.", "strong"), (), cell(f"{KEY_OF['back']} clears the filter", "dim")]
         return [cell("This directory is empty.", "strong")]

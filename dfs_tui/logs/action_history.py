@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from dfs_tui.cluster.events import ActivityAdvanced, ActivityBegun, ActivityEnded, ActivityEvent
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.logs.render import LEVEL_TONES
 from dfs_tui.logs.state import LogLine
 from dfs_tui.widgets import format as fmt
@@ -114,7 +115,9 @@ def repeating_command(entry: ActivityEntry) -> str:
     if not entry.outcome:
         raise CannotRepeat("This action is still running.")
     if not entry.again.startswith(":"):
-        raise CannotRepeat(entry.again or "The dashboard cannot repeat this action; y copies its command.")
+        raise CannotRepeat(
+            entry.again or f"The dashboard cannot repeat this action; {KEY_OF['copy']} copies its command."
+        )
     return entry.again
 
 

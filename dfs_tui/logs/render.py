@@ -10,6 +10,7 @@ from rich.cells import cell_len, set_cell_size
 
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.logs.state import EventLog, LogLine
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
@@ -163,6 +164,7 @@ def kind_empty(view_model: ViewModel) -> list[Cell]:
         steps = cell("When one does, each step is listed here: suspected, down, repairing, healthy again.", "dim")
         return why_empty(view_model, "Incidents") or [cell("No node has gone offline."), (), steps]
     if view_model.log.lines:
-        return [cell("No line matches.", ""), (), cell("esc clears the filter, ! changes the level", "dim")]
+        hints = (f"{KEY_OF['back']} clears the filter", view_model.key_phrase("level", "changes the level"))
+        return [cell("No line matches.", ""), (), cell(", ".join(filter(None, hints)), "dim")]
     absent = why_empty(view_model, "Lines")
     return absent or [cell("Nothing has happened yet: node and dashboard events appear here.", "dim")]

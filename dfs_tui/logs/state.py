@@ -41,7 +41,8 @@ class LogLine(msgspec.Struct, frozen=True):
     is_repeated: bool = False  # whether an event says the same, so that only the list of its kind or node shows it
     health: str = ""  # the cluster's new state, if the line reports a change of it
     news: str = ""  # its wording in Home's Events; empty if it is only for the log
-    began_s: float = 0.0  # see `Noted`
+    began_s: float = 0.0  # this and the next are those of `Noted`
+    stops: str = ""
 
 
 class EventLog:
@@ -83,6 +84,7 @@ class EventLog:
                 health=health,
                 news=_news_of(note),
                 began_s=note.began_s,
+                stops=note.stops,
             )
             # Nodes also send events from before the dashboard was opened.
             is_late = line.wall_s < next(reversed(self.lines.values()), line).wall_s

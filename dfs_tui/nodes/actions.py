@@ -16,6 +16,7 @@ from dfs_tui.cluster.events import OperatorsListed
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, Level, NewNode, NodeProposal
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import ConnectionState
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import BOARD
 from dfs_tui.nodes.new_node_form import AddRequested
 from dfs_tui.nodes.render import (
@@ -82,7 +83,8 @@ class NodeActions(Controller):
         if found and all(row.wish is not None for row in found):
             was, what = "was" if one else "were", it_or_them(found)
             message = (
-                f"{names_of(found)} {was} never created: press A to edit and retry {what}, or a to discard {what}."
+                f"{names_of(found)} {was} never created: press {KEY_OF['add']} to edit and retry {what},"
+                f" or {KEY_OF['actions']} to discard {what}."
             )
             self.show_message(message, Level.WARNING)
         elif found and not local:
@@ -201,7 +203,7 @@ class NodeActions(Controller):
         one = len(found) == 1
         ends = "stops cleanly and keeps its data" if one else "stop cleanly and keep their data"
         text = [
-            f"{names_of(found)} {ends}. S starts {it_or_them(found)} again.",
+            f"{names_of(found)} {ends}. {KEY_OF['start']} starts {it_or_them(found)} again.",
             *(("", *after.lines) if after.grave else ()),
         ]
         stop = Answer(f"Stop {it_or_them(found)}", lambda: self._run_nodes("stop", found))
@@ -218,7 +220,10 @@ class NodeActions(Controller):
             f"The process{'' if one else 'es'} of {names_of(found)} will end abruptly, as in a crash.",
             "",
             *after.lines,
-            f"{names_of(found)} {keeps}: S restarts {it_or_them(found)}, and {counts} are available again immediately.",
+            (
+                f"{names_of(found)} {keeps}: {KEY_OF['start']} restarts {it_or_them(found)},"
+                f" and {counts} are available again immediately."
+            ),
         ]
         kill = partial(self._run_nodes, "kill", found)
         if after.grave:  # data would become unreadable, or the cluster would stop
@@ -344,8 +349,9 @@ async def run_node(bridge: Bridge, what: str, name: str) -> None:
     with bridge.track_action(f":node {'remove' if what == 'forget' else what} {name}", error_prefix) as action:
         await bridge.source.manage(operation)
         action.message = done
+        action.stops = "" if what == "start" else name
         if what == "kill":
-            action.advice = "S starts it again"
+            action.advice = f"{KEY_OF['start']} starts it again"
 
 
 async def freeze_node(bridge: Bridge, name: str, pid: int, for_s: float) -> None:

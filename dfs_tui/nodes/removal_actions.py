@@ -19,6 +19,7 @@ from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import ClusterView, node_names
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.actions import run_node
 from dfs_tui.nodes.render import SHARES_MAX, it_or_them, names_of, preview_lines
 from dfs_tui.nodes.state import RESPONDING, NodeRow, full_node_besides, node_rows
@@ -103,7 +104,7 @@ class RemovalActions(Controller):
             )
         else:
             moves = f"Each copy on {names} is deleted once another node has taken it over."
-            later = "Nodes shows the progress. Press D again to cancel."
+            later = f"Nodes shows the progress. Press {KEY_OF['drain']} again to cancel."
             self.confirm(
                 f"Drain {names}?", [moves, "", *preview, "", later], Answer(f"Drain {it_or_them(rows)}", begin)
             )
@@ -253,6 +254,7 @@ async def remove_node(bridge: Bridge, row: NodeRow, found: RemovalPreview, *, st
     force = bool(found.refusal)
     with bridge.track_action(f":node remove {row.name}", f"{row.name} was not removed") as action:
         action.message = f"Removed {row.name} permanently"
+        action.stops = row.name
         if row.local:
             await bridge.source.manage(lambda nodes: nodes.remove(row.id, force=force))
         elif stolen:
@@ -260,7 +262,7 @@ async def remove_node(bridge: Bridge, row: NodeRow, found: RemovalPreview, *, st
             is_noted = await bridge.source.call(
                 lambda client: remove_stolen(client, row.node, force), link, wait_s=None
             )
-            action.message += ". C shows the next step" if is_noted else f"; {STEPS_NOT_REMEMBERED}"
+            action.message += f". {KEY_OF['to_do']} shows the next step" if is_noted else f"; {STEPS_NOT_REMEMBERED}"
             report = bridge.view.reference
             remaining = [peer for peer in report.peers if peer.node != row.node] if report else []
             action.message = ". ".join((action.message, *lasting_after_theft(remaining)))

@@ -12,6 +12,7 @@ from dfs_core.client import DiskReport, LayoutPreviewed, NodeStatus, OperatorSta
 from dfs_core.client.texts.change_preview_text import Effect, changed_shares, effects_of
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.state import ClusterView, ConnectionState
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.metrics_history import NodeRates
 from dfs_tui.nodes.state import GONE, NodeRow, NodeState
 from dfs_tui.widgets import charts
@@ -187,7 +188,9 @@ def _address(row: NodeRow, row_tone: Tone, *, changeable: bool) -> Row:
     if not row.note or (row.stale and row.chunks >= 0):
         return {"address": cell(address, row_tone)}
     tone: Tone = "dim" if row.stale else "good" if row.safe else "warn"
-    text = row.note + ("; S starts it again" if row.local and row.state is NodeState.FAILED and changeable else "")
+    text = row.note + (
+        f"; {KEY_OF['start']} starts it again" if row.local and row.state is NodeState.FAILED and changeable else ""
+    )
     return {">address": ((f"{address}  " if address else "", "dim"), (fmt.printable(text), tone))}
 
 
@@ -258,15 +261,29 @@ def _report_lines(report: NodeStatus) -> list[Cell]:
 def _action_hints(row: NodeRow) -> list[Cell]:
     if row.state is NodeState.LOCKED:
         return [
-            (("          ", ""), ("K", "accent"), (" unlocks it, ", "dim"), ("a", "accent"), (" can remove it", "dim"))
+            (
+                ("          ", ""),
+                (KEY_OF["unlock"], "accent"),
+                (" unlocks it, ", "dim"),
+                (KEY_OF["actions"], "accent"),
+                (" can remove it", "dim"),
+            )
         ]
     if not row.local:
         return []
     if row.wish is not None:
         edits, discards = " edits it and tries again, ", " can discard it"
-        return [(("          ", ""), ("A", "accent"), (edits, "dim"), ("a", "accent"), (discards, "dim"))]
+        return [
+            (
+                ("          ", ""),
+                (KEY_OF["add"], "accent"),
+                (edits, "dim"),
+                (KEY_OF["actions"], "accent"),
+                (discards, "dim"),
+            )
+        ]
     if row.state in GONE:
-        return [(("          ", ""), ("S", "accent"), (" starts it", "dim"))]
+        return [(("          ", ""), (KEY_OF["start"], "accent"), (" starts it", "dim"))]
     return []
 
 
@@ -365,7 +382,7 @@ def operator_lines(operators: Sequence[OperatorStatus], max_lines: int) -> list[
     if not operators:
         return []
     if max_lines < _OPERATOR_LINES_MIN:
-        return [cell(f"{fmt.plural(len(operators), 'operator')}: the menu (a) lists all", "dim")]
+        return [cell(f"{fmt.plural(len(operators), 'operator')}: the menu ({KEY_OF['actions']}) lists all", "dim")]
     width = max(cell_len(fmt.printable(one.name)) for one in operators)
     lines: list[Cell] = [(), cell("Operators", "strong")]
     shown = len(operators) if len(operators) + len(lines) <= max_lines else max(max_lines - len(lines) - 1, 1)
@@ -373,7 +390,7 @@ def operator_lines(operators: Sequence[OperatorStatus], max_lines: int) -> list[
         name = fmt.pad(fmt.printable(one.name), width + 2)
         lines.append(((name, ""), (f"{one.can:<8}", "accent"), (operator_history(one), "dim")))
     if left := len(operators) - shown:
-        lines.append(cell(f"and {left} more; the menu (a) lists them", "dim"))
+        lines.append(cell(f"and {left} more; the menu ({KEY_OF['actions']}) lists them", "dim"))
     return lines
 
 

@@ -14,6 +14,7 @@ from dfs_core.problems.released_texts import without_subject
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, LocalNode, NewNode, ProcessState, address_of, with_defaults
 from dfs_tui.cluster.state import ClusterView, ConnectionState, Link, ReceivedReport
 from dfs_tui.cluster.trends import CounterId
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
 
 HEALTH_LAG_S = 10.0  # how long the leader may take to notice that a node is lost or back, and to report it
@@ -102,7 +103,6 @@ class NodeRow(msgspec.Struct, frozen=True):
         return has_bad_disk or self.full or self.state not in (NodeState.UP, NodeState.STARTING, NodeState.STOPPING)
 
 
-EDIT_HINT = "A edits it: "  # precedes the reason why creating a node failed, because the end of the row may be cut off
 _PROCESS_STATES = {
     ProcessState.STARTING: NodeState.STARTING,
     ProcessState.LOCKED: NodeState.LOCKED,
@@ -243,7 +243,7 @@ def _local_row(view: ClusterView, local: LocalNode, peer: PeerStatus | None) -> 
         if peer is not None and peer.member_state == "draining":
             state = NodeState.DRAINING
     elif local.wish is not None:
-        state, note = NodeState.UNMADE, f"{EDIT_HINT}{local.error}"
+        state, note = NodeState.UNMADE, f"{KEY_OF['add']} edits it: {local.error}"  # the row's end may be cut off
     else:
         state, note = _PROCESS_STATES[local.state], local.error
     row = NodeRow(

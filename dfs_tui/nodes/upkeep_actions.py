@@ -15,6 +15,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand, Outcome
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.state import RESPONDING, NodeRow, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.confirm_dialogs import Choice
@@ -183,7 +184,10 @@ class UpkeepActions(Controller):
         if self.refuse_without_majority("rotate the secret"):
             return
         command = CoreCommand(("rotate",), machine=row.name if self.app.terminal.is_remote else "")
-        text = "Remnants of the old secret then give away no new file. You need a new recovery sheet (E) afterwards."
+        text = (
+            "Remnants of the old secret then give away no new file."
+            f" You need a new recovery sheet ({KEY_OF['recovery']}) afterwards."
+        )
         self.app.terminal.offer("Rotate the cluster's secret", [text], command, harmless=False)
 
     def _open_autolock(self, row: NodeRow) -> None:

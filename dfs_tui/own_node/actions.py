@@ -20,6 +20,7 @@ from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import ConnectionState
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.actions import LOG_LINES
 from dfs_tui.nodes.render import log_line
 from dfs_tui.nodes.state import NodeRow, node_rows
@@ -104,7 +105,10 @@ class OwnNodeActions(Controller):
         if problem := await self.start(data_dir):
             if await self.app.machine_page.explains_failed_start():
                 return
-            bridge.note(Level.ERROR, f"The node is not ready: {problem}. S tries again, l shows its log.")
+            bridge.note(
+                Level.ERROR,
+                f"The node is not ready: {problem}. {KEY_OF['start']} tries again, {KEY_OF['node_log']} shows its log.",
+            )
         else:
             bridge.source.refresh()
             bridge.note(Level.INFO, "This machine's node is running.")
@@ -154,7 +158,10 @@ class OwnNodeActions(Controller):
         elif lines := await asyncio.to_thread(lambda: log_tail(log_directory(data_dir), LOG_LINES)):
             self._show_lines(lines)
         else:
-            text = "This node has no service, so its log went to the terminal that started it. 6 shows its events."
+            text = (
+                "This node has no service, so its log went to the terminal that started it."
+                f" {KEY_OF['view_logs']} shows its events."
+            )
             self.show_message(text, Level.WARNING)
 
     async def _show_service_log(self, managed: Service) -> None:

@@ -25,6 +25,7 @@ from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import ConnectionState
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.own_node import render
 from dfs_tui.own_node.actions import data_dir_at
 from dfs_tui.own_node.render import Step
@@ -215,7 +216,7 @@ class MachinePage(Controller):
             return ()
         if self.machine is None:
             return None
-        return (*render.matter_of(self.machine), ("  1", "accent"), (" shows what to do.", ""))
+        return (*render.matter_of(self.machine), (f"  {KEY_OF['view_cluster']}", "accent"), (" shows what to do.", ""))
 
     # -- the steps
 

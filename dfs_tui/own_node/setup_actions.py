@@ -21,6 +21,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.known_clusters import Cluster, joined_cluster, own_cluster
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ConnectionState
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.own_node.give_up_actions import REPLACEABLE
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -234,10 +235,14 @@ class SetupActions(Controller):
 
     def _lead_on(self, setup: Setup, practice: NodeStatus | None) -> None:
         if setup.way == "restore_cluster":
-            self.bridge.note(Level.INFO, "The cluster is restored. C lists what remains to be done.")
+            self.bridge.note(Level.INFO, f"The cluster is restored. {KEY_OF['to_do']} lists what remains to be done.")
             return
         if setup.invitation is None:
-            self.bridge.note(Level.INFO, "The cluster runs. Save its recovery sheet (E), then add a machine (A).")
+            self.bridge.note(
+                Level.INFO,
+                f"The cluster runs. Save its recovery sheet ({KEY_OF['recovery']}),"
+                f" then add a machine ({KEY_OF['add']}).",
+            )
             self.app.do("recovery")
             return
         self.bridge.note(Level.INFO, "This machine has joined the cluster.")
@@ -285,7 +290,7 @@ class SetupActions(Controller):
         """Offer to delete the practice cluster, which takes precedence over an operator's cluster (see `paths`)."""
         text = [
             "As long as it exists, the dashboard and the commands use it by default, and not the cluster that you have"
-            " joined. w switches between the two.",
+            f" joined. {KEY_OF['view_clusters']} switches between the two.",
             "",
             f"It has {fmt.plural(practice.keys, 'file')}. Deleting it cannot be undone.",
         ]

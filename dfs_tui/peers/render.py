@@ -8,6 +8,7 @@ from rich.cells import cell_len
 
 from dfs_core.problems.name_lists import NAMES_MAX, some_names
 from dfs_tui.cluster.state import ClusterView
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.metrics_history import BUSY_BYTES_S, Traffic
 from dfs_tui.peers.pairs import EVERY_PAIR_MAX
 from dfs_tui.peers.state import PeerLink, Reachability
@@ -94,7 +95,7 @@ def peers_empty(view: ClusterView) -> list[Cell]:
         return [cell("Only a dashboard that is connected to this node lists its connections.", "dim")]
     return [
         cell("This node has no peers.", ""),
-        cell("A on Home adds one.", "dim"),
+        cell(f"{KEY_OF['add']} on Home adds one.", "dim"),
     ]
 
 
@@ -124,7 +125,7 @@ def link_detail(
 def _problem_lines(link: PeerLink, back: PeerLink | None, width: int, *, changeable: bool) -> list[Cell]:
     if link.peer.banned_s:
         message = f"{fmt.printable(link.seen_by)} refuses {fmt.printable(link.name)}: {ban_left(link)}."
-        message += " The menu (a) lifts it." if changeable else ""
+        message += f" The menu ({KEY_OF['menu']}) lifts it." if changeable else ""
         return [cell(text, "warn") for text in fmt.wrap(message, width)]
     lines = [cell(text, "warn") for text in fmt.wrap(link.peer.error, width)] if link.peer.error else []
     return [*lines, *(cell(text, "dim") for text in fmt.wrap(_advice(link, back), width))]

@@ -15,6 +15,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand, Outcome
 from dfs_tui.cluster.shared_value_types import Level, Sheet
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.secret_dialog import SecretDialog
 from dfs_tui.widgets import format as fmt
 
@@ -122,7 +123,9 @@ class SheetActions(Controller):
 
     def do_drill(self) -> None:
         if not self.can_drill():
-            self.show_message("A drill restores from the vaults, and there is none: A in Home adds one.", Level.WARNING)
+            self.show_message(
+                f"A drill restores from the vaults, and there is none: {KEY_OF['add']} in Home adds one.", Level.WARNING
+            )
             return
         text = [
             "The drill tests whether the vaults and your copy of the recovery sheet could restore everything. It asks"

@@ -9,6 +9,7 @@ from textual import events
 from textual.app import ComposeResult
 
 from dfs_core.gateway.s3.key_mapping import SIGNER
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.sharing.render import unbroken
 from dfs_tui.sharing.state import CreatedKey, NewAccessKey, Permission
 from dfs_tui.widgets.cells import Glyphs, cell
@@ -32,7 +33,7 @@ class AccessKeyDialog(FormDialog[Permission, CreatedKey]):
     ) -> None:
         super().__init__(tuple(Permission), Permission.OBJECTS, glyphs)
         self._create = create
-        self._endpoint = printable(endpoints[0]) if endpoints else "none yet: B in Sharing turns S3 on"
+        self._endpoint = printable(endpoints[0]) if endpoints else f"none yet: {KEY_OF['s3']} in Sharing turns S3 on"
         self._key_name = Field(id="name", compact=True, placeholder="the program or machine that will use it")
         self._bucket = Field(id="bucket", compact=True, placeholder="all, or top-level folders with commas")
         self._rows = self.field("name", self._key_name), self.field("bucket", self._bucket)
@@ -91,7 +92,9 @@ class AccessKeyDialog(FormDialog[Permission, CreatedKey]):
         lines += [cell("access key id", "dim"), *unbroken(key.access_key_id, width), cell("secret access key", "dim")]
         notes = [cell("Save the secret now: it will not be shown again.", "warn"), cell(self._copied, "dim")]
         if grants := created.grants:  # only one, so that the secret stays on a small screen
-            more = f" The log of your actions (@) has {len(grants) - 1} more." * (len(grants) > 1)
+            more = f" The log of your actions ({KEY_OF['view_activity']}) has {len(grants) - 1} more." * (
+                len(grants) > 1
+            )
             notes.insert(1, cell(f"Note: {grants[0]}.{more}", "warn"))
         buttons = self.buttons([("i", "Copy the id"), ("c", "Copy the secret"), TEXT_KEY, ("esc", "Close")])
         self._text.set_lines([*lines, *secret, (), *self.paragraphs(notes, width), buttons])

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus, PeerStatus, SharedAddress
 from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.client.texts.shared_address_text import gateway_warnings
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.sharing.state import Gateway, Grant
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.sections import Section, labelled, paragraph
@@ -131,6 +132,6 @@ def links_section(width: int) -> Section:
     """Return an explanation of links."""
     text = (
         "A link lets people without an access key download a file or a folder, for up to 30 days. "
-        "L in Files (4) makes one, and Delete here ends it."
+        f"{KEY_OF['share']} in Files ({KEY_OF['view_keys']}) makes one, and {KEY_OF['revoke']} here ends it."
     )
     return Section("Links", paragraph(text, width))

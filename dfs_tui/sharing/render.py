@@ -6,6 +6,7 @@ from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 from dfs_core.client import RunningDrive, SharedAddress
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.sharing.state import ALL_ADDRESSES, DriveRoute, Gateway, Route
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Tone, cell
@@ -40,7 +41,7 @@ def terms(route: Route, expires_s: float, width: int) -> list[Cell]:
     """Return the lines that state who can use a link that takes `route`, and until when."""
     until = f"until {fmt.when(expires_s)}"
     if route.drive:
-        works = f"{until}, or until you end it in Sharing (7)"
+        works = f"{until}, or until you end it in Sharing ({KEY_OF['view_gateways']})"
     elif route.host:
         works = f"{until}, but the link ends permanently when this dashboard quits or switches to another cluster"
     else:

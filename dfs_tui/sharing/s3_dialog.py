@@ -11,6 +11,7 @@ from textual.app import ComposeResult
 from dfs_core.client import S3Setting
 from dfs_core.gateway.http.endpoint import AUTHORITY_PATH, S3_PORT
 from dfs_core.gateway.http.urls import Reach, reach_of
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.sharing.address_fields import BAD_PORT, port_number
 from dfs_tui.sharing.detail import client_endpoint
 from dfs_tui.sharing.render import S3_STOPS
@@ -105,7 +106,7 @@ class S3Dialog(FormDialog[S3Audience, S3Setting]):
         if not s3.listen:
             return [cell("S3 is off.")]
         fields = [("endpoint", client_endpoint(s3.url)), ("region", "us-east-1")]
-        steps = ["Each program needs an access key: close this, and press A."]
+        steps = [f"Each program needs an access key: close this, and press {KEY_OF['add_access']}."]
         if s3.fingerprint:
             fields += [("authority", s3.url + AUTHORITY_PATH), ("SHA-256", s3.fingerprint.replace(":", " "))]
             steps.insert(

@@ -14,6 +14,7 @@ from dfs_core.util.machine_addresses import machine_addresses
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.sharing.drive_setup import route_to_drive, saves_address, set_drive, set_drive_url
 from dfs_tui.sharing.own_gateways import OwnGateways
@@ -25,7 +26,9 @@ from dfs_tui.widgets.shell_commands import operands
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
-_NO_ENDPOINT = "Type the URL under which others reach an S3 gateway of this cluster. B in Sharing (7) starts one."
+_NO_ENDPOINT = (
+    "Type the URL under which others reach an S3 gateway of this cluster. {s3} in Sharing ({view_gateways}) starts one."
+)
 
 
 class ShareActions(Controller):
@@ -39,7 +42,9 @@ class ShareActions(Controller):
         if not key.endswith("/") and key not in self.bridge.listed.entries:
             self.show_message("There is no file or folder to share.", Level.WARNING)
         elif self.bridge.past is not None:
-            self.show_message("A link serves only the current version: press esc, or restore this one.", Level.WARNING)
+            self.show_message(
+                f"A link serves only the current version: press {KEY_OF['back']}, or restore this one.", Level.WARNING
+            )
         elif not self.refuse_without_majority("make a link"):
             self._open_dialog(key)
 
@@ -81,7 +86,11 @@ async def make_link(bridge: Bridge, own: OwnGateways, key: str, route: Route, fo
         options += ["--endpoint", route.endpoint]
     line = f"dfs-core share {operands(key, options=shell_line(options))}"
     failure = ""
-    with bridge.track_action(line, f"{key} was not shared", "To make another link, press L in Files (4).") as action:
+    with bridge.track_action(
+        line,
+        f"{key} was not shared",
+        f"To make another link, press {KEY_OF['share']} in Files ({KEY_OF['view_keys']}).",
+    ) as action:
         try:
             if route.host:
                 url = await own.link(bridge.source, route.host, key, for_s)
@@ -140,7 +149,7 @@ def _route_through(endpoint: str) -> Route:
     from dfs_core.gateway.share_links import normalise_url
 
     if not endpoint:
-        return Route(problem=_NO_ENDPOINT)
+        return Route(problem=_NO_ENDPOINT.format_map(KEY_OF))
     try:
         return Route(endpoint=normalise_url(endpoint))
     except InvalidInput:

@@ -15,6 +15,7 @@ from dfs_core.client.texts.link_issuers import is_issuer, link_name
 from dfs_core.client.texts.shared_address_text import holder_text
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.sharing.detail import client_section, links_section, selected_section, shared_address_section
 from dfs_tui.sharing.state import Gateway, Grant, drives, gateways, grants, shared_address
 from dfs_tui.widgets import format as fmt
@@ -102,7 +103,7 @@ def gateways_empty(view_model: ViewModel) -> list[Cell]:
     lines = [cell("No drive or S3 gateway is running.", "strong")]
     if key := view_model.working_key("share_folders"):
         lines.append(cell(f"{key} here shares folders with a phone or a browser, and starts the drive."))
-        lines.append(cell("L in Files (4) makes a link to a file or a folder."))
+        lines.append(cell(f"{KEY_OF['share']} in Files ({KEY_OF['view_keys']}) makes a link to a file or a folder."))
     if starts_s3 := view_model.key_phrase("s3", "starts the S3 gateway, for rclone, restic and others."):
         lines.append(cell(starts_s3))
     return lines

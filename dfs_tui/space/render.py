@@ -19,6 +19,7 @@ from dfs_core.client.texts.space_text import (
     total_text,
 )
 from dfs_tui.cluster.events import SpaceMeasured
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.space.state import GROUPS, Group, freeable
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Span, Tone, cell
@@ -70,7 +71,7 @@ def measured_text(measured: SpaceMeasured | None, *, is_measuring: bool, is_outd
     text = f"measured at {fmt.clock(measured.wall_s)}{', without a majority' if measured.found.stale else ''}"
     if is_measuring:
         return f"{text}; measuring again ..."
-    return f"{text}; changed since, ctrl+r measures" if is_outdated else text
+    return f"{text}; changed since, {KEY_OF['refresh']} measures" if is_outdated else text
 
 
 def loss_lines(kinds: Sequence[Freeable], found: FreeableFound) -> list[str | Cell]:
@@ -103,7 +104,7 @@ def purge_lines(kinds: Sequence[Freeable], found: FreeableFound) -> list[str | C
         cell(f"This purges history {fmt.printable(scope_text(found))}.", "strong"),
         *loss_lines(kinds, found),
         "",
-        "This is final. z cannot undo earlier changes that need this data.",
+        f"This is final. {KEY_OF['undo']} cannot undo earlier changes that need this data.",
     ]
 
 
@@ -189,7 +190,7 @@ def _size_cell(account: SpaceAccount, group: Group, glyphs: Glyphs) -> Cell:
 
 def detail_lines(found: FreeableFound, group: Group, width: int) -> list[Cell]:
     """Return the explanation of a group, followed by the reasons why figures are missing or old."""
-    texts = [*folder_lines(found, [group.kind]), group.means]
+    texts = [*folder_lines(found, [group.kind]), group.means.format_map(KEY_OF)]
     if len(group.categories) > 1 and found.accounts:
         sizes = [
             f"{name} {fmt.size(sum(each.used.get(category, 0) for each in found.accounts))}"

@@ -30,8 +30,22 @@ class Group(NamedTuple):
 
 GROUPS = (
     Group("Files", ("current",), "accent", "The current version of every file, with all its copies.", "", True),
-    Group("Old versions", ("versions",), "image", "Earlier states of files. H in Files lists them.", "versions", True),
-    Group("Deleted files", ("removed",), "warn", "Files that can be restored. d in Files lists them.", "removed", True),
+    Group(
+        "Old versions",
+        ("versions",),
+        "image",
+        "Earlier states of files. {history} in Files lists them.",
+        "versions",
+        True,
+    ),
+    Group(
+        "Deleted files",
+        ("removed",),
+        "warn",
+        "Files that can be restored. {trash} in Files lists them.",
+        "removed",
+        True,
+    ),
     Group("Surplus copies", ("surplus",), "good", "Copies beyond the number that their folder needs.", "copies", True),
     Group("Uploads", ("unfinished",), "video", "Uploads in progress, and parts of S3 uploads.", "unfinished"),
     Group(

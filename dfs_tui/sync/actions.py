@@ -15,6 +15,7 @@ from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.state import parent_of
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.sync import tasks
 from dfs_tui.sync.advice import is_left_behind
@@ -83,13 +84,15 @@ class SyncedFolders(Controller):
         self.app.main_widget(Tabs, "#tabs").set_marks({"folders": mark} if undecided else {})
         waiting = {one.folder.path for one in folders if one.state.state == "waits"}
         for path in sorted(waiting - self._reported_waiting):
-            self.bridge.note(Level.WARNING, f"{tilde(path)} needs your confirmation to sync: press 3 (Sync)")
+            self.bridge.note(
+                Level.WARNING, f"{tilde(path)} needs your confirmation to sync: press {KEY_OF['view_folders']} (Sync)"
+            )
         self._reported_waiting = frozenset(waiting)
 
     def _chosen(self) -> FolderWithState | None:
         found = self.pane.selected
         if found is None:
-            self.show_message("No folder is selected; A adds one.", Level.WARNING)
+            self.show_message(f"No folder is selected; {KEY_OF['add_folder']} adds one.", Level.WARNING)
         return found
 
     def has_stopped_folder(self, problem: Problem) -> bool:
@@ -164,7 +167,9 @@ class SyncedFolders(Controller):
     def _show_deleted(self, folder: SyncedFolder) -> None:
         report = self.bridge.view.reference
         if report is not None and folder.cluster not in ("", report.cluster):
-            self.show_message(f"{folder.key}/ is in another cluster: press w to switch to it.", Level.WARNING)
+            self.show_message(
+                f"{folder.key}/ is in another cluster: press {KEY_OF['view_clusters']} to switch to it.", Level.WARNING
+            )
             return
         self.app.enter("keys")
         self.app.folders.show_deleted(parent_of(folder.key), f"{folder.key}/")

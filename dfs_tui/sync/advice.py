@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from dfs_core.problems.advice import Explanation
 from dfs_core.problems.released_texts import decode_sync_text
+from dfs_tui.key_names import KEY_OF
 
 _BY_KIND = {
     "list_folders": "",
-    "remove_folder": 'To stop that sync first, choose "Remove" in its menu (a); all files are kept',
-    "move_folder": 'If you have moved it, choose "Moved" in its menu (a)',
-    "exclude": 'Make room, or choose "Exclude" in the menu (a)',
-    "free": "Press u to free up space",
-    "restore": "In Files (4), d lists them and U brings them back",
+    "remove_folder": 'To stop that sync first, choose "Remove" in its menu ({menu}); all files are kept',
+    "move_folder": 'If you have moved it, choose "Moved" in its menu ({menu})',
+    "exclude": 'Make room, or choose "Exclude" in the menu ({menu})',
+    "free": "Press {view_space} to free up space",
+    "restore": "In Files ({view_keys}), {trash} lists them and {restore} brings them back",
 }
 
 
@@ -19,7 +20,7 @@ def with_keys(message: Explanation | str) -> str:
     """Return an error's explanation, or a text of the sync service, with advice for the dashboard."""
     parts = decode_sync_text(message) if isinstance(message, str) else message
     if parts.kind in _BY_KIND:
-        parts = parts._replace(advice=_BY_KIND[parts.kind], separator=". ")
+        parts = parts._replace(advice=_BY_KIND[parts.kind].format_map(KEY_OF), separator=". ")
     return str(parts)
 
 

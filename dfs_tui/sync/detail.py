@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dfs_core.client.sync_service.status_text import summary
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.sync.state import FolderWithState
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.sections import Section, labelled, paragraph
@@ -64,7 +65,8 @@ def deletions_section(width: int) -> Section:
     """Return an explanation of the protection against deletions."""
     text = (
         "If many files vanish at once, as when a disk is not mounted, the folder waits for your confirmation. "
-        "In Files (4), d lists deleted files and H the earlier versions of a file."
+        f"In Files ({KEY_OF['view_keys']}), {KEY_OF['trash']} lists deleted files"
+        f" and {KEY_OF['history']} the earlier versions of a file."
     )
     return Section("Deletions", paragraph(text, width))
 

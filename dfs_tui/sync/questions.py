@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal, NamedTuple
 
 from dfs_core.client.sync_service.status_text import DELETE_RETURNED, UNDO_EFFECT
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.sync.state import FolderWithState, describe_deletions
 
 _JUST_MOUNT = "If the files are on an unmounted disk, just mount it; no answer is needed."
@@ -56,7 +57,10 @@ def prompt_for(one: FolderWithState) -> Prompt:
     delete = Choice("Delete everywhere", "remove")
     on_purpose = f'Deleted on purpose? "{delete.label}" will {wanted}.'
     if one.folder.direction == "down":
-        back = 'Deleted by mistake? "Show them" lists the deleted files in Files, where U restores them.'
+        back = (
+            'Deleted by mistake? "Show them" lists the deleted files in Files,'
+            f" where {KEY_OF['restore']} restores them."
+        )
         choices = [delete, Choice("Show them", "restore")]
         return Prompt("Delete these files everywhere?", [on_purpose, back, _JUST_MOUNT], choices)
     back = 'Deleted by mistake? "Bring back" copies the files from the side that still has them.'

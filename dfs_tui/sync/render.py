@@ -7,6 +7,7 @@ from difflib import SequenceMatcher
 from typing import NamedTuple
 
 from dfs_core.client.sync_service.status_text import STOPPED, stored_copy_age, summary
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.sync.state import FolderIssue, FolderWithState
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Glyphs, Row, Tone, cell
@@ -76,7 +77,7 @@ def nothing_synced(known: Sequence[FolderWithState] | str | None, *, changeable:
 
 def stopped_text(*, changeable: bool) -> str:
     """Return the message that the sync service is not running, and how to start it."""
-    text = f"{STOPPED.partition(':')[0]}: ctrl+s starts it" if changeable else STOPPED
+    text = f"{STOPPED.partition(':')[0]}: {KEY_OF['run_folder']} starts it" if changeable else STOPPED
     return f"{text[:1].upper()}{text[1:]}."
 
 

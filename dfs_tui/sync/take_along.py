@@ -11,6 +11,7 @@ from dfs_core.util.format import tilde
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.sync import tasks
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
     from dfs_core.client.sync_service.add import CheckedFolder
     from dfs_tui.app.event_bridge import Bridge
 
-_LATER = 'To do that later, choose "Take along" in the menu of Sync (3).'
+_LATER = 'To do that later, choose "Take along" in the menu of Sync ({view_folders}).'
 
 
 class TakeAlong(Controller):
@@ -67,7 +68,9 @@ class TakeAlong(Controller):
         for folder in folders:
             checked = await bridge.result_or_error(tasks.check_for_cluster(bridge, folder, target))
             if isinstance(checked, str):
-                bridge.note(Level.ERROR, f"{tilde(folder.path)} was not taken along: {checked}. {_LATER}")
+                bridge.note(
+                    Level.ERROR, f"{tilde(folder.path)} was not taken along: {checked}. {_LATER.format_map(KEY_OF)}"
+                )
             else:
                 found.append(checked)
         return found
@@ -78,7 +81,7 @@ class TakeAlong(Controller):
         if text:
             text.append("")
         text.append("The sync with the other cluster ends. No file is deleted, here or there.")
-        bridge, left = self.bridge, f"Not taken along: {names}. {_LATER}"
+        bridge, left = self.bridge, f"Not taken along: {names}. {_LATER.format_map(KEY_OF)}"
         take = Answer("Take along", lambda: self.run(_change(bridge, found), "take along"))
 
         def closed(answer: Answer | None) -> None:

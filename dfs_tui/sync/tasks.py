@@ -27,6 +27,7 @@ from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.local_fs import expand_home, with_deadline
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.sync.advice import with_keys
 from dfs_tui.sync.render import Version
 from dfs_tui.sync.state import FolderChoices, FolderWithState
@@ -149,7 +150,7 @@ async def pause(bridge: Bridge, one: FolderWithState) -> None:
     with bridge.track_action(line, one.folder.path) as action:
         await _change(one, lambda known: [msgspec.structs.replace(known, paused=paused)])
         if paused:
-            action.message = f"{tilde(one.folder.path)} is paused; P resumes it"
+            action.message = f"{tilde(one.folder.path)} is paused; {KEY_OF['pause_folder']} resumes it"
         else:
             await _keep_running(action, f"Resumed syncing {tilde(one.folder.path)}")
 

@@ -30,6 +30,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import ConnectionState, node_names
 from dfs_tui.files.file_types import is_binary
 from dfs_tui.files.key_row import KeyRow
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.transfers import open_with
 from dfs_tui.transfers.download import DownloadRunner, continued_path
@@ -206,13 +207,13 @@ class TransferActions(Controller):
             return
         if self.app.view_name != "keys":
             self.app.enter("keys")
-            self.show_message("Choose a file, then press r.")
+            self.show_message(f"Choose a file, then press {KEY_OF['retrieve']}.")
             return
         entries = self.app.keys.selected_entries()
         if not entries:
             self.show_message("There is no file to retrieve.", Level.WARNING)
         elif self.bridge.past is not None and self.bridge.past.deleted and any(e.key.endswith("/") for e in entries):
-            self.show_message("First restore this folder (U), then retrieve it.", Level.WARNING)
+            self.show_message(f"First restore this folder ({KEY_OF['restore']}), then retrieve it.", Level.WARNING)
         elif not self.app.is_web:
             self.ask_destination(entries, self.download_dir)
         elif not self.app.keys.refuse_incomplete_selection():  # a browser gets the listed files one by one
@@ -579,7 +580,10 @@ class TransferActions(Controller):
         if not unfinished:
             self._clear()
             return
-        text = f"This forgets {fmt.plural(len(unfinished), 'unfinished transfer')}, which R could continue."
+        text = (
+            f"This forgets {fmt.plural(len(unfinished), 'unfinished transfer')},"
+            f" which {KEY_OF['retry']} could continue."
+        )
         self.confirm("Clear the list?", [text], Answer("Clear", self._clear))
 
     def _clear(self) -> None:
@@ -608,7 +612,7 @@ def default_download_dir() -> str:
 async def _open_and_report(bridge: Bridge, path: str) -> None:
     """Open a local file in its default application, and report the result."""
     shown = fmt.tilde(path)
-    again = "To open a retrieved file, press enter on it in Transfers (5)."
+    again = f"To open a retrieved file, press enter on it in Transfers ({KEY_OF['view_transfers']})."
     with bridge.track_action(f"{open_with.program()} {fmt.quote_path(shown)}", "Not opened", again) as action:
         await open_with.open_file(path)
         action.message, action.outcome = f"Opened {shown}", "opened"

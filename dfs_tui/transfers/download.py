@@ -25,6 +25,7 @@ from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.transfers.own_job import FAILURES_LOGGED_MAX, OwnJob
 from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, SOURCE, FolderDownloadTracker, hint_for, with_hint
 from dfs_tui.transfers.state import DownloadRequest
@@ -284,7 +285,10 @@ def retrieve_again(request: DownloadRequest) -> str:
     it.
     """
     if request.version:
-        return "To retrieve this older version again, press H on the file in Files (4), then r."
+        return (
+            f"To retrieve this older version again, press {KEY_OF['history']}"
+            f" on the file in Files ({KEY_OF['view_keys']}), then {KEY_OF['retrieve']}."
+        )
     command = f":get {shell_word(request.key)}"
     if request.is_folder or request.if_exists is IfExists.REPLACE:
         return command

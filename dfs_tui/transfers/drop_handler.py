@@ -22,6 +22,7 @@ from textual.worker import Worker
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.transfers.actions import dropped_paths
 from dfs_tui.transfers.drop_parser import BurstGuard, KeyDecision
 from dfs_tui.transfers.state import UploadRequest
@@ -186,7 +187,7 @@ class DropHandler(Controller):
         self._instant_row = self.bridge.own_transfers.new_id()
         self._instant_upload = self.run(self._store(request, self._instant_row), "store", "transfers")
         key = fmt.clip_middle(fmt.printable(request.plan.name), 40, self.glyphs.ellipsis)
-        self.show_message(f"Storing {key} now; z undoes it (':drop ask' asks first)")
+        self.show_message(f"Storing {key} now; {KEY_OF['undo']} undoes it (':drop ask' asks first)")
 
     async def _instant_request(self, paths: Sequence[str]) -> UploadRequest | None:
         """Return the request for an instant upload of `paths`, or None if the upload dialog is needed.
@@ -267,7 +268,7 @@ class DropHandler(Controller):
         instant = self.app.preferences.saved_state.drop == "instant"
         small = f"A file of less than {fmt.size(INSTANT_BYTES_MAX)} with a new name"
         self.show_message(
-            f"{small} is stored as soon as it is dropped; z undoes it."
+            f"{small} is stored as soon as it is dropped; {KEY_OF['undo']} undoes it."
             if instant
             else "A dropped file is stored only after you confirm it."
         )

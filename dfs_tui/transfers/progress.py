@@ -48,6 +48,7 @@ from dfs_core.client.progress.error_text import plain_message
 from dfs_core.client.transfers.upload_scope import track_uploads
 from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
 from dfs_tui.cluster.source import with_names
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.transfers.plan_choices import PlanChoices
 from dfs_tui.transfers.upload_history import NOT_OWN
 from dfs_tui.transfers.upload_plan import local_roots, placed, reason_of
@@ -63,36 +64,37 @@ if TYPE_CHECKING:
     from dfs_tui.transfers.upload_plan import Plan
 
 SOURCE = "dashboard"  # the program's name in the reports of its jobs, which other dashboards show
-Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]  # kinds of errors, each with its hint
+Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]  # kinds of errors, each with a template
 ELECTIONS_MAX = 3  # how often an upload continues after an election has interrupted it
 CHANGED_BY_OTHERS = "changed in the cluster in the meantime"
 # A hint is also in the message line of other views, so it says where its key works.
-RETRY_HINT = "R in Transfers (5) retries"
+RETRY_HINT = "{retry} in Transfers ({view_transfers}) retries"
 UPLOAD_ADVICE: Advice = (
     (FileUnusable, f"The file was not stored; once the cause is fixed, {RETRY_HINT}"),
     ((NotEnoughCopies, NoMajority, StoreFull, PeerError), f"{RETRY_HINT}, and sends only what is missing"),
-    (OutcomeUnknown, f"Check in Files (4) whether the file was stored; if not, {RETRY_HINT}"),
+    (OutcomeUnknown, f"Check in Files ({{view_keys}}) whether the file was stored; if not, {RETRY_HINT}"),
 )
 DOWNLOAD_ADVICE: Advice = (
     (KeyNotFound, "The file has been removed. Nothing was written"),
-    (VersionNotFound, "Nothing was written; H on the file in Files (4) lists its versions"),
+    (VersionNotFound, "Nothing was written; {history} on the file in Files ({view_keys}) lists its versions"),
     (
         (ChunkCorrupt, ChunkNotFound),
-        f"Nothing was written; once the missing nodes run, {RETRY_HINT}. H in Files (4) lists older versions",
+        f"Nothing was written; once the missing nodes run, {RETRY_HINT}. "
+        "{history} in Files ({view_keys}) lists older versions",
     ),
     (IntegrityError, f"The download was discarded; {RETRY_HINT}"),
-    (FileThere, "Your file is kept; to replace it, retrieve it again (r) with overwrite"),
-    (FileUnusable, f"Nothing was written; choose another destination (r), or fix the cause: {RETRY_HINT}"),
+    (FileThere, "Your file is kept; to replace it, retrieve it again ({retrieve}) with overwrite"),
+    (FileUnusable, f"Nothing was written; choose another destination ({{retrieve}}), or fix the cause: {RETRY_HINT}"),
     (
         NoMajority,
-        'Only overwriting needs a majority: retrieve again (r) with "number", or "skip" for the missing files',
+        'Only overwriting needs a majority: retrieve again ({retrieve}) with "number", or "skip" for the missing files',
     ),
     (PeerError, f"Downloaded data is kept; once the missing nodes run, {RETRY_HINT}"),
 )
 
 
 def hint_for(error: object, advice: Advice) -> str:
-    return next((text for kinds, text in advice if isinstance(error, kinds)), "")
+    return next((text.format_map(KEY_OF) for kinds, text in advice if isinstance(error, kinds)), "")
 
 
 def with_hint(text: str, hint: str) -> str:

@@ -28,6 +28,7 @@ from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.undo import Step
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.transfers.download import DownloadRunner
 from dfs_tui.transfers.job_records import JobRecord, JobRecords, RecordedJob
 from dfs_tui.transfers.own_job import OwnJob
@@ -155,7 +156,9 @@ class OwnTransfers:
             own_job.is_cancelled = True
             own_job.delete_record()  # at once, because the dashboard may be killed while the job settles
             # Until the job has pushed its step, z would undo the one before.
-            busy = self.bridge.steps.running(f"{own_job.job.name} is still being cancelled; press z when that is done.")
+            busy = self.bridge.steps.running(
+                f"{own_job.job.name} is still being cancelled; press {KEY_OF['undo']} when that is done."
+            )
             own_job.until_end.enter_context(busy)
             own_job.task.cancel()
         return True

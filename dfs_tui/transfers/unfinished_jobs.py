@@ -9,6 +9,7 @@ from dfs_core.client.progress.job_progress import RUNNING, amount_text
 from dfs_core.util.format import escaped
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.transfers.job_records import JobRecords
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.progress import with_hint
@@ -53,12 +54,13 @@ class UnfinishedJobs(Controller):
             self.confirm(what, lines, forget, missed=lines[0])
             return
         may_be_unwanted = any(each.state.state == "cancelled" for each in found)  # see `JobRecord.read`
+        how_to_continue = f"{KEY_OF['retry']} in Transfers ({KEY_OF['view_transfers']}) continues."
         self.confirm(
             f"Continue {what}?",
             [*lines, "", "Only what is missing is transferred. What others have changed since is kept."],
             Answer("Continue", lambda: self.app.transfers.continue_jobs(rows), harmless=not may_be_unwanted),
             Answer("Forget", lambda: own.forget(rows)),
-            missed=f"{what}: {found[0].state.name}. R in Transfers (5) continues.",
+            missed=f"{what}: {found[0].state.name}. {how_to_continue}",
         )
 
     def last_lines(self) -> list[str]:

@@ -21,6 +21,7 @@ from dfs_tui.cluster.shared_value_types import Level, TransferState
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
 from dfs_tui.files.undo import upload_step
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.transfers.own_job import FAILURES_LOGGED_MAX, OwnJob
 from dfs_tui.transfers.progress import CHANGED_BY_OTHERS, RETRY_HINT, UPLOAD_ADVICE, UploadTracker, hint_for, with_hint
 from dfs_tui.transfers.state import PendingUpload, UploadRequest, failure_text
@@ -70,7 +71,7 @@ class UploadRunner:
                 finally:  # the files of a cancelled upload can be undone too
                     if pushes_undo and tracker.new_versions:
                         what_is_undone = self._push_undo()
-                        action.advice = f"z undoes {what_is_undone}"
+                        action.advice = f"{KEY_OF['undo']} undoes {what_is_undone}"
                 own_job.hint = own_job.hint or tracker.hint
                 own_job.job.end(fatal_error)
             self._report(action)
@@ -177,7 +178,9 @@ async def wait_for_scan(
 
 async def _track_scan(transfers: OwnTransfers, pending: PendingUpload, row: str) -> UploadRequest | None:
     """Run the scan of `pending` as a job, and return the request. If the scan fails, report why and return None."""
-    own_job = OwnJob(row, RunningJob("store", pending.name), advice="It had not begun: drop it again, or press s.")
+    own_job = OwnJob(
+        row, RunningJob("store", pending.name), advice=f"It had not begun: drop it again, or press {KEY_OF['store']}."
+    )
     own_job.is_temporary = pending.unscanned is None or pending.unscanned.is_temporary  # None: the practice pictures
     scan = asyncio.ensure_future(pending.request)
 
@@ -192,7 +195,7 @@ async def _track_scan(transfers: OwnTransfers, pending: PendingUpload, row: str)
             if isinstance(result, UploadRequest):
                 return result
             why_not = result
-            own_job.hint = RETRY_HINT if own_job.work else ""
+            own_job.hint = RETRY_HINT.format_map(KEY_OF) if own_job.work else ""
             own_job.job.end(why_not)
     finally:
         scan.cancel()
@@ -253,7 +256,7 @@ def store_again(request: UploadRequest) -> str:
     If the upload came from several paths, return instructions for the user instead.
     """
     if not request.origin:
-        return "To repeat this upload of several paths, drop them again or press s."
+        return f"To repeat this upload of several paths, drop them again or press {KEY_OF['store']}."
     folder = request.folder.strip("/")
     if key := request.plan.single_key:
         folder = key.rpartition("/")[0]

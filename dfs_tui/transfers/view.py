@@ -12,6 +12,7 @@ from dfs_core.client.progress.job_progress import PROBLEMS_MAX, amount_text
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.state import node_names
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.transfers.render import (
     INLINE_HEADINGS,
     TRANSFER_COLUMNS,
@@ -125,7 +126,7 @@ class TransfersPane(Pane):
         if marks:
             marks.keep(view_model.transfers)
         subtitle = [f"{len(marks)} marked"] if marks else []
-        subtitle += ["marking: v ends it"] if marks is not None and marks.anchor else []
+        subtitle += [f"marking: {KEY_OF['range']} ends it"] if marks is not None and marks.anchor else []
         subtitle += [*unseen_note(view_model), *self._hidden_amount(every), *counts(summary)]
         subtitle += [f"{summary.failed} failed"] if summary.failed else []
         subtitle += [f"the last {ENDED_MAX} finished"] if len(every) - summary.under_way >= ENDED_MAX else []

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.natural_order import natural_key
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Row, cell, text_of
 
@@ -337,7 +338,7 @@ def nothing_found(noun: str, text: str) -> list[Cell]:
     return [
         ((f"No {noun} matches ", ""), (fmt.printable(text), "strong"), (".", "")),
         (),
-        cell("esc clears the filter", "dim"),
+        cell(f"{KEY_OF['back']} clears the filter", "dim"),
     ]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs
 
@@ -97,10 +98,11 @@ def marked_line(marks: Marks | None, view: str, hidden: int, glyphs: Glyphs) -> 
     if marks is None or not (marks or marks.anchor):
         return ()
     if marks.anchor:
-        return ((f" {glyphs.mark} ", "good"), ("Marking a range of rows: move to its other end and press v.", ""))
+        text = f"Marking a range of rows: move to its other end and press {KEY_OF['range']}."
+        return ((f" {glyphs.mark} ", "good"), (text, ""))
     hidden_note = f", {hidden} of them hidden by the filter" if hidden else ""
     text = f"{fmt.count(len(marks))} marked{hidden_note}: actions apply to the marked {NOUNS.get(view, 'rows')}"
-    return ((f" {glyphs.mark} ", "good"), (text, ""), (" (esc clears)", "dim"))
+    return ((f" {glyphs.mark} ", "good"), (text, ""), (f" ({KEY_OF['back']} clears)", "dim"))
 
 
 VISITS_MAX = 50

@@ -5,6 +5,8 @@ from contextlib import nullcontext
 import pytest
 import pytest_asyncio
 
+from dfs_tui.key_names import use_key_table
+from dfs_tui.keymap import DEFAULT_KEY_TABLE
 from tests.tui import quick_textual
 from tests.tui.virtual_pilot import virtual_pilot
 from tests.world import own_world, world, world_of_file
@@ -18,6 +20,12 @@ quick_textual.install()
 def _virtual_pilot(request):
     with nullcontext() if request.node.get_closest_marker("real_time") else virtual_pilot():
         yield
+
+
+@pytest.fixture(autouse=True)
+def _default_keys():
+    yield
+    use_key_table(DEFAULT_KEY_TABLE)
 
 
 @pytest_asyncio.fixture

@@ -165,6 +165,16 @@ async def test_the_guide_offers_to_store_only_with_a_majority():
         await drive.sees("First minute 1/4  Drop a file")
 
 
+async def test_no_sentence_offers_a_letter_while_a_filter_is_typed():
+    async with cluster_in("healthy", size=(160, 36)) as drive:
+        await open_view(drive, "keys")
+        await drive.press("slash", "o")
+        await drive.pass_time(1.0)
+        assert set(keys_in(sentences(drive)).values()) <= {"enter"}
+        await drive.press("enter")
+        await drive.sees("e searches all folders")
+
+
 async def test_the_footer_follows_the_cluster_and_the_cursor():
     async with cluster_in("healthy") as drive:
         before = footer(drive)

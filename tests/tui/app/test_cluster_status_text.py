@@ -11,7 +11,7 @@ from dfs_tui.app.cluster_status_text import (
     Notices,
     headline,
 )
-from dfs_tui.app.guide import GUIDE_TEXTS, KILL, RETRIEVE, Guide
+from dfs_tui.app.guide import CLOSING, KILL, RETRIEVE, STORE, Guide, guide_text
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Direction, Level, LocalNode, ProcessState, TransferState
@@ -139,7 +139,7 @@ def test_starting_and_stopped_nodes_do_not_count_as_silent():
 
 
 def test_the_guide_steps_fit_a_narrow_screen():
-    assert all(len(f" First minute 1/4  {text}") <= 78 for text in GUIDE_TEXTS.values())
+    assert all(len(f" First minute 1/4  {guide_text(step)}") <= 78 for step in range(STORE, CLOSING + 1))
 
 
 def test_the_guide_waits_for_a_download_while_a_node_is_dead():

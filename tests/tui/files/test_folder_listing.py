@@ -10,6 +10,7 @@ from dfs_tui.files import folder_listing
 from dfs_tui.files.folder_listing import FOLDER_SORTS, PARENT, FolderList, folder_cells, folder_summary
 from dfs_tui.files.state import KeyIndex, Order
 from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
+from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import filter as filters
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import entry_of
@@ -21,7 +22,7 @@ def entry(key: str, size: int = 10, copies: int = 3, age_s: float = 60.0) -> Key
 
 
 def summary(row, folders):
-    return folder_summary(row, folders, ASCII, stale=False, changeable=True)
+    return folder_summary(row, folders, ASCII, stale=False, working_key=KEY_OF.get)
 
 
 def made() -> tuple[FolderList, KeyIndex]:

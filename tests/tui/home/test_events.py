@@ -44,6 +44,21 @@ async def test_a_verdict_stays_in_the_log_and_a_change_has_one_line_whoever_has_
         assert {VERDICT, "Set copies to 2; z undoes it"} <= set(notes(bridge))
 
 
+async def test_an_action_hides_no_warning_and_no_outage_but_the_one_that_it_has_caused():
+    async with dashboard() as drive:
+        bridge, before = drive.app.bridge, events_of(drive)
+        await drive.command("node kill n2")
+        await drive.press("x")
+        drive.cluster.kill("n3")
+        bridge.receive(Noted(Level.WARNING, "this node has no space left", "n1", bridge.wall()))
+        await drive.pass_time(0.5)
+        assert sorted(events_of(drive)[len(before) :]) == [
+            "Killed n2",
+            "n1: this node has no space left",
+            "n3 went offline",
+        ]
+
+
 async def test_an_outage_before_the_dashboard_was_opened_has_its_beginning_and_its_end():
     recorded = {
         100: "lost the link to n2: it is silent",

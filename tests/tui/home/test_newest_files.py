@@ -1,6 +1,7 @@
 """Home's list of the newest files."""
 
 from dfs_tui.cluster.events import KeyStored
+from dfs_tui.home.newest_files import NewestFiles
 from tests.tui.app_driver import dashboard
 from tests.tui.values import entry_of
 
@@ -19,3 +20,14 @@ async def test_a_narrow_list_drops_folders_before_it_cuts_a_name():
             drive.app.bridge.receive(KeyStored(entry_of(key, version, 10, drive.clock.wall(), 3)))
         await drive.look()
         assert [name for name in SHOWN.values() if f" {name} " not in drive.text] == [], drive.text
+
+
+async def test_the_hash_of_a_newest_file_can_be_copied():
+    async with dashboard() as drive:
+        newest = drive.app.main_widget(NewestFiles, "#newest-table")
+        newest.focus()
+        await drive.look()
+        detail = await drive.app.bridge.files.inspect(newest.cursor_id)
+        await drive.press("y")
+        await drive.choose("Hash")
+        assert drive.app.clipboard == detail.entry.hash != ""
