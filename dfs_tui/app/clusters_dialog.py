@@ -89,8 +89,9 @@ class ClustersDialog(ListDialog[str]):
         """Fill the list with the latest status of each cluster."""
         rows = {each.label: each for each in self._listed()}
         healthy = sum(isinstance(each.status, NodeStatus) and each.status.health == "HEALTHY" for each in rows.values())
-        parts = (f"{healthy} of {len(rows)} healthy", ":attach PLACE adds one", "enter opens one, esc closes")
-        self.box.border_subtitle = f" {self.glyphs.dot} ".join(parts)
+        dot = self.glyphs.dot
+        summary = f"{healthy} of {len(rows)} healthy {dot} :attach PLACE adds one"
+        self.box.border_subtitle = f"{summary} {dot} enter opens one, esc closes"
         self.table.set_rows(list(rows), lambda row: cluster_cells(rows[row], self.glyphs))
 
     def on_key(self, event: events.Key) -> None:
