@@ -313,6 +313,28 @@ async def test_all_files_that_a_restore_has_dropped_are_counted_when_a_vault_ret
     assert await missing(world) == dict.fromkeys("aceg", "recoverable")
 
 
+async def test_the_files_that_a_restore_has_left_out_are_missing_until_they_are_stored_again_or_given_up(world):
+    vault = await with_vault(world)
+    await snapshot(world)
+    world.pause()
+    await store(world, "a", "b", "c")
+    await advance(3)
+    await world.client.take_snapshot()
+    destroy(world, chunks_of(world, "a") + chunks_of(world, "b"))
+    await advance(5)
+    await world.stop(world.node)
+    await restore(world, vault)
+    assert await missing(world) == {"a": "lost", "b": "lost"}
+    await store(world, "a")
+    await advance(3)
+    assert await missing(world) == {"b": "lost"}
+    _, output = await world.run("recovery", "lift", answers=["no"])
+    assert "1 file missing:" in output and "lost: b" in output
+    await restart(world)
+    await advance(3)
+    assert await missing(world) == {}
+
+
 @pytest.mark.parametrize("years", [0, -1, 1])
 async def test_the_review_of_a_theft_asks_when_it_happened_and_names_what_has_changed(world, monkeypatch, years):
     monkeypatch.setattr(missing_files_api, "PAGE_FILES", 2)

@@ -171,8 +171,9 @@ class AbandonedFiles:
             has_read = self._has_new_catalogs and await self._read_new_catalogs()
             context, settled = self._context, self.alarm.settled()
             returning, is_asking_due = context.peers.returning(), 0 < self._ask_at <= context.clock.now()
-            # Without an alarm, the listed files only wait for a node that may have their chunks.
-            applied = context.consensus.applied_index if self.count_with_incomplete() else 0
+            # Files that are not shown anywhere only wait for a node that may have their chunks.
+            shows_files = self.count_with_incomplete() or self._list.progress.left_out
+            applied = context.consensus.applied_index if shows_files else 0
             seen = applied, self._chunks.reachable(), returning, settled
             if has_read or (self._list.files and (seen != self._seen or is_asking_due)):
                 await asyncio.to_thread(self._list.drop_settled, settled)
@@ -237,7 +238,9 @@ class AbandonedFiles:
         node, progress = self._context.node, self._list.progress
         if self._asked >= self._context.members.layout.possible_holders:
             await asyncio.to_thread(self._list.drop_named)
-        counted, gone = await asyncio.to_thread(lambda: (self._list.counted_keys(), self._list.gone_keys()))
+        counted = await asyncio.to_thread(self._list.counted_keys)
+        gone = await asyncio.to_thread(self._list.uncounted_keys, progress.gone)
+        left_out = await asyncio.to_thread(self._list.uncounted_keys, progress.left_out)
         known: dict[str, list[str]] = {}
         for name, keys in counted.items():
             known.setdefault(vault_of(Path(name)) or node.short, []).extend(keys)
@@ -248,10 +251,11 @@ class AbandonedFiles:
             own = files.get(node.short, Files())
             files[node.short] = Files(own.count + unread, own.names)
         settled = dict(list(progress.settled.items())[-SHARED_MARKS_MAX:])
-        is_open = shared.is_open or bool(files or gone)
+        is_open = shared.is_open or bool(files or gone or left_out)
+        findings = Findings(files, Files.of(gone), settled, is_open, progress.lifts, Files.of(left_out))
         try:
             if shared.lifts <= progress.lifts:  # else the next update gives these files up
-                await self.alarm.share(Findings(files, Files.of(gone), settled, is_open, progress.lifts))
+                await self.alarm.share(findings)
         finally:  # garbage collection must pause even if the disk is full
             self._counts = counts
         if self.count_with_incomplete() > before:  # until older nodes have the count, they collect garbage

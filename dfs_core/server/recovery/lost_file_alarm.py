@@ -49,6 +49,7 @@ class Findings(msgspec.Struct, frozen=True):
     settled: dict[bytes, int] = {}  # the newest entries of `Progress.settled`
     is_open: bool = False  # it has found files since the last `recovery lift`, even if all are back
     lifts: int = 0  # the node learns of a `recovery lift` from this, also if it was off
+    left_out: Files = Files()  # like `gone`, but without an alarm, because a restore has named them itself
 
 
 class LostFileAlarm:

@@ -37,11 +37,14 @@ class Progress(msgspec.Struct):
     named: Marks = {}  # were shown so, and are not again; they are counted if a member that was off has their chunks
     settled: Marks = {}  # stored again, or given up with `recovery lift`
     lifts: int = 0  # how many of them this node has carried out
+    left_out: Marks = {}  # a restore has named them, so they raise no alarm, but are missing until `recovery lift`
 
     def lift(self) -> None:
         _raise_marks(self.settled, self.counted)
         _raise_marks(self.named, self.gone)
-        self.counted, self.gone = {}, {}
+        self.counted = {}
+        self.gone = {}
+        self.left_out = {}
 
 
 class LostFile(NamedTuple):
@@ -135,8 +138,10 @@ class LostFileList:
         lost = self._reader.catalog.version_gaps()
         ranges = [each for each in lost if each.last - each.first < VERSIONS_SKIPPED_MIN // 2]  # no recovery's gap
         for file in files:
-            if any(each.first <= file.number <= each.last for each in ranges):
+            is_left_out = any(each.first <= file.number <= each.last for each in ranges)
+            if is_left_out and not file.is_in(self.progress.named):
                 file.add_to(self.progress.named)
+                file.add_to(self.progress.left_out)
 
     def drop_settled(self, elsewhere: Iterable[Marks]) -> None:
         """Drop the files that were stored again, or that are settled here or `elsewhere`."""
@@ -149,14 +154,18 @@ class LostFileList:
         for marks in (self.progress.settled, *elsewhere):
             self.files = [each for each in self.files if not each.is_in(marks)]
         left = {_mark(each.key) for each in self.files}
-        for marks in (self.progress.counted, self.progress.gone):
+        for marks in (self.progress.counted, self.progress.gone, self.progress.left_out):
             for mark in marks.keys() - left:
                 del marks[mark]
 
     def drop_named(self) -> None:
-        """Drop the files that were named as lost and are not counted. Another old catalog may still bring them back."""
-        progress = self.progress
-        self.files = [each for each in self.files if each.is_in(progress.counted) or not each.is_in(progress.named)]
+        """Drop the files that were given up and are not counted. Another old catalog may still bring them back."""
+        self.files = [file for file in self.files if not self._is_given_up(file)]
+
+    def _is_given_up(self, file: LostFile) -> bool:
+        if file.is_in(self.progress.counted) or file.is_in(self.progress.left_out):
+            return False
+        return file.is_in(self.progress.named)
 
     def _settle(self, pairs: Iterable[tuple[LostFile, Version]]) -> None:
         stored: dict[LostFile, list[Version]] = {}
@@ -200,7 +209,8 @@ class LostFileList:
             found.setdefault(catalog, []).append(key)
         return found
 
-    def gone_keys(self) -> list[str]:
-        gone = {each.key for each in self.files if each.is_in(self.progress.gone)}
-        gone -= {key for keys in self.counted_keys().values() for key in keys}
-        return sorted(gone)
+    def uncounted_keys(self, marks: Marks) -> list[str]:
+        """Return the keys of the files in `marks` that have no counted version."""
+        marked = {file.key for file in self.files if file.is_in(marks)}
+        counted = {file.key for file in self.files if file.is_in(self.progress.counted)}
+        return sorted(marked - counted)

@@ -96,6 +96,7 @@ class MissingFilesApi:
         unnamed = 0
         findings = self._abandoned_files.findings().values()
         groups = [("lost", each.gone) for each in findings]
+        groups += [("lost", each.left_out) for each in findings]
         groups += [("recoverable", files) for each in findings for files in each.known.values()]
         for state, files in groups:
             states |= dict.fromkeys(files.names, state)
