@@ -128,6 +128,13 @@ class Incident:
     def open(self) -> bool:
         return not self.repaired_at
 
+    def summary(self, took_s: float) -> str:
+        """Return the sentence about its end. Nothing has failed if only copies were made, as for a new node."""
+        has_lost_node = any(step.lost_node for step in self.steps)
+        if self.title == WHOLE_CLUSTER and not has_lost_node and not self.totals.worst_reading:
+            return f"all files have their copies after {fmt.duration(took_s)}"
+        return self.totals.summary(took_s)
+
 
 class Timeline:
     """Detects incidents and records their steps. Call `observe` with every new view. `incidents` is oldest first."""
@@ -289,7 +296,7 @@ class Timeline:
         noticed = incident.unhealthy_seen or any(tag.startswith("out ") for tag in incident.reported)
         over = not bad and fresh and (noticed or not away)
         if over:
-            incident.outcome = incident.totals.summary(self._now - incident.begun_at)
+            incident.outcome = incident.summary(self._now - incident.begun_at)
             self._add_step("done", "good", incident.outcome)
             incident.repaired_at = self._now
             self._ended.append(incident)

@@ -127,6 +127,17 @@ def test_a_finished_incident_is_summarised_in_one_line():
     assert "some files could not be read" in totals.summary(31.2)
 
 
+def test_filling_a_new_node_is_not_called_a_return_to_health():
+    timeline = Timeline()
+    for now, missing in ((1.0, 5), (35.0, 0)):
+        health = "DEGRADED" if missing else "HEALTHY"
+        reports = [
+            events.NodeReported(name, replace(report(name), under_chunks=missing, health=health)) for name in IDS
+        ]
+        timeline.observe(after(healthy(), now, *reports), now, now)
+    assert [incident.outcome for incident in timeline.take_ended()] == ["all files have their copies after 34 s"]
+
+
 def test_copies_made_before_the_first_count_have_a_size():
     totals = IncidentTotals()
     short = replace(report("n1"), under_chunks=232, under_bytes=226 << 20)
