@@ -10,6 +10,8 @@ from dfs_core.s3_import import source_connection
 from dfs_core.store.objects import object_url
 from tests.support.object_service import serving
 
+pytestmark = pytest.mark.real_time  # the source's threads would stop a virtual clock, and batches have a timer
+
 
 async def versions(client):
     return {entry.key: entry.version async for entry in client.keys("f/")}
@@ -102,7 +104,6 @@ async def test_the_summary_is_escaped_on_a_terminal(at):
     assert "0 copied" in ended.out and "\u202e" not in ended.out
 
 
-@pytest.mark.real_time
 async def test_an_object_may_take_longer_than_a_chunk(import_from, world, monkeypatch):
     monkeypatch.setattr(object_url, "UPLOAD_S", 0.05)
 
