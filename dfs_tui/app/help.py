@@ -245,7 +245,7 @@ class HelpDialog(ListDialog[str]):
         self._width = 0  # that the list was filled for
         above = Lines("help-map")
         above.set_lines([first_line])
-        super().__init__("Help", self._list, glyphs, above=above, keys=_KEYS)
+        super().__init__("Help: press a key to use it", self._list, glyphs, above=above, keys=_KEYS)
 
     def on_mount(self) -> None:
         self._fill()

@@ -12,7 +12,7 @@ from operator import attrgetter
 
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.logs.state import EventLog, LogLine
-from dfs_tui.logs.timeline import WHOLE_CLUSTER, Incident, Timeline, healthy_again
+from dfs_tui.logs.timeline import WHOLE_CLUSTER, Incident, Timeline
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Column, Row, Tone, cell
 
@@ -40,9 +40,9 @@ def _outage_lines(incident: Incident) -> Iterator[LogLine]:
         if step.lost_node:
             yield _line(step.id, step.wall_s, Level.WARNING, step.lost_node, f"{step.lost_node} went offline")
     if incident.is_recalled and incident.title != WHOLE_CLUSTER:
+        # Without a duration: a short outage leaves no verdict in the node's log, and so merges with the next one.
         last = incident.steps[-1]
-        ending = fmt.sentence(healthy_again(incident.repaired_at - incident.begun_at))
-        yield _line(last.id, last.wall_s, Level.INFO, "", ending)
+        yield _line(last.id, last.wall_s, Level.INFO, "", "The cluster is healthy again.")
 
 
 def _line(step_id: str, wall_s: float, level: Level, node: str, news: str) -> LogLine:

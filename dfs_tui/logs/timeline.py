@@ -59,7 +59,7 @@ class IncidentTotals:
 
     def summary(self, took_s: float) -> str:
         """Return a sentence about the end of the incident. Its subject is the cluster: a node may be gone for good."""
-        text = healthy_again(took_s)
+        text = f"the cluster is healthy again after {fmt.duration(took_s)}"
         if not self.worst_under:  # or they were never counted, which takes a majority and a few seconds
             return text
         readable = "no unreadable file was seen" if self.blind else "all files stayed readable"
@@ -67,10 +67,6 @@ class IncidentTotals:
         if self.worst_bytes and (self.repair_seen or self._away):  # otherwise the copies were only out of reach
             text += f"; {fmt.size(self.worst_bytes)} affected"
         return text
-
-
-def healthy_again(took_s: float) -> str:
-    return f"the cluster is healthy again after {fmt.duration(took_s)}"
 
 
 WHOLE_CLUSTER = "the cluster"  # the title of an incident that did not begin with a node
@@ -171,6 +167,8 @@ class Timeline:
         incident = Incident(title, begun_s - opened_s, begun_s, repaired_at=repaired_s - opened_s, is_recalled=True)
         lost_nodes: set[str] = set()
         for note, matched in past:
+            if matched.is_back:
+                lost_nodes.clear()  # the node may fail again
             lost_node = "" if matched.lost in lost_nodes else matched.lost
             lost_nodes.add(matched.lost)
             at = note.wall_s - opened_s

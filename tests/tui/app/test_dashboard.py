@@ -88,7 +88,7 @@ async def test_a_click_on_a_tab_or_a_hint_equals_its_key(drive):
     await drive.click("5 Transfers")
     assert drive.app.view_name == "transfers"
     await drive.click("? Help")
-    assert "─ Help ─" in drive.text
+    assert "─ Help: " in drive.text
 
 
 async def test_the_first_report_and_a_killed_node_are_shown_immediately():

@@ -65,7 +65,7 @@ async def test_the_keys_that_close_it_do_nothing_else(drive, key):
 
 async def test_a_listed_key_works_inside_it(drive):
     await drive.press("question_mark", "i")
-    assert "─ Help ─" in drive.text, "Home's help does not list i"
+    assert "─ Help: " in drive.text, "Home's help does not list i"
     await drive.press("4", "question_mark", "delete")
     assert (drive.app.view_name, len(drive.app.screen_stack)) == ("keys", 2)
     assert "─ Delete " in drive.text

@@ -61,6 +61,8 @@ async def test_an_action_hides_no_warning_and_no_outage_but_the_one_that_it_has_
 
 async def test_an_outage_before_the_dashboard_was_opened_has_its_beginning_and_its_end():
     recorded = {
+        140: "lost the link to n2: it is silent",
+        133: "connected to n2 at 127.0.0.1:3001",
         100: "lost the link to n2: it is silent",
         99: "lost the link to n2: it is silent",
         95: VERDICT,
@@ -73,7 +75,7 @@ async def test_an_outage_before_the_dashboard_was_opened_has_its_beginning_and_i
             bridge.receive(Noted(Level.WARNING, text, "n1", now_s - age_s))
         await drive.look()
         added = [line for line in events_of(drive) if line not in before]
-        assert added == ["n2 went offline", "The cluster is healthy again after 18 s."]
+        assert added == ["n2 went offline", "n2 went offline", "The cluster is healthy again."]
 
 
 @pytest.mark.integration
