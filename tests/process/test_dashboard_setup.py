@@ -129,7 +129,10 @@ def test_a_restore_is_refused_until_the_running_node_is_called_stolen(dashboard,
         with (practice.root / LOCK_NAME).open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)  # the start waits for it
             terminal = dashboard("spare", is_started=False)
-            terminal.press(f"{PALETTE}restore from a vault{ENTER}")
+            terminal.press(f"{PALETTE}restore from a vault")
+            terminal.sees(": restore from a vault")
+            terminal.wait_for_dialog()  # a busy dashboard reads the keys at once, and takes no enter from such a burst
+            terminal.press(ENTER)
             terminal.sees("never as a test")
         terminal.wait_for_dialog()
         terminal.press(f"{running_vault['listen']}\t\t\t\t127.0.0.1:0{ENTER}")
