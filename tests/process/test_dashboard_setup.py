@@ -130,8 +130,7 @@ def test_a_restore_is_refused_until_the_running_node_is_called_stolen(dashboard,
             fcntl.flock(lock, fcntl.LOCK_EX)  # the start waits for it
             terminal = dashboard("spare", is_started=False)
             terminal.press(f"{PALETTE}restore from a vault")
-            terminal.sees(": restore from a vault")
-            terminal.wait_for_dialog()  # a busy dashboard reads the keys at once, and takes no enter from such a burst
+            terminal.sees(": restore from a vault")  # an enter that is typed during the splash screen is lost
             terminal.press(ENTER)
             terminal.sees("never as a test")
         terminal.wait_for_dialog()
