@@ -14,10 +14,11 @@ from typing import NamedTuple
 
 from dfs_core.cli.commands.recovery_comparison import pages_of
 from dfs_core.client import Client, KeyEntry
+from dfs_core.client.connections.paged_history import history_rows
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_folder_key
 from dfs_core.client.operations.execution import current_entry, gather_each
 from dfs_core.client.tree import FOLDER_MODE
-from dfs_core.errors import KeyNotFound, NotFound
+from dfs_core.errors import NotFound
 
 
 class Fate(Enum):
@@ -156,17 +157,8 @@ class LostFileSearch:
 
     async def _history(self, key: str, *, follow: bool = False) -> list[KeyEntry]:
         """Return the cluster's versions and removals of `key`, newest first. `follow` adds its earlier names."""
-        versions: list[KeyEntry] = []
-        before = 0
-        while True:
-            try:
-                page = await self._cluster.page_history(key, before, hashes=True, follow=follow, latest_keys=True)
-            except KeyNotFound:
-                return versions
-            versions += page.entries
-            before = page.before
-            if not before:
-                return versions
+        rows = history_rows(self._cluster, key, hashes=True, follow=follow, latest_keys=True)
+        return [row async for row in rows]
 
     async def _is_folder(self, name: str) -> bool:
         page = await self._cluster.page_names(f"{name}/", limit=1, folders=True)
