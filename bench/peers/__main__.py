@@ -110,7 +110,10 @@ def measure(name: str, options: argparse.Namespace) -> str:
         own += [partial(systems.dfs_s3, release=release) for release in options.releases]
     peers = [start for program, start in comparison.peers.items() if program in options.peers]
     tables = []
-    if sizes := [size for size in options.sizes or comparison.sizes if size in loopback.WORKLOADS]:
+    sizes = [size for size in options.sizes or comparison.sizes if size in loopback.WORKLOADS]
+    if name != "s3":
+        sizes = [size for size in sizes if size not in S3_SIZES]
+    if sizes:
         tables.append(loopback.compare(own, peers, sizes, *rounds, with_cpu=with_autolock))
     if has_backup(name, options):
         tables.append(restic_backup.compare(own, peers, *rounds))
