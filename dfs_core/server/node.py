@@ -116,7 +116,7 @@ class Node:
             parts.problems.check_node(self._gateway_problems)
             dispatcher.set(build_dispatcher(parts, self._forwarded, self._gateway))
             self._autolock_switch = AutolockSwitchApi(
-                local, parts.key_file_check, can_restart=self._gateway is not None
+                local, parts.autolock.key_file_check, can_restart=self._gateway is not None
             )
             dispatcher.get().add(self._autolock_switch)
             if self._environment.local_clients:
@@ -133,14 +133,15 @@ class Node:
         parts.problems.check_node(watch.problems)
         parts.context.tasks.add_source(watch.tasks)
         self._gateway_tasks = [watch.run]
-        if parts.full is not None:
-            context, shared_address = parts.full.context, parts.full.shared_address
-            replica, rotation = parts.full.replica, parts.full.recovery.rotation
+        full = parts.role.full
+        if full is not None:
+            context, shared_address = full.context, full.shared_address
+            replica, rotation = full.replica, full.recovery.rotation
             reach = GatewayReach(context, parts.local.info, parts.local.state, lambda: shared_address.current)
             parts.problems.check_catalog(reach.problems)
             self._address_check = AddressCheck(
                 context,
-                parts.clients,
+                parts.network.clients,
                 shared=lambda: shared_address.current,
                 has_failed_gateway=lambda: self._has_only_failed_gateways() or watch.has_frozen(),
                 has_refused_gateway=watch.has_refused,
@@ -162,7 +163,7 @@ class Node:
         return ProcessFacts(
             state=self._state,
             ready_at=self._ready_at,
-            listen=self._parts.announcer.listen,
+            listen=self._parts.network.announcer.listen,
             control=self._control,
             load=self._load_meter.load if self._load_meter else Load(),
             address_state=self._address_check.state if self._address_check else "",
@@ -172,20 +173,20 @@ class Node:
     async def _go_online(self, parts: NodeParts, dispatcher: Dispatcher, host: str, port: int) -> None:
         """Connect to the members, and listen for peers and for local clients."""
         mesh = parts.context.peers
-        parts.context.members.listen(parts.peer_events.members_changed)
+        parts.context.members.listen(parts.handlers.peer_events.members_changed)
         mesh.add_bootstrap(self._config.bootstrap)
         bound = await mesh.listen(host, port)
         if self._config.map_port == "on":
             self._mapping = PortMapping(bound, find_router, self._clock)
             parts.context.tasks.add(self._mapping.task)
-        await parts.announcer.start(f"[{host}]:{bound}" if ":" in host else f"{host}:{bound}")
+        await parts.network.announcer.start(f"[{host}]:{bound}" if ":" in host else f"{host}:{bound}")
         if self._environment.local_clients:
             await self._listen_locally(parts, self._environment.local_requests(dispatcher.handle))
         self._state, self._ready_at = "ready", self._clock.now()
 
     async def _listen_locally(self, parts: NodeParts, handler: Handler) -> None:
         """Listen on the control socket. The system node also admits root there, and members on its shared socket."""
-        data_dir, files = parts.local.data_dir.path, parts.transfers.passed_files
+        data_dir, files = parts.local.data_dir.path, parts.network.transfers.passed_files
         system = await asyncio.to_thread(own_record, data_dir)
         if system is not None and (shared := await listen_for_members(system, handler, files)):
             self._stack.push_async_callback(shared.close)
@@ -208,27 +209,27 @@ class Node:
             while isinstance(first, ExceptionGroup):
                 first = first.exceptions[0]
             if isinstance(first, StoreError) and not isinstance(first, FileDamaged):  # damage is repaired at once
-                self._parts.heartbeat.report_failure(str(first))
+                self._parts.reporting.heartbeat.report_failure(str(first))
             raise
 
     async def _run_tasks(self) -> None:
         parts = self._parts
-        local, chunk_service, data_dir = parts.local, parts.chunk_service, parts.local.data_dir.path
+        local, chunk_service, data_dir = parts.local, parts.storage.chunk_service, parts.local.data_dir.path
         changes = parts.context.changes
         if chunk_service.disk_space is not None:
             await chunk_service.disk_space.try_check()
         async with asyncio.TaskGroup() as group:
-            group.create_task(parts.heartbeat.run(), name="heartbeat")
-            group.create_task(parts.clocks.run(), name="clocks")
-            group.create_task(parts.storage_monitor.run(), name="storage")
-            group.create_task(parts.disks.run(), name="disks")
+            group.create_task(parts.reporting.heartbeat.run(), name="heartbeat")
+            group.create_task(parts.checks.clocks.run(), name="clocks")
+            group.create_task(parts.checks.storage_monitor.run(), name="storage")
+            group.create_task(parts.handlers.disks.run(), name="disks")
             group.create_task(self._autolock_switch.run(), name="autolock switch")
-            group.create_task(parts.announcer.run(), name="addresses")
-            group.create_task(parts.keeper.run(), name="keeper")
-            if parts.slot_renewal is not None:
-                group.create_task(parts.slot_renewal.run(), name="slots")
-            if parts.key_file_check is not None:
-                group.create_task(parts.key_file_check.run(), name="key file")
+            group.create_task(parts.network.announcer.run(), name="addresses")
+            group.create_task(parts.autolock.keeper.run(), name="keeper")
+            if parts.autolock.slot_renewal is not None:
+                group.create_task(parts.autolock.slot_renewal.run(), name="slots")
+            if parts.autolock.key_file_check is not None:
+                group.create_task(parts.autolock.key_file_check.run(), name="key file")
             for run in self._gateway_tasks:
                 group.create_task(run(), name="gateways")
             if self._mapping is not None:
@@ -243,30 +244,30 @@ class Node:
             group.create_task(local.start_counter.run(changes, self._clock), name="stamp")
             if chunk_service.disk_space is not None:  # a simulated disk has no reserve
                 group.create_task(chunk_service.disk_space.run(), name="disk space")
-            group.create_task(parts.pointers.run(), name="pointers")
+            group.create_task(parts.network.pointers.run(), name="pointers")
             group.create_task(
-                parts.rollback_check.run(parts.context.peers, changes, self._clock), name="rollback check"
+                parts.network.rollback_check.run(parts.context.peers, changes, self._clock), name="rollback check"
             )
             if self._environment.network is None:
-                self._load_meter = LoadMeter(data_dir, parts.announcer.listen, self._clock)
-                group.create_task(self._load_meter.run(parts.context, parts.transfers.jobs), name="load")
+                self._load_meter = LoadMeter(data_dir, parts.network.announcer.listen, self._clock)
+                group.create_task(self._load_meter.run(parts.context, parts.network.transfers.jobs), name="load")
                 group.create_task(ReaderCopies(local.info).run(), name="reader copies")
                 if uses_mdns(self._config):
                     discovery = LanDiscovery(
                         parts.context,
-                        parts.announcer.listen,
+                        parts.network.announcer.listen,
                         is_required=self._config.mdns == "on",
                         shared=parts.shared_host,
                     )
                     group.create_task(discovery.run(), name="lan")
-            if parts.hold is not None:
-                group.create_task(parts.hold.run(), name="hold")
-            if parts.witness_role is not None:
-                group.create_task(parts.witness_role.run(), name="witness")
-            for task in parts.full.tasks() if parts.full else []:
+            if parts.storage.hold is not None:
+                group.create_task(parts.storage.hold.run(), name="hold")
+            if parts.role.witness_role is not None:
+                group.create_task(parts.role.witness_role.run(), name="witness")
+            for task in parts.role.full.tasks() if parts.role.full else []:
                 group.create_task(task)
-            if parts.renewal is not None:
-                group.create_task(parts.renewal.run(), name="catalog")
+            if parts.role.renewal is not None:
+                group.create_task(parts.role.renewal.run(), name="catalog")
             group.create_task(watch_for_damage(data_dir, self._clock), name="damage")
 
     async def stop(self) -> None:
@@ -279,8 +280,8 @@ class Node:
         parts = self._parts
         parts.local.data_dir.close()
         parts.local.state.close()
-        if parts.full is not None:
-            parts.full.replica.abandon()
+        if parts.role.full is not None:
+            parts.role.full.replica.abandon()
         if self.witness is not None:
             self.witness.log.close()
 
@@ -341,7 +342,7 @@ class Node:
 
     async def status(self) -> NodeStatus:
         """Return the status of this node, and of the cluster as this node sees it."""
-        return await self._parts.status.status()
+        return await self._parts.reporting.status.status()
 
     def alarms(self) -> list[str]:
         """Return the alarms of this node, with ids instead of names. This is much cheaper than `status`."""
@@ -356,7 +357,7 @@ class Node:
 
         The rejection is recorded in the data directory first, so that the node never starts again.
         """
-        reason = reworded(await self._parts.rollback_check.expelled())
+        reason = reworded(await self._parts.network.rollback_check.expelled())
         try:
             await asyncio.to_thread(mark_rejected, self.data_dir, reason)
         except OSError as error:
@@ -374,7 +375,7 @@ class Node:
         return {
             "event": "ready",
             "node_id": str(info.node),
-            "listen": self._parts.announcer.listen,
+            "listen": self._parts.network.announcer.listen,
             "control": self._control,
             "pid": info.pid,
         }
@@ -382,27 +383,27 @@ class Node:
     @property
     def health(self) -> HealthFound:
         """The health of the cluster, as the leader last reported it."""
-        return self._parts.chunk_service.health_board.current()
+        return self._parts.storage.chunk_service.health_board.current()
 
     @property
     def has_catalog(self) -> bool:
         """Whether this node can answer requests about files. False on a vault, or if the catalog was lost."""
-        return self._started is not None and self._started.full is not None
+        return self._started is not None and self._started.role.full is not None
 
     @property
     def full(self) -> FullParts:
         """The parts that only a full node has. Raises NotAllowed if this node has no catalog."""
         parts = self._parts
-        if parts.renewal is not None:
-            raise NotAllowed("; ".join(each.text for each in parts.renewal.problems()))
-        if parts.full is None:
+        if parts.role.renewal is not None:
+            raise NotAllowed("; ".join(each.text for each in parts.role.renewal.problems()))
+        if parts.role.full is None:
             raise NotAllowed("a vault holds only encrypted chunks; connect to a full node to access files")
-        return parts.full
+        return parts.role.full
 
     @property
     def witness(self) -> Witness | None:
         """The Raft participant of a vault that votes, or None on any other node."""
-        role = self._started.witness_role if self._started is not None else None
+        role = self._started.role.witness_role if self._started is not None else None
         return role.witness if role is not None else None
 
     @property
@@ -427,21 +428,21 @@ class Node:
 
     @property
     def chunk_service(self) -> ChunkService:
-        return self._parts.chunk_service
+        return self._parts.storage.chunk_service
 
     healing = chunk_service  # its name up to release 0.8.0
 
     @property
     def pointers(self) -> PointerRegistry:
-        return self._parts.pointers
+        return self._parts.network.pointers
 
     @property
     def hold(self) -> VaultHold | None:
-        return self._parts.hold
+        return self._parts.storage.hold
 
     @property
     def peer_api(self) -> PeerApi:
-        return self._parts.peer_api
+        return self._parts.handlers.peer_api
 
     @property
     def _parts(self) -> NodeParts:

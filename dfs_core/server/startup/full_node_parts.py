@@ -281,11 +281,68 @@ def build_full_parts(
     space = _build_space_parts(replica, local, chunk_service.chunks, files, gc, shared)
     later_space.set(space)
     members = _build_member_parts(replica, local, files, upkeep.audit, announcer)
-    built = vars(files) | vars(upkeep) | vars(shared) | vars(space) | vars(members)
-    full = FullParts(replica=replica, gc=gc, aborted_uploads=gc.aborted_uploads, **built)
+    full = _join_parts(replica, gc, files, upkeep, shared, space, members)
     _follow_log(full)
     _add_workers(full, chunk_service)
     return full
+
+
+def _join_parts(
+    replica: LogReplica,
+    gc: GcService,
+    files: _FileParts,
+    upkeep: _UpkeepParts,
+    shared: _SharedParts,
+    space: _SpaceParts,
+    members: _MemberParts,
+) -> FullParts:
+    """Copy the fields of the records into one. Each is named, so that the type checker finds a missing field."""
+    return FullParts(
+        replica=replica,
+        gc=gc,
+        aborted_uploads=gc.aborted_uploads,
+        settings=files.settings,
+        levels=files.levels,
+        writer=files.writer,
+        reader=files.reader,
+        lookup=files.lookup,
+        describer=files.describer,
+        apply_listener=files.apply_listener,
+        recovery=upkeep.recovery,
+        drill=upkeep.drill,
+        returns=upkeep.returns,
+        level_worker=upkeep.level_worker,
+        audit=upkeep.audit,
+        expiry=upkeep.expiry,
+        eraser=upkeep.eraser,
+        catalog_check=upkeep.catalog_check,
+        records=shared.records,
+        alerts=shared.alerts,
+        dismissals=shared.dismissals,
+        follow_up=shared.follow_up,
+        rivals=shared.rivals,
+        expected_backups=shared.expected_backups,
+        folders=shared.folders,
+        moves=shared.moves,
+        paused_links=shared.paused_links,
+        shared_address=shared.shared_address,
+        reservations=space.reservations,
+        bucket_settings=space.bucket_settings,
+        object_lock=space.object_lock,
+        quota_ceilings=space.quota_ceilings,
+        quota_history=space.quota_history,
+        quota_check=space.quota_check,
+        refused_uploads=space.refused_uploads,
+        version_admission=space.version_admission,
+        copy_space=space.copy_space,
+        copier=space.copier,
+        admission=members.admission,
+        removal=members.removal,
+        repeat_lost_revocations=members.repeat_lost_revocations,
+        assign_zones=members.assign_zones,
+        follow_disks=members.follow_disks,
+        leader_transfer=members.leader_transfer,
+    )
 
 
 def _build_file_parts(

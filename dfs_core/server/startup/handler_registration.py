@@ -54,33 +54,35 @@ def build_dispatcher(
     parts: NodeParts, forwarded: Callable[[], tuple[str, ...]], gateway: GatewayProcess | None = None
 ) -> Dispatcher:
     """Return a dispatcher with every handler of this node. `forwarded` is as for `build_node_parts`."""
-    local, context, full, info = parts.local, parts.context, parts.full, parts.local.info
+    local, context, full, info = parts.local, parts.context, parts.role.full, parts.local.info
     dispatcher = Dispatcher(
         applied=lambda: local.members.revision,
         clock=context.clock,
-        redirection=partial(_redirection, local, parts.renewal, context.peers.alive),
+        redirection=partial(_redirection, local, parts.role.renewal, context.peers.alive),
         with_names=info.names.in_text,
         authorize=parts.operators.check,
         forwarding=Forwarding(full.context, full.replica.is_stalled) if full else None,
     )
-    holds_deleted = parts.hold is not None and parts.hold.facts().hold_s > 0
-    meter = NodeSpaceMeter(info, parts.chunk_service, full.replica.space if full else None, holds_deleted=holds_deleted)
+    holds_deleted = parts.storage.hold is not None and parts.storage.hold.facts().hold_s > 0
+    meter = NodeSpaceMeter(
+        info, parts.storage.chunk_service, full.replica.space if full else None, holds_deleted=holds_deleted
+    )
     for handler in (
         meter,
-        parts.bans,
-        parts.clocks,
+        parts.checks.bans,
+        parts.checks.clocks,
         parts.problems,
-        parts.transfers.jobs,
-        parts.peer_api,
-        PointersApi(context, parts.pointers, arrivals=parts.hold is not None, disks=info.disks),
+        parts.network.transfers.jobs,
+        parts.handlers.peer_api,
+        PointersApi(context, parts.network.pointers, arrivals=parts.storage.hold is not None, disks=info.disks),
         StatusApi(
-            status=parts.status.status,
+            status=parts.reporting.status.status,
             events=context.events,
-            transfers=parts.transfers,
+            transfers=parts.network.transfers,
             node=info.node,
-            clients=parts.clients,
+            clients=parts.network.clients,
             operators=parts.operators.listing,
-            traffic=parts.activity.traffic,
+            traffic=parts.reporting.activity.traffic,
             missed=full.apply_listener.missed if full else None,
         ),
         NamesApi(
@@ -90,16 +92,16 @@ def build_dispatcher(
             state=local.state,
             config=info.config,
             boot=info.boot,
-            broadcast=parts.peer_events.broadcast_name,
+            broadcast=parts.handlers.peer_events.broadcast_name,
         ),
         ConnectivityApi(context, info.names, full.returns.is_often_offline if full else lambda node: False, forwarded),
         HoldApi(local.backend, local.data_dir, context.events),
-        *([parts.hold.points] if parts.hold else []),
-        parts.compaction,
+        *([parts.storage.hold.points] if parts.storage.hold else []),
+        parts.storage.compaction,
         *([GatewaySettingsApi(local.data_dir, gateway)] if full else []),
-        parts.disks,
-        parts.keeper,
-        *parts.chunk_service.handlers,
+        parts.handlers.disks,
+        parts.autolock.keeper,
+        *parts.storage.chunk_service.handlers,
         *(_file_handlers(parts, full) + _cluster_handlers(parts, full, meter) if full else ()),
     ):
         dispatcher.add(handler)
@@ -125,15 +127,15 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
         folder_moves,
         QuotasApi(context, writer, levels, full.quota_check, full.refused_uploads),
         SyncCheckpointsApi(context.catalog, parts.local.state),
-        BasesApi(lookup, reader, parts.transfers.places),
+        BasesApi(lookup, reader, parts.network.transfers.places),
         FilesApi(
             context,
             writer=writer,
             reader=reader,
             lookup=lookup,
             describer=full.describer,
-            transfers=parts.transfers,
-            count_bytes=parts.chunk_service.count_bytes,
+            transfers=parts.network.transfers,
+            count_bytes=parts.storage.chunk_service.count_bytes,
             levels=levels,
             admission=full.version_admission,
         ),
@@ -154,7 +156,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             lookup=lookup,
             copier=full.copier,
             writer=writer,
-            transfers=parts.transfers,
+            transfers=parts.network.transfers,
             levels=levels,
             object_lock=full.object_lock,
             buckets=buckets,
@@ -164,7 +166,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             context,
             lookup=lookup,
             describer=full.describer,
-            verifier=parts.chunk_service.verifier,
+            verifier=parts.storage.chunk_service.verifier,
             repairer=FileRepairer(context, reader, writer),
         ),
     ]
@@ -184,12 +186,12 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         inventories=InventoryReports(
             node=context.node, inventory=parts.local.inventory, store=parts.local.chunk_store, peers=context.peers
         ),
-        pins=parts.chunk_service.chunks.pins,
+        pins=parts.storage.chunk_service.chunks.pins,
         erasures=erasures,
         surplus_kept_s=full.returns.left_s,
         forbidden=lambda: full.recovery.gc_pause_reason,
     )
-    board = parts.chunk_service.health_board
+    board = parts.storage.chunk_service.health_board
     return [
         survey,
         LinksApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets, levels=levels),
@@ -233,9 +235,14 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             forbidden=lambda: full.recovery.gc_pause_reason,
         ),
         FolderCopiesApi(
-            context, full.copy_space, levels, parts.chunk_service.chunks, board.current, board.expect_missing_copies
+            context,
+            full.copy_space,
+            levels,
+            parts.storage.chunk_service.chunks,
+            board.current,
+            board.expect_missing_copies,
         ),
-        ChunkImportApi(context, parts.chunk_service.chunks),
+        ChunkImportApi(context, parts.storage.chunk_service.chunks),
         *(full.reservations, full.gc, full.eraser, full.recovery, full.audit, full.replica),
         *(full.records, full.dismissals, full.expected_backups, full.folders),
         full.shared_address,

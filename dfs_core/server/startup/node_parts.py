@@ -1,7 +1,7 @@
 """The second stage of starting a node: build its parts from the open data directory and connect them to each other.
 
-`build_node_parts` lists the steps. Each step returns a record of related parts, and `NodeParts` has the fields of all
-these records. Each part receives what it needs through its constructor.
+`build_node_parts` lists the steps. Each step returns a record of related parts, and `NodeParts` holds these
+records. Each part receives what it needs through its constructor.
 
 A few dependencies point to a part that is built later, and they use a `Forward` reference. The mesh (the set of
 connections to other nodes) calls back into nearly all parts, the status reads their facts, the cleanup of failed
@@ -53,7 +53,7 @@ from dfs_core.server.members.operator_authorization import Operators
 from dfs_core.server.members.peer_screening import PeerScreening
 from dfs_core.server.members.rollback_check import RollbackCheck
 from dfs_core.server.node_dependencies import Environment
-from dfs_core.server.node_facts import HoldFacts, NodeFacts, ProcessFacts
+from dfs_core.server.node_facts import HoldFacts, LogFacts, NodeFacts, ProcessFacts
 from dfs_core.server.peer_api import PeerApi
 from dfs_core.server.peer_events import PeerEvents
 from dfs_core.server.problems.check_registration import register_checks
@@ -105,6 +105,15 @@ class _RoleParts:
     renewal: CatalogRenewal | None = None  # on a full node that waits for a catalog; until then it acts like a vault
     witness_role: WitnessRole | None = None  # on a vault
 
+    def log_facts(self) -> LogFacts:
+        """Return the facts about the log, from the part that is set."""
+        if self.full is not None:
+            return self.full.replica.facts()
+        if self.renewal is not None:
+            return self.renewal.facts()
+        assert self.witness_role is not None
+        return self.witness_role.facts()
+
 
 @dataclass(frozen=True, kw_only=True)
 class _AutolockParts:
@@ -125,7 +134,7 @@ class _CheckParts:
 
 
 @dataclass(frozen=True, kw_only=True)
-class _StatusParts:
+class _ReportingParts:
     """The parts that report the node's state to its clients and peers."""
 
     status: StatusSource
@@ -143,34 +152,41 @@ class _HandlerParts:
 
 
 @dataclass(frozen=True, kw_only=True)
-class NodeParts(_NetworkParts, _StorageParts, _RoleParts, _AutolockParts, _CheckParts, _StatusParts, _HandlerParts):
-    """The parts of a node. `build_node_parts` creates them."""
+class NodeParts:
+    """The parts of a node, most of them in groups. `build_node_parts` creates them."""
 
     local: LocalState
     context: NodeContext  # includes the log and the catalog if the node has them
     problems: ProblemList
     operators: Operators
+    network: _NetworkParts
+    storage: _StorageParts
+    role: _RoleParts
+    autolock: _AutolockParts
+    checks: _CheckParts
+    reporting: _ReportingParts
+    handlers: _HandlerParts
 
     def facts(self, process: ProcessFacts) -> NodeFacts:
         """Ask each part for its current facts."""
-        role = self.full.replica if self.full else self.renewal or self.witness_role
-        assert role is not None
-        log = role.facts()
+        log = self.role.log_facts()
+        hold = self.storage.hold
         return NodeFacts(
             process=process,
-            chunks=self.chunk_service.facts(),
-            clients=self.clients.facts(),
-            hold=self.hold.facts() if self.hold else HoldFacts(),
+            chunks=self.storage.chunk_service.facts(),
+            clients=self.network.clients.facts(),
+            hold=hold.facts() if hold else HoldFacts(),
             log=log,
-            autolock=autolock_facts(self.local.data_dir, self.slot_renewal, self.keeper),
-            pointers=self.pointers.saved(),
+            autolock=autolock_facts(self.local.data_dir, self.autolock.slot_renewal, self.autolock.keeper),
+            pointers=self.network.pointers.saved(),
             operators=self.operators.seen_here(),
-            met=self.rollback_check.voter_incarnations(log.voters) if self.full else [],
+            met=self.network.rollback_check.voter_incarnations(log.voters) if self.role.full else [],
         )
 
     def shared_host(self) -> str:
         """Return the shared address, or "" if there is none or this node has no catalog."""
-        return self.full.shared_address.current.address if self.full else ""
+        full = self.role.full
+        return full.shared_address.current.address if full else ""
 
 
 async def build_node_parts(
@@ -197,11 +213,22 @@ async def build_node_parts(
     _add_task_records(context, local, network, storage)
     checks = _build_check_parts(context, local, environment, network, storage, role, autolock, problems)
     operators = await _load_operators(context, local, role.full)
-    status = _build_status_parts(context, local, stack, network, storage, role, problems, process, later)
-    handlers = _build_handler_parts(context, local, environment, network, storage, role, checks, status)
+    reporting = _build_reporting_parts(context, local, stack, network, storage, role, problems, process, later)
+    handlers = _build_handler_parts(context, local, environment, network, storage, role, checks, reporting)
 
-    built = vars(network) | vars(storage) | vars(role) | vars(autolock) | vars(checks) | vars(status) | vars(handlers)
-    parts = NodeParts(local=local, context=context, problems=problems, operators=operators, **built)
+    parts = NodeParts(
+        local=local,
+        context=context,
+        problems=problems,
+        operators=operators,
+        network=network,
+        storage=storage,
+        role=role,
+        autolock=autolock,
+        checks=checks,
+        reporting=reporting,
+        handlers=handlers,
+    )
     later.set(parts)
     return parts
 
@@ -297,7 +324,9 @@ async def _build_storage_parts(
     )
     stack.push_async_callback(chunk_service.close)
     compaction = PackCompaction(
-        chunk_service.chunks, replica.space if replica else None, lambda node: later.get().heartbeat.send_report(node)
+        chunk_service.chunks,
+        replica.space if replica else None,
+        lambda node: later.get().reporting.heartbeat.send_report(node),
     )
     hold = None
     if isinstance(local.backend, DeletionHoldStore):
@@ -338,7 +367,7 @@ async def _build_role_parts(
         pointers=network.pointers,
         transfers=network.transfers,
         announcer=network.announcer,
-        send_report=lambda node: later.get().heartbeat.send_report(node),
+        send_report=lambda node: later.get().reporting.heartbeat.send_report(node),
         environment=environment,
     )
     network.after_mesh.push_async_callback(full.eraser.purges.save)
@@ -431,7 +460,7 @@ async def _load_operators(context: NodeContext, local: LocalState, full: FullPar
     )
 
 
-def _build_status_parts(
+def _build_reporting_parts(
     context: NodeContext,
     local: LocalState,
     stack: AsyncExitStack,
@@ -441,7 +470,7 @@ def _build_status_parts(
     problems: ProblemList,
     process: Callable[[], ProcessFacts],
     later: Forward[NodeParts],
-) -> _StatusParts:
+) -> _ReportingParts:
     replica = storage.replica
     status = StatusSource(
         context,
@@ -461,7 +490,7 @@ def _build_status_parts(
         report=activity.report,
         follows_log=lambda: replica is not None and replica.consensus.leader is not None and not replica.is_stalled(),
     )
-    return _StatusParts(status=status, activity=activity, heartbeat=heartbeat)
+    return _ReportingParts(status=status, activity=activity, heartbeat=heartbeat)
 
 
 def _build_handler_parts(
@@ -472,7 +501,7 @@ def _build_handler_parts(
     storage: _StorageParts,
     role: _RoleParts,
     checks: _CheckParts,
-    status: _StatusParts,
+    reporting: _ReportingParts,
 ) -> _HandlerParts:
     info = local.info
     chunk_service = storage.chunk_service
@@ -483,9 +512,9 @@ def _build_handler_parts(
         records=PeerRecords(info.node, local.state, network.address_book, info.names),
         pointers=network.pointers,
         chunk_service=chunk_service,
-        heartbeat=status.heartbeat,
+        heartbeat=reporting.heartbeat,
         clocks=checks.clocks,
-        activity=status.activity,
+        activity=reporting.activity,
         rollback_check=network.rollback_check,
         replica=storage.replica,
         renewal=role.renewal,
@@ -518,14 +547,14 @@ def _build_mesh(
     return Mesh(
         here=local.info.node,
         cluster=local.info.cluster,
-        local_hello=lambda: parts.get().peer_events.hello(),
+        local_hello=lambda: parts.get().handlers.peer_events.hello(),
         handler=lambda exchange: dispatcher.get().handle(exchange),
-        notified=lambda link, message: parts.get().peer_events.notified(link, message),
+        notified=lambda link, message: parts.get().handlers.peer_events.notified(link, message),
         clock=environment.clock,
         random=environment.random,
-        connected=lambda node, address: parts.get().peer_events.connected(node, address),
-        lost=lambda node, reason: parts.get().peer_events.lost(node, reason),
-        on_address_record=lambda node, record: parts.get().peer_events.records.on_address_record(record),
+        connected=lambda node, address: parts.get().handlers.peer_events.connected(node, address),
+        lost=lambda node, reason: parts.get().handlers.peer_events.lost(node, reason),
+        on_address_record=lambda node, record: parts.get().handlers.peer_events.records.on_address_record(record),
         judge=screening.check_hello,
         rejection=screening.rejection,
         network=(environment.network or TlsNetwork)(local.identity),
