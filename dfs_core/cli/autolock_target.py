@@ -6,7 +6,6 @@ import os
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import TypeVar
 
 from dfs_core.autolock.disk_key import unlock_for_process
 from dfs_core.autolock.slots import read_slots
@@ -15,12 +14,10 @@ from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.encoding.autolock_switch_messages import (
-    AutolockPreview,
-    AutolockSwitched,
     PreviewAutolock,
     SwitchAutolock,
 )
-from dfs_core.encoding.message_base import Message
+from dfs_core.encoding.message_base import Reply, RequestFor
 from dfs_core.errors import InvalidInput, NodeLocked, NodeNotRunning, OutcomeUnknown, PeerError, PeerRefused
 from dfs_core.local.process import start_mark
 from dfs_core.server.autolock import switch
@@ -28,7 +25,6 @@ from dfs_core.server.recovery.keyring import stored_secrets
 from dfs_core.store.data_dir import DataDir, marker_of
 
 _POLL_S = 0.2
-Reply = TypeVar("Reply", bound=Message)
 
 
 class RunningNode:
@@ -36,14 +32,14 @@ class RunningNode:
 
     def __init__(self, where: NodeSelector) -> None:
         self._where = where
-        self.preview = self._ask(PreviewAutolock(), AutolockPreview)
+        self.preview = self._ask(PreviewAutolock())
 
-    def _ask(self, request: Message, kind: type[Reply]) -> Reply:
-        reply: Reply = with_client(self._where, lambda client: client._call(request, kind))
+    def _ask(self, request: RequestFor[Reply]) -> Reply:
+        reply: Reply = with_client(self._where, lambda client: client._call(request))
         return reply
 
     def check_sheet(self, sheet: RecoverySheet) -> None:
-        self._ask(PreviewAutolock(sheet.code()), AutolockPreview)
+        self._ask(PreviewAutolock(sheet.code()))
 
     def turn_on(self, sheet: RecoverySheet, passphrase: str, key_file: str) -> None:
         self._switch(SwitchAutolock(os.urandom(16), True, sheet.code(), passphrase, key_file))
@@ -55,7 +51,7 @@ class RunningNode:
         started = start_mark(self.preview.pid)
         while True:
             try:
-                if self._ask(request, AutolockSwitched).is_done:
+                if self._ask(request).is_done:
                     return
             except (NodeLocked, PeerRefused):  # these are answers, which a repetition does not change
                 raise

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeVar
 
 import msgspec
 
@@ -51,6 +51,25 @@ class ClientRequest(Message, frozen=True):
     """The base class of the requests that operators and local programs may send."""
 
     senders = CLIENTS
+
+
+if TYPE_CHECKING:
+    import typing_extensions  # the type checker has it built in; `typing` has defaults only from Python 3.13
+
+    Reply = typing_extensions.TypeVar("Reply", bound=Message, covariant=True, default=Message)
+else:
+    Reply = TypeVar("Reply", bound=Message, covariant=True)
+
+
+class RequestFor(Protocol[Reply]):
+    """The type of any message that declares `reply = Reply`. No class needs to derive from it.
+
+    From a parameter of this type, the type checker infers the reply of each call. It cannot also know that the value
+    is a `Message`, so the few functions that need both have a cast.
+    """
+
+    @property
+    def reply(self) -> type[Reply]: ...
 
 
 class Failed(Message, frozen=True, tag="failed"):

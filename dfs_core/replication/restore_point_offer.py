@@ -13,7 +13,7 @@ from itertools import product
 from blake3 import blake3
 
 from dfs_core.catalog.query import KeptSnapshot
-from dfs_core.encoding.peer_messages import AskListSums, ListSumsTold, OfferRestorePoint, ReplaceListed
+from dfs_core.encoding.peer_messages import AskListSums, OfferRestorePoint, ReplaceListed
 from dfs_core.limits import LIST_PREFIXES_MAX
 from dfs_core.model.audit.address_prefixes import DIGITS, EMPTY_SUM, SUM_BYTES, bounds, sums_of_children, with_prefix
 from dfs_core.model.copies.layout import Layout
@@ -78,7 +78,6 @@ class RestorePointOffers:
         while compared:
             asked, compared = compared[:LIST_PREFIXES_MAX], compared[LIST_PREFIXES_MAX:]
             told = await self._peers.call(vault, AskListSums(asked), timeout_s=TIMEOUT_S)
-            assert isinstance(told, ListSumsTold)
             for child, is_sent in await asyncio.to_thread(list, _differences(asked, told.sums, addresses)):
                 (replaced if is_sent else compared).append(child)
         for start in range(0, len(replaced), LIST_PREFIXES_MAX):

@@ -100,7 +100,6 @@ class VaultReceipts:
         report = self._context.reports[node]
         if vault.asked != (report.boot, report.restore_points):
             told = await self._peers.call(node, AskReceipts(), timeout_s=TIMEOUT_S)
-            assert isinstance(told, ReceiptsTold)
             vault.told, vault.asked = told, (report.boot, report.restore_points)
             self._context.changes.notify()
 

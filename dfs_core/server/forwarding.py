@@ -7,6 +7,7 @@ them, because that is how the node gets space again.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import cast
 
 from dfs_core.encoding.admin_messages import FindAccess, FindLock, ForgetVersion, MarkKeyRemoved
 from dfs_core.encoding.batch_lookup_messages import FindFiles
@@ -22,7 +23,7 @@ from dfs_core.encoding.control_messages import (
     StatKey,
 )
 from dfs_core.encoding.folder_move_messages import CopyKeys, KeysCopied
-from dfs_core.encoding.message_base import Message
+from dfs_core.encoding.message_base import Message, RequestFor
 from dfs_core.encoding.space_messages import AnswerForClient, FreeSpace, MeasureSpace
 from dfs_core.encoding.trash_messages import ListDeleted, PlanRemoval
 from dfs_core.errors import NotAllowed, PeerTooOld
@@ -74,7 +75,9 @@ class Forwarding:
         is_for_folder = isinstance(request, FreeSpace | MeasureSpace) and request.folder
         if is_for_folder and not peers.supports(leader, type(request), "folder"):
             raise PeerTooOld("the leader")
-        await exchange.respond(await peers.call(leader, AnswerForClient(_CODEC.encode(request)), timeout_s=TIMEOUT_S))
+        # It declares no reply, because it gets that of the request inside it.
+        packed = cast("RequestFor[Message]", AnswerForClient(_CODEC.encode(request)))
+        await exchange.respond(await peers.call(leader, packed, timeout_s=TIMEOUT_S))
         return True
 
     def _may_do_everything(self, exchange: Exchange) -> bool:

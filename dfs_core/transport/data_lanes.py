@@ -31,7 +31,7 @@ import msgspec
 from dfs_core.clock import awake_timeout
 from dfs_core.crypto.record_layer import HEADER_BYTES, OVERHEAD_BYTES, RecordReader, RecordWriter, length_of
 from dfs_core.encoding.codec import CODECS
-from dfs_core.encoding.message_base import Done, Failed, Message
+from dfs_core.encoding.message_base import Done, Failed, Message, Reply, RequestFor
 from dfs_core.encoding.peer_messages import AskLane, FetchChunk, FetchChunks, LaneOffered, StoreChunk, StoreChunks
 from dfs_core.errors import (
     DfsError,
@@ -114,7 +114,7 @@ class Lane:
         """Perform the handshake. Raises LaneLost if it fails, for example because the peer lacks the lane's secret."""
         await self._run(self._greet, self._token)
 
-    async def send_request(self, request: Message, data: Buffer, *, timeout_s: float) -> Message:
+    async def send_request(self, request: RequestFor[Reply], data: Buffer, *, timeout_s: float) -> Reply:
         """Send a request followed by `data`, and return the reply.
 
         Raises LaneLost if the lane fails; the request may have been executed anyway. Otherwise behaves like
@@ -124,7 +124,7 @@ class Lane:
         self.link.lanes_sent_bytes += len(data)
         return reply
 
-    async def fetch(self, request: Message, *, size_max: int, timeout_s: float) -> tuple[Message, bytearray]:
+    async def fetch(self, request: RequestFor[Reply], *, size_max: int, timeout_s: float) -> tuple[Reply, bytearray]:
         """Send a request, and return the reply and the data that follows it.
 
         Raises LaneLost if the lane fails before all data has arrived. Otherwise behaves like `Mesh.fetch_bytes`.
@@ -202,12 +202,12 @@ class Lane:
             self._send(Done())
         _set_timeout(self._connection, STREAM_STALL_S)
 
-    def _send_request(self, request: Message, data: Buffer, timeout_s: float) -> Message:
-        self._send(request, data)
+    def _send_request(self, request: RequestFor[Reply], data: Buffer, timeout_s: float) -> Reply:
+        self._send(cast("Message", request), data)
         return self._receive_reply(request, timeout_s)
 
-    def _fetch(self, request: Message, size_max: int, timeout_s: float) -> tuple[Message, bytearray]:
-        self._send(request)
+    def _fetch(self, request: RequestFor[Reply], size_max: int, timeout_s: float) -> tuple[Reply, bytearray]:
+        self._send(cast("Message", request))
         reply = self._receive_reply(request, timeout_s)
         size = getattr(reply, "size", -1)
         if not 0 <= size <= size_max:
@@ -218,7 +218,7 @@ class Lane:
         self._receive_data(memoryview(data))
         return reply, data
 
-    def _receive_reply(self, request: Message, timeout_s: float) -> Message:
+    def _receive_reply(self, request: RequestFor[Reply], timeout_s: float) -> Reply:
         _set_timeout(self._connection, timeout_s)
         try:
             reply = self._receive_message()
@@ -229,7 +229,7 @@ class Lane:
             _set_timeout(self._connection, STREAM_STALL_S)
         if isinstance(reply, Failed):
             raise from_wire(reply.code, reply.text, reply.facts, node=self.link.name)
-        if request.reply is None or not isinstance(reply, Message) or not isinstance(reply, request.reply):
+        if not isinstance(reply, request.reply):
             raise ConnectionError(
                 f"malformed reply: {type(reply).__name__} is not a valid reply to {type(request).__name__}"
             )
@@ -476,7 +476,6 @@ class LanePool:
         try:
             request = AskLane(cipher_speed.has_chacha(), cipher_speed.prefers_chacha())
             offered = await link.call(request, timeout_s=HELLO_TIMEOUT_S)
-            assert isinstance(offered, LaneOffered)
             connection = await self._connect(link)
             lane = Lane(connection, link, self._threads, offered.secret, offered.token, chacha=offered.chacha)
             await lane.open()

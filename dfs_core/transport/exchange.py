@@ -19,12 +19,12 @@ import logging
 from collections import deque
 from collections.abc import Awaitable, Callable
 from types import TracebackType
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Generic, Self, cast
 
 import msgspec
 
 from dfs_core.clock import awake_timeout
-from dfs_core.encoding.message_base import Done, Failed, Message
+from dfs_core.encoding.message_base import Done, Failed, Message, Reply
 from dfs_core.errors import Cancelled, DfsError, LocalProtocolError, PeerTimeout, RemoteProtocolError, from_wire
 from dfs_core.limits import SHORT_CREDIT_BYTES, STREAM_CREDIT_BYTES
 from dfs_core.transport.link_state_machine import OpenExchange
@@ -65,7 +65,7 @@ class BaseExchange:
         self.cancelled = asyncio.Event()
 
 
-class Exchange(BaseExchange):
+class Exchange(BaseExchange, Generic[Reply]):
     """One request with its reply and byte streams.
 
     The requester gets it from `Link.open`, and the responder's handler receives it as its argument. If the other side
@@ -193,7 +193,7 @@ class Exchange(BaseExchange):
 
     # -- requester
 
-    async def reply(self, *, timeout_s: float) -> Message:
+    async def reply(self, *, timeout_s: float) -> Reply:
         """Wait for the reply and return it; repeated calls return the same reply.
 
         Raises the peer's error if the reply is `Failed`, and PeerTimeout if no reply arrives within `timeout_s`.
@@ -204,7 +204,7 @@ class Exchange(BaseExchange):
         except TimeoutError:
             raise PeerTimeout(self.link.name, f"no answer within {timeout_s:g} s") from None
 
-    async def wait_reply(self) -> Message:
+    async def wait_reply(self) -> Reply:
         """Wait for the reply without a timeout and return it. Raises the peer's error if the reply is `Failed`."""
         while self._reply is None:
             self._raise_if_aborted()
@@ -217,7 +217,7 @@ class Exchange(BaseExchange):
             raise RemoteProtocolError(
                 f"malformed reply: {type(reply).__name__} is not a valid reply to {type(self.request).__name__}"
             )
-        return reply
+        return cast("Reply", reply)
 
     async def interim(self) -> Message | None:
         """Return the next interim message, such as an event, or None once the exchange has ended.

@@ -14,13 +14,13 @@ import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import msgspec
 
 from dfs_core.clock import awake_timeout
 from dfs_core.encoding.codec import CODECS
-from dfs_core.encoding.message_base import Failed, Message, is_understood, protocol_of
+from dfs_core.encoding.message_base import Failed, Message, Reply, RequestFor, is_understood, protocol_of
 from dfs_core.errors import (
     Cancelled,
     DfsError,
@@ -185,7 +185,7 @@ class Link:
 
     # -- requests
 
-    async def call(self, request: Message, *, timeout_s: float) -> Message:
+    async def call(self, request: RequestFor[Reply], *, timeout_s: float) -> Reply:
         """Send a request and return its reply, of the type `request.reply`.
 
         Raises PeerUnreachable if the link is lost, PeerTimeout if no reply arrives in time, or the error that the
@@ -205,7 +205,7 @@ class Link:
         except TimeoutError:
             raise PeerTimeout(self.name, f"no answer within {timeout_s:g} s") from None
 
-    async def open(self, request: Message, *, timeout_s: float, last: bool = False) -> Exchange:
+    async def open(self, request: RequestFor[Reply], *, timeout_s: float, last: bool = False) -> Exchange[Reply]:
         """Send a request and return its exchange, for use with streams and interim messages.
 
         Set `last` if no data will follow the request. `timeout_s` limits only the wait for a free request slot on the
@@ -263,7 +263,7 @@ class Link:
                 with suppress(PeerTooOld):  # as in `notify`, such a message is dropped
                     self.connection.send_one_way(message)
 
-    async def _send_request(self, request: Message, *, last: bool) -> Exchange:
+    async def _send_request(self, request: RequestFor[Reply], *, last: bool) -> Exchange[Reply]:
         while not self.connection.requests_free or self.connection.queued_bytes > SEND_QUEUE_BYTES_MAX:
             self._check_open()
             await self._may_send.wait()
@@ -271,7 +271,8 @@ class Link:
         if self.connection.exchanges.exhausted:
             self.drop("the connection has run out of request ids and must be reopened")
             self._check_open()
-        exchange = Exchange(self, self.connection.send_request(request, last=last), request)
+        message = cast("Message", request)
+        exchange: Exchange[Reply] = Exchange(self, self.connection.send_request(message, last=last), message)
         self._exchanges[exchange] = None
         self.wire.pump()
         return exchange

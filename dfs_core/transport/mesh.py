@@ -17,13 +17,13 @@ from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iter
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import msgspec
 
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import node_id_of_certificate
-from dfs_core.encoding.message_base import Message
+from dfs_core.encoding.message_base import Message, Reply, RequestFor
 from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk, StoreChunks
 from dfs_core.errors import DfsError, PeerUnreachable, RemoteProtocolError
 from dfs_core.limits import (
@@ -56,14 +56,16 @@ SEARCHES_AT_FULL_RATE = 4  # if more peers are missing, their searches for a rel
 LANE_REQUESTS = (StoreChunk, StoreChunks, FetchChunk, FetchChunks)  # sent over a lane if there is one
 
 
-async def send_bytes(link: Link, request: Message, data: Buffer, *, timeout_s: float) -> Message:
+async def send_bytes(link: Link, request: RequestFor[Reply], data: Buffer, *, timeout_s: float) -> Reply:
     """Send a request followed by `data` over the main connection `link`, and return the reply."""
     async with await link.open(request, timeout_s=timeout_s) as exchange:
         await exchange.send(data, last=True)
         return await exchange.reply(timeout_s=timeout_s)
 
 
-async def fetch_bytes(link: Link, request: Message, *, size_max: int, timeout_s: float) -> tuple[Message, bytearray]:
+async def fetch_bytes(
+    link: Link, request: RequestFor[Reply], *, size_max: int, timeout_s: float
+) -> tuple[Reply, bytearray]:
     """Send a request over the main connection `link`, and return the reply and the data that follows it."""
     async with await link.open(request, timeout_s=timeout_s) as exchange:
         reply = await exchange.reply(timeout_s=timeout_s)
@@ -507,7 +509,7 @@ class Mesh:
         link = self.link(node)
         return link is not None and link.wire.is_within_machine
 
-    async def call(self, node: NodeId, request: Message, *, timeout_s: float) -> Message:
+    async def call(self, node: NodeId, request: RequestFor[Reply], *, timeout_s: float) -> Reply:
         """Send a request to `node` and return its reply, of the type `request.reply`.
 
         Raises PeerUnreachable if there is no link or it breaks, PeerTimeout if no reply arrives in time, or the error
@@ -516,12 +518,12 @@ class Mesh:
         return await self._live(node).call(request, timeout_s=timeout_s)
 
     async def call_with_progress(
-        self, node: NodeId, request: Message, progress: Callable[[str], None], *, timeout_s: float
-    ) -> Message:
+        self, node: NodeId, request: RequestFor[Reply], progress: Callable[[str], None], *, timeout_s: float
+    ) -> Reply:
         """Send a request like `call`, but begin the timeout again with each report of progress."""
         return await call_with_progress(self._live(node), request, progress, timeout_s=timeout_s)
 
-    async def send_bytes(self, node: NodeId, request: Message, data: Buffer, *, timeout_s: float) -> Message:
+    async def send_bytes(self, node: NodeId, request: RequestFor[Reply], data: Buffer, *, timeout_s: float) -> Reply:
         """Send a request with data, such as StoreChunk, and return the reply.
 
         The data is not copied and must not change until this returns. `timeout_s` limits the wait for the reply after
@@ -529,7 +531,7 @@ class Mesh:
         chunk, or its disk is full), and the rest is then not sent. Raises the same errors as `call`.
         """
         self.expect_load(len(data))
-        async with self._lane(node, request) as lane:
+        async with self._lane(node, cast("Message", request)) as lane:
             if lane is not None:
                 return await lane.send_request(request, data, timeout_s=timeout_s)
         return await send_bytes(self._live(node), request, data, timeout_s=timeout_s)
@@ -553,8 +555,8 @@ class Mesh:
                 self.lanes.prepare(link)
 
     async def fetch_bytes(
-        self, node: NodeId, request: Message, *, size_max: int, timeout_s: float
-    ) -> tuple[Message, bytearray]:
+        self, node: NodeId, request: RequestFor[Reply], *, size_max: int, timeout_s: float
+    ) -> tuple[Reply, bytearray]:
         """Send a request for data, such as FetchChunk. Return the reply and the `reply.size` bytes that follow it.
 
         `timeout_s` limits the wait for the reply; receiving may take any time as long as it makes progress. Raises
@@ -562,7 +564,7 @@ class Mesh:
         same errors as `call`.
         """
         self.expect_load(size_max)
-        async with self._lane(node, request) as lane:
+        async with self._lane(node, cast("Message", request)) as lane:
             if lane is not None:
                 return await lane.fetch(request, size_max=size_max, timeout_s=timeout_s)
         return await fetch_bytes(self._live(node), request, size_max=size_max, timeout_s=timeout_s)

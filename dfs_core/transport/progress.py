@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
 from dfs_core.clock import awake_timeout
-from dfs_core.encoding.message_base import Message, is_understood
+from dfs_core.encoding.message_base import Reply, RequestFor, is_understood
 from dfs_core.encoding.space_messages import WorkProgressed
 from dfs_core.errors import DfsError, PeerTimeout
 
@@ -50,8 +50,8 @@ async def reporting_progress(exchange: Exchange) -> AsyncIterator[WorkProgress]:
 
 
 async def call_with_progress(
-    link: Link, request: Message, progress: Callable[[str], None], *, timeout_s: float
-) -> Message:
+    link: Link, request: RequestFor[Reply], progress: Callable[[str], None], *, timeout_s: float
+) -> Reply:
     """Send a request like `Link.call`, but begin the timeout again with each report of progress."""
     async with await link.open(request, timeout_s=timeout_s, last=True) as exchange:
         try:

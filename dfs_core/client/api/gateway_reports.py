@@ -14,7 +14,7 @@ from typing import NoReturn
 from dfs_core.client.api.client import Client
 from dfs_core.client.api.gateway_sync_registration import COALESCE_S, RETRY_DELAY_S
 from dfs_core.encoding.gateway_messages import ReportGateway, TaskOutcome
-from dfs_core.encoding.message_base import Done, Failed
+from dfs_core.encoding.message_base import Failed
 from dfs_core.errors import DfsError
 from dfs_core.problems.problem import Problem
 
@@ -87,7 +87,7 @@ class GatewayReporter:
         finally:
             with contextlib.suppress(DfsError, TimeoutError):
                 async with asyncio.timeout(_LAST_REPORT_S):
-                    await client._call(self._report(address, has_stopped=True), Done)
+                    await client._call(self._report(address, has_stopped=True))
 
     async def _report_until_changed(self, client: Client, address: str) -> None:
         async def keep_reported() -> NoReturn:

@@ -14,6 +14,6 @@ async def shared_certificates(client: Client, known: str = "", wait_s: float = 0
     """Return the certificates once their checksum is not `known`, or after `wait_s`. An older node gives None."""
     request = GetSharedCertificates(known, wait_s)
     try:
-        return await client._call(request, SharedCertificates, timeout_s=wait_s + CLIENT_REPLY_TIMEOUT_S)
+        return await client._call(request, timeout_s=wait_s + CLIENT_REPLY_TIMEOUT_S)
     except PeerTooOld:
         return None

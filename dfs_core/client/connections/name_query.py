@@ -9,7 +9,7 @@ from functools import partial
 
 from dfs_core.client.connections.connection import first_link
 from dfs_core.crypto.invitation import Invitation
-from dfs_core.encoding.peer_messages import AskName, NameChecked
+from dfs_core.encoding.peer_messages import AskName
 from dfs_core.errors import DfsError
 from dfs_core.model.members.member import split_host_port
 from dfs_core.model.members.node_names import own_name
@@ -35,7 +35,7 @@ async def name_in_use(invitation: Invitation, chosen: str) -> str:
                 reply = await link.call(AskName(invitation.secret, name), timeout_s=TIMEOUT_S)
             finally:
                 await link.close("the name was checked")
-            return name if isinstance(reply, NameChecked) and reply.in_use else ""
+            return name if reply.in_use else ""
     return ""
 
 

@@ -24,8 +24,8 @@ from msgspec.structs import replace
 from dfs_core.client.connections.connection import first_link
 from dfs_core.crypto.identity import Identity
 from dfs_core.disk.fsync import fsync_path
-from dfs_core.encoding.control_messages import ListPeers, PeersListed, PeerStatus
-from dfs_core.encoding.message_base import Message
+from dfs_core.encoding.control_messages import ListPeers, PeerStatus
+from dfs_core.encoding.message_base import Reply, RequestFor
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, decode_operator, encode_operator
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAdmitted, PeerUnreachable
@@ -234,16 +234,16 @@ class Operator:
     async def _refresh(self, link: Link, timeout_s: float) -> None:
         """Fetch the member list and the nodes' addresses, and save any changes. After an error, the old ones stay."""
 
-        async def ask(request: Message) -> Message | None:
+        async def ask(request: RequestFor[Reply]) -> Reply | None:
             with contextlib.suppress(DfsError):
                 return await link.call(request, timeout_s=timeout_s)
             return None
 
         known, listed = await asyncio.gather(ask(AskMembers(self.members.revision)), ask(ListPeers()))
         record = self._record
-        if isinstance(known, MembersKnown) and known.members and known.revision > self.members.revision:
+        if known is not None and known.members and known.revision > self.members.revision:
             record = replace(record, members=known)
-        if isinstance(listed, PeersListed):
+        if listed is not None:
             record = replace(record, announced=_announced(record, listed.peers))
         if record != self._record:
             self._record = record

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING
 
-from dfs_core.encoding.control_messages import KeyPage, ListKeys
+from dfs_core.encoding.control_messages import ListKeys
 from dfs_core.errors import DfsError, NoMajority
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S
 from dfs_core.model.audit.health_finding import findings_of
@@ -28,7 +28,6 @@ _HEAD_START_S = 0.1  # for the client's own node, so that one slow confirmation 
 async def is_confirmed(link: Link, *, patient: bool) -> bool:
     """Return whether a leader confirms that the node is up to date. With `patient`, the node waits for a leader."""
     page = await link.call(ListKeys("", "", 1, names=True, patient=patient), timeout_s=CLIENT_REPLY_TIMEOUT_S)
-    assert isinstance(page, KeyPage)
     return not page.stale
 
 

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
-from dfs_core.encoding.job_messages import JOBS_MAX, JobsNoted, ReportJobs
+from dfs_core.encoding.job_messages import JOBS_MAX, ReportJobs
 from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, VersionNotFound
 from dfs_core.limits import REQUEST_TIMEOUT_S
 
@@ -79,7 +79,6 @@ class JobReporter:
         with suppress(DfsError):
             request = ReportJobs(self.source, self.has_jobs, [job.snapshot() for job in jobs])
             reply = await link.call(request, timeout_s=REQUEST_TIMEOUT_S)
-            assert isinstance(reply, JobsNoted)
             self._interval_s = WATCHED_INTERVAL_S if reply.watched else UNWATCHED_INTERVAL_S
             for job in jobs if reply.watched else ():
                 job.is_shown.set()

@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, Callable
 from dfs_core.client.api.client import WATCH_S_MAX, Client, connect_to_selected
 from dfs_core.client.sync_service.config import NodeTarget
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged
-from dfs_core.encoding.message_base import Done, Message
+from dfs_core.encoding.message_base import Done, Message, RequestFor
 from dfs_core.errors import DfsError, NotAdmitted, PeerUnreachable
 from dfs_core.machine.system_node import system_node
 from dfs_core.paths import SelectedNode, meant_node, operator_dir
@@ -27,9 +27,9 @@ class SharedClient:
         """Return whether the node's release knows this kind of message."""
         return (await self.client._open_link()).supports(kind)
 
-    async def send(self, report: Message) -> None:
+    async def send(self, report: RequestFor[Done]) -> None:
         """Send a report about a folder. Raises PeerTooOld if the node remembers no folders."""
-        await self.client._call(report, Done)
+        await self.client._call(report)
 
     async def changes(self) -> AsyncGenerator[Message, None]:
         """Yield the KeyChanged and EventsDropped events from now on. Raises the same errors as `Client.watch`."""

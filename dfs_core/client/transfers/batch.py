@@ -28,7 +28,6 @@ from dfs_core.client.transfers.upload import (
 )
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles, FoundFile
 from dfs_core.encoding.control_messages import (
-    FilesRetrieved,
     FilesStored,
     FileStored,
     FileVersion,
@@ -166,7 +165,6 @@ async def _send_together(
 async def find_files(link: Link, keys: Sequence[str], *, small: bool) -> FilesFound:
     """Look up the current versions of `keys` with one request. See `Client.find` for `small`."""
     reply = await link.call(FindFiles(list(keys), small * FIND_CONTENT_BYTES_MAX), timeout_s=CLIENT_REPLY_TIMEOUT_S)
-    assert isinstance(reply, FilesFound)
     # The node sets `stale` only for files that it has found. The error for a missing key has its own mark.
     errors = (from_wire(file.code, file.text, file.facts) for file in reply.files if file.entry is None)
     return FilesFound(reply.files, reply.stale or any(isinstance(one, NotFound) and one.stale for one in errors))
@@ -297,7 +295,6 @@ async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool
     request = RetrieveFiles(files, size_max, delta=uses_deltas(link))
     async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S) as exchange:
         reply = await exchange.wait_reply()  # no deadline: the node first fetches the contents from other nodes
-        assert isinstance(reply, FilesRetrieved)
         if not reply.sizes:
             return await asyncio.to_thread(_verify_contents, reply.contents, [one.content for one in reply.contents])
         size = sum(reply.sizes)

@@ -28,9 +28,7 @@ async def send_batch(link: Link, request: StoreFiles, stream: Sequence[bytes | m
                 for block in _blocks(stream):
                     await exchange.send(block)
                 await exchange.finish()
-        reply = await exchange.wait_reply()  # no deadline: the node replicates the contents before it replies
-    assert isinstance(reply, FilesStored)
-    return reply
+        return await exchange.wait_reply()  # no deadline: the node replicates the contents before it replies
 
 
 def _blocks(contents: Sequence[bytes | memoryview]) -> Iterator[bytes | memoryview]:

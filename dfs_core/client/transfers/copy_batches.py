@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client.connections.connection import is_own_link_error
 from dfs_core.client.transfers import upload
-from dfs_core.encoding.folder_move_messages import COPIES_PER_REQUEST_MAX, CopyKeys, KeysCopied
+from dfs_core.encoding.folder_move_messages import COPIES_PER_REQUEST_MAX, CopyKeys
 from dfs_core.errors import OutcomeUnknown, PeerError
 from dfs_core.util.shield import shield
 
@@ -48,7 +48,6 @@ class _Batch:
         if len(requests) == 1:
             return {}
         reply = await self._link.call(CopyKeys(requests), timeout_s=upload.WHOLE_UPLOAD_TIMEOUT_S)
-        assert isinstance(reply, KeysCopied)
         return {request.id: stored for request, stored in zip(requests, reply.stored, strict=True)}
 
 

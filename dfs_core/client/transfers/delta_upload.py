@@ -33,7 +33,6 @@ from dfs_core.encoding.delta_messages import (
     BASE_UNUSABLE,
     BATCH_BASES_BYTES_MAX,
     BaseQuery,
-    BasesFound,
     BaseVersion,
     FindBases,
     SectionStored,
@@ -80,7 +79,6 @@ class _Base(NamedTuple):
 
 async def _find_bases(link: Link, queries: Sequence[BaseQuery]) -> list[BaseVersion]:
     reply = await link.call(FindBases(list(queries)), timeout_s=CLIENT_REPLY_TIMEOUT_S)
-    assert isinstance(reply, BasesFound)
     if len(reply.bases) != len(queries) or not all(0 <= base.size <= FILE_BYTES_MAX for base in reply.bases):
         raise RemoteProtocolError("malformed reply: the node did not name one valid base for each file")
     return reply.bases
@@ -247,7 +245,11 @@ class _DeltaTransfer:
     """The transfer of one delta stream. Once `end_sent` is true, the node may commit the file."""
 
     def __init__(
-        self, exchange: Exchange, content: _Content, progress: Progress, describe: Callable[[], Awaitable[None]]
+        self,
+        exchange: Exchange[FileStored],
+        content: _Content,
+        progress: Progress,
+        describe: Callable[[], Awaitable[None]],
     ) -> None:
         self._exchange, self._content, self._progress, self._describe = exchange, content, progress, describe
         self._window = Window(UNRECEIPTED_BYTES_MIN, UNRECEIPTED_BYTES_MAX, WINDOW_RECENT_S)
@@ -269,9 +271,7 @@ class _DeltaTransfer:
             await asyncio.gather(rebuilding, return_exceptions=True)
         self.end_sent = True
         await self._exchange.finish()
-        reply = await self._exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
-        assert isinstance(reply, FileStored)
-        return reply
+        return await self._exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
 
     async def _send_segments(self, rebuilding: asyncio.Task[str]) -> None:
         sent = 0

@@ -38,7 +38,7 @@ from dfs_core.client.local_files.sqlite_files import has_database_size, is_datab
 from dfs_core.client.transfers.download_blocks import DownloadBlocks
 from dfs_core.client.transfers.download_symlinks import CreatedSymlink, make_symlink
 from dfs_core.client.transfers.download_target import Target, has_content, has_metadata, resolve_target
-from dfs_core.encoding.control_messages import FileFollows, FileMoved, KeyEntry, RetrieveFile
+from dfs_core.encoding.control_messages import FileMoved, KeyEntry, RetrieveFile
 from dfs_core.errors import (
     Cancelled,
     FileThere,
@@ -150,7 +150,6 @@ class Retrieval:
         exchange = self._exchange = await self._link.open(self._request, timeout_s=REQUEST_TIMEOUT_S)
         try:
             reply = await exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
-            assert isinstance(reply, FileFollows)
         except BaseException:
             await self.stop()
             raise

@@ -100,7 +100,7 @@ async def store(
 
 
 async def run_transfer(
-    exchange: Exchange,
+    exchange: Exchange[FileStored],
     request: StoreFile,
     send: Callable[[], Awaitable[FileStored]],
     end_sent: Callable[[], bool],
@@ -147,7 +147,11 @@ class _SourceTransfer:
     """
 
     def __init__(
-        self, exchange: Exchange, source: Source, progress: Progress, describe: Callable[[], Awaitable[None]]
+        self,
+        exchange: Exchange[FileStored],
+        source: Source,
+        progress: Progress,
+        describe: Callable[[], Awaitable[None]],
     ) -> None:
         """Prepare the transfer. `describe` is awaited after the source has ended and before the last block is sent."""
         self._exchange, self._source, self._progress, self._describe = exchange, source, progress, describe
@@ -166,7 +170,7 @@ class _SourceTransfer:
                     sent += len(held_back)
                     self._progress(sent)
                     if refusal is None:
-                        refusal = asyncio.create_task(_read_reply(exchange, timeout_s=WHOLE_UPLOAD_TIMEOUT_S))
+                        refusal = asyncio.create_task(exchange.reply(timeout_s=WHOLE_UPLOAD_TIMEOUT_S))
                     elif refusal.done():  # the node rejected the upload early, for example because a disk is full
                         return refusal.result()
                     await asyncio.sleep(0)  # after a refusal, `send` no longer waits, and the source may not either
@@ -174,11 +178,11 @@ class _SourceTransfer:
             try:
                 await self._describe()
             except NotFound:  # the node has aborted this upload, and its reply carries the reason
-                return await _read_reply(exchange, timeout_s=CLIENT_REPLY_TIMEOUT_S)
+                return await exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
             self.end_sent = True
             await exchange.send(held_back, last=True)
             self._progress(sent + len(held_back))
-            return await _read_reply(exchange, timeout_s=CLIENT_REPLY_TIMEOUT_S)
+            return await exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
         finally:
             if refusal is not None:
                 refusal.cancel()
@@ -196,14 +200,8 @@ class _SourceTransfer:
                 await self._exchange.finish()
             self._progress(moved.done)
             if self.end_sent:
-                return await _read_reply(self._exchange, timeout_s=CLIENT_REPLY_TIMEOUT_S)
+                return await self._exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
         raise RemoteProtocolError("malformed reply: the node ended the upload before the file was checked for changes")
-
-
-async def _read_reply(exchange: Exchange, *, timeout_s: float) -> FileStored:
-    reply = await exchange.reply(timeout_s=timeout_s)
-    assert isinstance(reply, FileStored)
-    return reply
 
 
 def outcome_unknown(upload_id: bytes, lost: PeerError) -> OutcomeUnknown:
@@ -242,7 +240,6 @@ async def derive(link: Link, request: ComposeFile | CopyKey, client: OutcomeQuer
         if not is_own_link_error(error, link):
             raise
         return await settle_request(request, error, client)
-    assert isinstance(reply, FileStored)
     return reply
 
 

@@ -37,9 +37,6 @@ from typing import Any
 
 from dfs_core.encoding.peer_messages import (
     CheckChunk,
-    ChunkChecked,
-    ChunkFollows,
-    ChunksFollow,
     FetchChunk,
     FetchChunks,
 )
@@ -304,7 +301,6 @@ class ChunkFetcher:
             if isinstance(error, PeerTimeout):
                 self._mark_slow(node)
             return {}
-        assert isinstance(reply, ChunksFollow)
         # The chunks are concatenated in the order of the request. One that the peer did not send has the length 0.
         concatenated = memoryview(data)
         ends = accumulate(reply.sizes)
@@ -519,8 +515,7 @@ class ChunkFetcher:
         if node == self._node:
             return await self._store.get(address, verify=verify)
         request = FetchChunk(address.digest)
-        reply, data = await self._peers.fetch_bytes(node, request, size_max=SEALED_BYTES_MAX, timeout_s=FETCH_TIMEOUT_S)
-        assert isinstance(reply, ChunkFollows)
+        _, data = await self._peers.fetch_bytes(node, request, size_max=SEALED_BYTES_MAX, timeout_s=FETCH_TIMEOUT_S)
         if verify and await asyncio.to_thread(Address.of, data) != address:
             raise ChunkCorrupt(str(address), node.short)
         return data
@@ -539,7 +534,6 @@ class ChunkFetcher:
             response = await self._peers.call(node, CheckChunk(address.digest), timeout_s=CHECK_TIMEOUT_S)
         except DfsError:
             return
-        assert isinstance(response, ChunkChecked)
         if response.damaged:
             self._on_damaged(node, address, "a damaged copy was found and quarantined")
         if report_missing and not response.held:

@@ -11,7 +11,7 @@ from collections.abc import (
 )
 from typing import Any, TypeVar
 
-from dfs_core.encoding.peer_messages import AskChunks, CheckChunk, ChunkChecked, ChunksHeld
+from dfs_core.encoding.peer_messages import AskChunks, CheckChunk
 from dfs_core.errors import PeerTimeout
 from dfs_core.limits import ASK_CHUNKS_MAX, RECONNECT_WAIT_S, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
@@ -52,7 +52,6 @@ async def query_held(
     request = AskChunks(b"".join(each.digest for each in addresses), as_of, settle, verify and not checks_singly)
     calling = peers.call(node, request, timeout_s=FETCH_TIMEOUT_S)
     reply = await (calling if verify else _while_alive(peers, node, calling))
-    assert isinstance(reply, ChunksHeld)
     held = [flag == 1 for flag in reply.held]
     if checks_singly:
         unchecked = [at for at, is_held in enumerate(held[: len(addresses)]) if is_held]
@@ -60,7 +59,6 @@ async def query_held(
             part = unchecked[start : start + _CONCURRENT_CHECKS]
             checks = (peers.call(node, CheckChunk(addresses[at].digest), timeout_s=FETCH_TIMEOUT_S) for at in part)
             for at, checked in zip(part, await asyncio.gather(*checks), strict=True):
-                assert isinstance(checked, ChunkChecked)
                 held[at] = checked.held
     return held
 

@@ -34,8 +34,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import cache, partial
 from typing import Any, NamedTuple, TypeVar
 
-from dfs_core.encoding.message_base import Message
-from dfs_core.encoding.peer_messages import ChunksCopied, CopyChunks, StoreChunk, StoreChunks
+from dfs_core.encoding.peer_messages import CopyChunks, StoreChunk, StoreChunks
 from dfs_core.errors import NO_ROOM, DfsError, NotEnoughCopies, PeerUnreachable, StoreError, StoreFull
 from dfs_core.limits import ASK_CHUNKS_MAX, KIB
 from dfs_core.model.copies.layout import Layout
@@ -749,14 +748,13 @@ class _Replication:
             keep=step.keep,
         )
         reply = await self._manager.peers.call(step.node, request, timeout_s=timeout_s + SEND_TIMEOUT_S)
-        assert isinstance(reply, ChunksCopied)
         return reply.durable
 
     async def _send_directly(self, step: _ChainStep, transfers: Sequence[ChunkTransfer]) -> None:
         """Send the chunks from this node to the node of `step`, in one request."""
         addresses = b"".join(transfer.address.digest for transfer in transfers)
         copies = self._requested_copies
-        request: Message
+        request: StoreChunk | StoreChunks
         data: Buffer
         if len(transfers) == 1:
             data = transfers[0].data

@@ -18,7 +18,7 @@ from enum import Enum, auto
 from itertools import compress
 
 from dfs_core.encoding.commands import Condemn
-from dfs_core.encoding.space_messages import AskRelied, ListRunningUploads, RunningUploads
+from dfs_core.encoding.space_messages import AskRelied, ListRunningUploads
 from dfs_core.errors import DfsError, Refused
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
@@ -120,6 +120,5 @@ class Condemnation:
                 if consent == Consent.ANSWERING:
                     continue
                 raise
-            assert isinstance(reply, RunningUploads)
             running.update(reply.uploads)
         return [upload for upload in uploads if upload not in running]

@@ -31,7 +31,7 @@ from typing import Protocol, TypeVar
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.query import CatalogReader, DeletionRecord
 from dfs_core.clock import Clock, awake_timeout
-from dfs_core.encoding.peer_messages import AskVerdicts, VerdictTold
+from dfs_core.encoding.peer_messages import AskVerdicts
 from dfs_core.errors import DfsError, FenceBehind, NoMajority, RemoteProtocolError, StoreError
 from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.store.base import ChunkStore
@@ -348,7 +348,6 @@ class VoterRecordSource:
     async def _query_voter(self, voter: NodeId, after: int) -> DeletionRecord | None:
         try:
             response = await self._peers.call(voter, AskVerdicts(after), timeout_s=ASK_TIMEOUT_S)
-            assert isinstance(response, VerdictTold)
             if len(response.addresses) % Address.size:
                 raise RemoteProtocolError("malformed response: the list of chunks to delete has an incomplete address")
         except DfsError:

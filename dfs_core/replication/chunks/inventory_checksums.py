@@ -618,7 +618,6 @@ class InventoryReports:
             response = await self._peers.call(node, AskInventory(nonce, since), timeout_s=ASK_TIMEOUT_S)
         except DfsError:
             return None
-        assert isinstance(response, InventoryKnown)
         return response if len(response.buckets) % PARTITION_SUM.size == 0 else None
 
     async def list_partition(self, node: NodeId, partition: int) -> dict[bytes, int]:
@@ -633,9 +632,7 @@ class InventoryReports:
             if node == self._node:
                 page = await self._inventory.list_partition(self._store, request)
             else:
-                reply = await self._peers.call(node, request, timeout_s=LIST_TIMEOUT_S)
-                assert isinstance(reply, BucketListed)
-                page = reply
+                page = await self._peers.call(node, request, timeout_s=LIST_TIMEOUT_S)
             listed = list(CHUNK_HELD.iter_unpack(page.chunks[: len(page.chunks) // CHUNK_HELD.size * CHUNK_HELD.size]))
             held.update(listed)
             if not page.more or not listed or listed[-1][0] <= after:

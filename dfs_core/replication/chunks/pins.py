@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Sequence
 from itertools import compress
 from typing import TYPE_CHECKING
 
-from dfs_core.encoding.space_messages import AskRelied, ReliedTold
+from dfs_core.encoding.space_messages import AskRelied
 from dfs_core.errors import DfsError, PeerTooOld
 from dfs_core.model.ids import Address, NodeId, split_addresses
 
@@ -137,5 +137,4 @@ async def _query_node(
         reply = await chunks.peers.call(node, request, timeout_s=PIN_QUERY_TIMEOUT_S)
     except ignored:
         return [1] * (len(request.addresses) // Address.size)
-    assert isinstance(reply, ReliedTold)
     return reply.free

@@ -110,7 +110,6 @@ class Verifier:
             response = await self._peers.call(node, CheckChunk(address.digest), timeout_s=CHECK_TIMEOUT_S)
         except DfsError:
             return None
-        assert isinstance(response, ChunkChecked)
         return response
 
 

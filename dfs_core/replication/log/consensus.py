@@ -652,7 +652,6 @@ class Consensus:
             raise NotLeader
         term = self.reported_term if self._peers.supports(leader, ReadIndex, "term") else 0
         answer = await self._peers.call(leader, ReadIndex(term), timeout_s=COMMIT_TIMEOUT_S)
-        assert isinstance(answer, CommitIndex)
         return answer.index
 
     async def wait_until_applied(self, index: int) -> None:

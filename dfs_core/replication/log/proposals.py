@@ -277,7 +277,6 @@ class Proposals:
                 answer = await self._peers.call(leader, Propose(commands), timeout_s=timeout_s)
             finally:
                 del self._in_flight[timeout]
-        assert isinstance(answer, Proposed)
         return answer
 
     def _resubmit_overdue(self) -> None:

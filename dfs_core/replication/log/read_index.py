@@ -66,7 +66,6 @@ class ReadConfirmer:
         node = NodeId(voter)
         try:
             reply = await self._peers.call(node, AskTerm(), timeout_s=max(TIMEOUT_S_MIN, self._peers.slow_s(node)))
-            assert isinstance(reply, TermTold)
         except DfsError:
             reply = TermTold(0)
         if not reply.term:

@@ -187,7 +187,6 @@ class SnapshotTransfer:
                 size_max=SNAPSHOT_PAGE_BYTES,
                 timeout_s=PAGE_TIMEOUT_S,
             )
-            assert isinstance(reply, SnapshotPage)
             if reply.snapshot == name and reply.total == offset:  # an earlier call already received the whole file
                 break
             if reply.snapshot != name or reply.offset != offset:

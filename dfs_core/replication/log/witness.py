@@ -28,7 +28,7 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.crypto.seal import open_log_entry, seal_log_entry
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.disk import presence
-from dfs_core.encoding.peer_messages import AskLogPlace, LogPlace, MembersKnown, PassEntries
+from dfs_core.encoding.peer_messages import AskLogPlace, MembersKnown, PassEntries
 from dfs_core.errors import InvalidInput, NotLeader, SealBroken, StoreError, StoreFull
 from dfs_core.limits import FULL_WAIT_S, GIB, MIB
 from dfs_core.model.consensus.raft_types import (
@@ -356,7 +356,6 @@ class Witness:
         # Read before the request, since a 0.5.0 leader also reports uncommitted entries
         committed = consensus.commit_index
         place = await self._peers.call(leader, AskLogPlace(), timeout_s=REQUEST_TIMEOUT_S)
-        assert isinstance(place, LogPlace)
         wanted = self._wanted
         if wanted is not None and place.index >= wanted.index:
             voting = Configuration.of(place.voters, place.learners)

@@ -23,7 +23,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import (
     SURPLUS,
     AskRepairs,
@@ -300,7 +299,7 @@ class RepairBacklog:
                     break
 
 
-def _notices(listed: RepairsListed, revision: int, *, is_surplus: bool) -> Iterator[Message]:
+def _notices(listed: RepairsListed, revision: int, *, is_surplus: bool) -> Iterator[OweChunks | ReleaseChunks]:
     for start in range(0, len(listed.addresses) // Address.size, OWE_CHUNKS_MAX):
         addresses = listed.addresses[start * Address.size : (start + OWE_CHUNKS_MAX) * Address.size]
         copies = listed.copies[start : start + OWE_CHUNKS_MAX]

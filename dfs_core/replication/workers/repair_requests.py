@@ -166,7 +166,6 @@ class RepairRequests:
         if self._leader == self._node and self.own_backlog is not None:
             return await self.own_backlog(self._node, request)
         listed = await self._peers.call(self._leader, request, timeout_s=ASK_TIMEOUT_S)
-        assert isinstance(listed, RepairsListed)
         count, rest = divmod(len(listed.addresses), Address.size)
         is_complete = len(listed.copies) == count or (request.least == SURPLUS and not listed.copies)
         if rest or count > REPAIRS_LISTED_MAX or not is_complete:

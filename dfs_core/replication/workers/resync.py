@@ -29,9 +29,7 @@ from dfs_core.encoding.peer_messages import (
     HELD,
     MISSING,
     WANTED,
-    ChunksConfirmed,
     ConfirmChunks,
-    OfferAnswered,
     OfferChunks,
     StoreChunk,
     StoreChunks,
@@ -222,7 +220,6 @@ class ChunkMover:
             return dict.fromkeys(chunks, WANTED)
         request = OfferChunks(b"".join(address.digest for address in chunks), self._chunks.fence.newest)
         reply = await self._peers.call(holder, request, timeout_s=FETCH_TIMEOUT_S)  # it may queue behind other chunks
-        assert isinstance(reply, OfferAnswered)
         states = dict(zip(chunks, reply.states, strict=False))
         self._bandwidth.refund(sum(len(data) for address, data in chunks.items() if states.get(address) != WANTED))
         return states
@@ -722,7 +719,6 @@ class SurplusCopies:
                     reply = await self._peers.call(node, request, timeout_s=CONFIRM_TIMEOUT_S)
                 except DfsError:
                     break
-                assert isinstance(reply, ChunksConfirmed)
                 for address, state in zip(addresses, reply.found, strict=False):
                     found[node, address] = state
         return found

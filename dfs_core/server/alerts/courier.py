@@ -60,7 +60,6 @@ class Courier:
             answer = await self._context.peers.call(node, request, timeout_s=delivery.TIMEOUT_S + ANSWER_MARGIN_S)
         except DfsError as error:
             return error.problem
-        assert isinstance(answer, DeliveryEnded)
         return answer.error
 
     async def _send_here(self, receiver: Receiver, text: str, is_good: bool) -> str:

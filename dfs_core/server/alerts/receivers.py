@@ -66,9 +66,7 @@ class SharedBook(SharedState[AlertBook]):
         return report.alerts not in ("", self.checksum)
 
     async def _exchange(self, node: NodeId) -> AlertBook:
-        answer = await self._context.peers.call(node, MergeAlerts(self.value), timeout_s=MERGE_TIMEOUT_S)
-        assert isinstance(answer, AlertBook)
-        return answer
+        return await self._context.peers.call(node, MergeAlerts(self.value), timeout_s=MERGE_TIMEOUT_S)
 
     @answers(MergeAlerts)
     async def _merge(self, exchange: Exchange, request: MergeAlerts) -> None:

@@ -195,7 +195,6 @@ class SharedAddressApi:
             directory = await asyncio.to_thread(certificates_directory, self._info.config.data_dir)
             return await asyncio.to_thread(from_own_authorities, directory, hosts, self._now())
         answer = await self._context.peers.call(node, CertifyHosts(hosts), timeout_s=_CERTIFY_TIMEOUT_S)
-        assert isinstance(answer, HostsCertified)
         return answer.certificates
 
     async def _new_authority(self, shared: SharedAddress, hosts: list[str]) -> list[KeptAuthority]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dfs_core.autolock.slots import KeeperSlot, derive
-from dfs_core.encoding.autolock_messages import AskUnlockKey, UnlockKeyTold
+from dfs_core.encoding.autolock_messages import AskUnlockKey
 from dfs_core.errors import DfsError, NotAllowed, PeerError, PeerUnreachable
 from dfs_core.limits import HANDSHAKE_TIMEOUT_S
 from dfs_core.model.ids import NodeId
@@ -49,7 +49,6 @@ async def _ask_at(slot: KeeperSlot, address: str) -> bytes:
         told = await link.call(AskUnlockKey(slot.ticket), timeout_s=REPLY_TIMEOUT_S)
     finally:
         await link.close("asked for a key")
-    assert isinstance(told, UnlockKeyTold)
     if disk_key := slot.open(told.key):
         return disk_key
     raise NotAllowed("sent a wrong key")

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from dfs_core.autolock.disk_key import available_key
 from dfs_core.autolock.slots import KEY_BYTES, KeeperSlot, KeySlots, SheetSlot
-from dfs_core.encoding.autolock_messages import DropUnlockKey, OfferUnlockKey, UnlockKeyOffered, UnlockRules
+from dfs_core.encoding.autolock_messages import DropUnlockKey, OfferUnlockKey, UnlockRules
 from dfs_core.errors import DfsError, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
@@ -202,7 +202,6 @@ class SlotRenewal:
         ticket, key = context.token(TICKET_BYTES), context.token(KEY_BYTES)
         offer = OfferUnlockKey(ticket, key, circumstances.rules)
         answer = await context.peers.call(node, offer, timeout_s=REPLY_TIMEOUT_S)
-        assert isinstance(answer, UnlockKeyOffered)
         if answer.machine == self._machine and not context.members.layout.has_role(node, "full"):
             self._problems[node] = SAME_MACHINE
             await self._dismiss(node)  # the offered key has no slot, so it opens nothing

@@ -384,5 +384,4 @@ async def _redeem_at(address: str, invitation: Invitation, request: Redeem, atte
         raise
     finally:
         await link.close("joined")
-    assert isinstance(answer, Admitted)
     return answer

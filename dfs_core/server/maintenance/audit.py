@@ -153,9 +153,7 @@ class AuditService:
             raise self._consensus.no_majority()
         if self._consensus.leads:
             return await self._items(request)
-        reply = await self._peers.call(leader, request, timeout_s=timeout_s)
-        assert isinstance(reply, ItemsListed)
-        return reply
+        return await self._peers.call(leader, request, timeout_s=timeout_s)
 
     async def _items(self, request: AskItems) -> ItemsListed:
         _check_limit(request.limit)

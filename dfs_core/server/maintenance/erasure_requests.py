@@ -77,7 +77,5 @@ class ErasureRequests:
             return await self._eraser.answer(request)
         if self._context.peers.supports(node, ErasePurged):
             with suppress(DfsError):
-                answer = await self._context.peers.call(node, request, timeout_s=TIMEOUT_S)
-                assert isinstance(answer, ErasureKnown)
-                return answer
+                return await self._context.peers.call(node, request, timeout_s=TIMEOUT_S)
         return None

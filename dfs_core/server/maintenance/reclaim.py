@@ -11,7 +11,6 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 
 from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
-from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import CompactPacks, ErasePurged, FreeableFound, FreeSpace
 from dfs_core.errors import InvalidInput, PeerTooOld, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
@@ -64,7 +63,7 @@ class ReclaimApi:
             found = await self._free_on_leader(request, progress)
         await exchange.respond(found)
 
-    async def _free_on_leader(self, request: FreeSpace, progress: WorkProgress) -> Message:
+    async def _free_on_leader(self, request: FreeSpace, progress: WorkProgress) -> FreeableFound:
         consensus, peers = self._context.consensus, self._context.peers
         if not consensus.leads:
             if (leader := consensus.leader) is None:
@@ -76,7 +75,6 @@ class ReclaimApi:
             if request.kinds and not peers.supports(leader, CompactPacks):
                 await self._gc.free_now()  # an older leader leaves the deleted chunks in the packs
             if request.kinds and not peers.supports(leader, ErasePurged):
-                assert isinstance(answer, FreeableFound)
                 return await self._erasures.erase(answer, progress)
             return answer
         if request.kinds and (why := self._forbidden()):

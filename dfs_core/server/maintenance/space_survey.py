@@ -13,7 +13,6 @@ from itertools import compress
 
 from msgspec.structs import replace
 
-from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import (
     AskNodeSpace,
     AskPinned,
@@ -26,7 +25,6 @@ from dfs_core.encoding.space_messages import (
     MeasureSpace,
     NodeSpaceKnown,
     PinnedKnown,
-    ReliedTold,
 )
 from dfs_core.errors import DfsError
 from dfs_core.limits import MIB, PARTS_KEPT_MS
@@ -104,7 +102,7 @@ class SpaceSurvey:
             found = await self._measure_on_leader(request, progress)
         await exchange.respond(found)
 
-    async def _measure_on_leader(self, request: MeasureSpace, progress: WorkProgress) -> Message:
+    async def _measure_on_leader(self, request: MeasureSpace, progress: WorkProgress) -> FreeableFound:
         context, leader = self._context, self._context.consensus.leader
         # Only the leader knows how long it keeps surplus copies. Any other full node can measure the rest.
         if leader is not None and leader != context.node and not request.forwarded:
@@ -113,7 +111,6 @@ class SpaceSurvey:
                 found = await context.peers.call_with_progress(
                     leader, forwarded, progress.set, timeout_s=SURVEY_TIMEOUT_S
                 )
-                assert isinstance(found, FreeableFound)
                 return (
                     found if context.peers.supports(leader, ErasePurged) else await self._erasures.mark_pending(found)
                 )
@@ -164,9 +161,7 @@ class SpaceSurvey:
             with suppress(DfsError):  # it is older, or has just failed
                 if node == self._context.node:
                     return await self._meter.measure()
-                answer = await self._context.peers.call(node, AskNodeSpace(), timeout_s=WALK_TIMEOUT_S)
-                assert isinstance(answer, NodeSpaceKnown)
-                return answer
+                return await self._context.peers.call(node, AskNodeSpace(), timeout_s=WALK_TIMEOUT_S)
         return as_reported(str(node), self._info.all_reports().get(node))
 
     def _account(self, member: Member, measured: SpaceAccount, census: ChunkCensus) -> SpaceAccount:
@@ -245,9 +240,7 @@ class SpaceSurvey:
         peers = self._context.peers
         if peers.supports(node, AskPinned):
             answer = await peers.call(node, AskPinned(addresses), timeout_s=PIN_QUERY_TIMEOUT_S)
-            assert isinstance(answer, PinnedKnown)
             return answer.pinned
         # An older node takes this for an announced deletion, so a new upload of an orphan waits a few seconds there.
-        answer = await peers.call(node, AskRelied(addresses), timeout_s=PIN_QUERY_TIMEOUT_S)
-        assert isinstance(answer, ReliedTold)
-        return [not is_free for is_free in answer.free]
+        relied = await peers.call(node, AskRelied(addresses), timeout_s=PIN_QUERY_TIMEOUT_S)
+        return [not is_free for is_free in relied.free]

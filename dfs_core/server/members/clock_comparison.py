@@ -12,7 +12,7 @@ import asyncio
 import math
 from collections.abc import Callable, Collection, Iterator, Mapping
 
-from dfs_core.encoding.peer_messages import AskVisit, ClockRead, NodeReport, ReadClock, Visited
+from dfs_core.encoding.peer_messages import AskVisit, ClockRead, NodeReport, ReadClock
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.problems.advice import SET_CLOCK
@@ -88,12 +88,9 @@ class ClockComparison:
     async def _read(self, node: NodeId) -> ClockRead:
         peers = self._context.peers
         if peers.supports(node, ReadClock):
-            read = await peers.call(node, ReadClock(node in self._uninformed), timeout_s=RESPONSE_TIMEOUT_S)
-            assert isinstance(read, ClockRead)
-            return read
+            return await peers.call(node, ReadClock(node in self._uninformed), timeout_s=RESPONSE_TIMEOUT_S)
         # Up to dfs 0.15.0, a node sends its time only in the connectivity test.
         visited = await peers.call(node, AskVisit(), timeout_s=RESPONSE_TIMEOUT_S)
-        assert isinstance(visited, Visited)
         return ClockRead(visited.wall_ms)
 
     async def _check_synchronization(self) -> None:

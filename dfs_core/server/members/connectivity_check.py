@@ -65,7 +65,6 @@ class ConnectivityApi:
             visited = await self._mesh.call(node, AskVisit(), timeout_s=RESPONSE_TIMEOUT_S)
         except DfsError as error:
             return MemberExamined(who, name, error=self._names.in_text(str(error)))
-        assert isinstance(visited, Visited)
         ahead_ms = visited.wall_ms - int(self._clock.wall() * 1000)
         forwarded = visited.address if visited.address in self._forwarded() else ""
         dial_back_error = self._names.in_text(visited.error)

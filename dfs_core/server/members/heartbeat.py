@@ -176,7 +176,6 @@ class Heartbeat:
                 known = await self._peers.call(
                     node, AskMembers(self._members.revision), timeout_s=ASK_MEMBERS_TIMEOUT_S
                 )
-                assert isinstance(known, MembersKnown)
                 self._members.offer(known, node)
             except DfsError:
                 continue

@@ -22,7 +22,7 @@ from dfs_core.encoding.admin_messages import (
 )
 from dfs_core.encoding.commands import AnyCommand, SetMember, SetPresence
 from dfs_core.encoding.message_base import CLIENTS
-from dfs_core.encoding.peer_messages import AskChunks, ChunksHeld
+from dfs_core.encoding.peer_messages import AskChunks
 from dfs_core.errors import DfsError, InvalidInput, NotLeader, Refused, StaleLayout
 from dfs_core.limits import ASK_CHUNKS_MAX, AWAY_S_MAX
 from dfs_core.model.copies.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PLACEMENT_GROUPS, Layout
@@ -111,7 +111,6 @@ class LayoutApi:
             response = await self._peers.call(leader, GetLayout(), timeout_s=LEADER_TIMEOUT_S)
         except DfsError:
             return self._held_by
-        assert isinstance(response, LayoutFound)
         held = {each.node: each.held_chunks for each in response.nodes}
         return lambda node: held.get(str(node), -1)
 
@@ -208,7 +207,6 @@ class LayoutApi:
             for start in range(0, len(addresses) if node in self._peers.alive() else 0, ASK_CHUNKS_MAX):
                 part = addresses[start : start + ASK_CHUNKS_MAX]
                 reply = await self._peers.call(node, AskChunks(b"".join(part)), timeout_s=HOLDER_TIMEOUT_S)
-                assert isinstance(reply, ChunksHeld)
                 held += compress(part, reply.held)
         return held
 

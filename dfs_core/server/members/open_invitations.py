@@ -42,5 +42,4 @@ class OpenInvitationsApi:
             listed = await peers.call(node, ListInvitations(), timeout_s=TIMEOUT_S)
         except DfsError as error:
             return NodeInvitations(name, unchecked=self._names.in_text(str(error)))
-        assert isinstance(listed, InvitationsListed)
         return NodeInvitations(name, [role for each in listed.nodes for role in each.roles])

@@ -19,7 +19,6 @@ from dfs_core import __version__
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.peer_messages import (
     AskChunks,
-    ChunksHeld,
     MembersKnown,
     NodeReport,
     ReportDelta,
@@ -198,7 +197,6 @@ class QuorumSurvey:
         try:
             if node != self._node:
                 reply = await self.mesh.call(node, AskChunks(b"".join(addresses)), timeout_s=ASK_TIMEOUT_S)
-                assert isinstance(reply, ChunksHeld)
                 held = reply.held
             elif self._store is not None:
                 held = await self._store.which([Address(each) for each in addresses])

@@ -113,11 +113,8 @@ class RecordStore(SharedState[Records]):
     async def _exchange(self, node: NodeId) -> Records:
         peers = self._context.peers
         if peers.supports(node, MergeRecords):
-            answer = await peers.call(node, MergeRecords(self.value), timeout_s=MERGE_TIMEOUT_S)
-            assert isinstance(answer, Records)
-            return answer
+            return await peers.call(node, MergeRecords(self.value), timeout_s=MERGE_TIMEOUT_S)
         answer = await peers.call(node, MergeChoices(self.value.choices), timeout_s=MERGE_TIMEOUT_S)
-        assert isinstance(answer, ChoicesMerged)
         return Records(answer.choices)
 
     @answers(MergeRecords)

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.encoding.peer_messages import AskChunks, AskReceipts, ChunksHeld, FetchChunk, ReceiptsTold
+from dfs_core.encoding.peer_messages import AskChunks, AskReceipts, FetchChunk, ReceiptsTold
 from dfs_core.errors import ChunkNotFound, DfsError, PeerError, PeerUnreachable
 from dfs_core.limits import REQUEST_TIMEOUT_S, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
@@ -73,7 +73,6 @@ class MemberChunks:
             return await self._store.which([Address(each) for each in addresses])
         request = AskChunks(b"".join(addresses), with_held=peers.supports(node, AskChunks, "with_held"))
         answer = await peers.call(node, request, timeout_s=REQUEST_TIMEOUT_S)
-        assert isinstance(answer, ChunksHeld)
         return answer.held
 
 
@@ -96,7 +95,6 @@ class _MemberVault:
 
     async def receipts(self) -> Sequence[Receipt]:
         told = await self._ask(AskReceipts()) if self._has_receipts else ReceiptsTold()
-        assert isinstance(told, ReceiptsTold)
         return told.receipts
 
     async def missing_disks(self) -> Sequence[MissingDisk]:

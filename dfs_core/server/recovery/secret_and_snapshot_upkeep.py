@@ -45,7 +45,6 @@ from dfs_core.encoding.peer_messages import (
     AskSecret,
     HoldSecret,
     Introduce,
-    MembersKnown,
     RecoveryKept,
     SecretTold,
 )
@@ -234,7 +233,6 @@ class Introducer:
         if is_restored(known) or link.hello.generation == known.generation:
             return False
         known_to_vault = await link.call(AskMembers(0), timeout_s=DIAL_TIMEOUT_S)
-        assert isinstance(known_to_vault, MembersKnown)
         return not is_restored(known_to_vault)
 
     def _note_other_restore(self, link: Link) -> None:

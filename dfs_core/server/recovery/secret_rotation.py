@@ -18,7 +18,7 @@ from dfs_core.crypto.recovery import recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.admin_messages import SecretRotated
 from dfs_core.encoding.commands import SecretEpoch
-from dfs_core.encoding.peer_messages import AskSecret, HoldSecret, SecretTold
+from dfs_core.encoding.peer_messages import AskSecret, HoldSecret
 from dfs_core.errors import DfsError, NoMajority, Refused
 from dfs_core.model.content.manifest import SECRET_BYTES
 from dfs_core.model.ids import NodeId
@@ -136,7 +136,6 @@ class Rotation:
                 response = await self._peers.call(
                     node, AskSecret(epoch.number, epoch.hash), timeout_s=TRANSFER_TIMEOUT_S
                 )
-                assert isinstance(response, SecretTold)
                 secrets = ClusterSecrets({epoch.number: response.secret}, epoch.number)
                 if secrets.hash(epoch.number) != epoch.hash:
                     _log.warning(

@@ -14,7 +14,7 @@ from typing import Self
 import msgspec
 
 from dfs_core.crypto.recovery import RecoverySheet, SnapshotPointer, recovery_authority
-from dfs_core.encoding.control_messages import Invite, Invited
+from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.peer_messages import (
     ArrivalsTold,
     AskArrivals,
@@ -22,12 +22,10 @@ from dfs_core.encoding.peer_messages import (
     AskMembers,
     AskReceipts,
     AskRecovery,
-    ChunkFollows,
     ChunksHeld,
     FetchChunk,
     MemberRecord,
     MembersKnown,
-    ReceiptsTold,
     RecoveryKept,
 )
 from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, PeerUnreachable, RemoteProtocolError
@@ -188,7 +186,6 @@ class Survivors:
                 why = str(error)
                 await link.close("the request failed")
                 continue
-            assert isinstance(known, MembersKnown) and isinstance(kept, RecoveryKept)
             if any(link.peer == survivor.node for survivor in self.found):
                 await link.close("already connected at another address")
             else:
@@ -302,7 +299,6 @@ class Survivors:
         for survivor in self.vaults:
             with suppress(DfsError):
                 told = await survivor.link.call(AskReceipts(), timeout_s=REQUEST_TIMEOUT_S)
-                assert isinstance(told, ReceiptsTold)
                 found += told.receipts
         return found
 
@@ -315,7 +311,6 @@ class Survivors:
             except DfsError:
                 self.unanswered.add(survivor.node)
                 continue
-            assert isinstance(kept, RecoveryKept)
             found += [MissingDisk(str(survivor.node), path) for path in kept.lost_disks[:DISKS_MAX]]
         return found
 
@@ -327,13 +322,12 @@ class Survivors:
         unreachable: DfsError | None = None
         for survivor in self.found:
             try:
-                reply, data = await fetch_bytes(
+                _, data = await fetch_bytes(
                     survivor.link,
                     FetchChunk(address.digest),
                     size_max=SEALED_BYTES_MAX,
                     timeout_s=FETCH_TIMEOUT_S,
                 )
-                assert isinstance(reply, ChunkFollows)
             except DfsError as error:
                 if isinstance(error, PeerUnreachable):
                     unreachable = error
@@ -383,17 +377,15 @@ class Survivors:
     async def invitation(self, survivor: Survivor) -> str:
         """Request an invitation for this machine to join as a full node. Errors from `survivor` are raised as is."""
         invited = await survivor.link.call(Invite("full", INVITATION_S), timeout_s=REQUEST_TIMEOUT_S)
-        assert isinstance(invited, Invited)
         return invited.line
 
 
-async def arrivals_on(ask: Callable[[AskArrivals], Awaitable[object]]) -> list[Arrival]:
+async def arrivals_on(ask: Callable[[AskArrivals], Awaitable[ArrivalsTold]]) -> list[Arrival]:
     """Return the arrivals on the vault to which `ask` sends a request, oldest first."""
     found: dict[bytes, Arrival] = {}  # a root that arrives meanwhile makes the next page repeat another
     skip = 0
     while skip < ROOTS_MAX:
         told = await ask(AskArrivals(skip))
-        assert isinstance(told, ArrivalsTold)
         if not told.arrivals:
             break
         skip += len(told.arrivals)
@@ -407,7 +399,6 @@ async def _full_nodes_seen_by(vault: Survivor) -> list[str]:
         kept = await vault.link.call(AskRecovery(with_full_nodes=True), timeout_s=PROBE_TIMEOUT_S + REQUEST_TIMEOUT_S)
     except DfsError:  # one failing vault must not prevent a restore from the others
         return []
-    assert isinstance(kept, RecoveryKept)
     return kept.full_nodes
 
 

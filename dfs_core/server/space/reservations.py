@@ -251,7 +251,6 @@ class SpaceReservations:
             return size
         except (PeerError, NotAllowed, StaleLayout):  # the upload itself will report any real problem
             return size
-        assert isinstance(answer, RoomPromised)
         return answer.size
 
     async def room(self, quorum: int, target_copies: int = 0) -> int:
