@@ -13,10 +13,7 @@ from dfs_core.cli.autolock_scope import selected_nodes
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.encoding.autolock_switch_messages import (
-    PreviewAutolock,
-    SwitchAutolock,
-)
+from dfs_core.encoding.autolock_switch_messages import PreviewAutolock, SwitchAutolock
 from dfs_core.encoding.message_base import Reply, RequestFor
 from dfs_core.errors import InvalidInput, NodeLocked, NodeNotRunning, OutcomeUnknown, PeerError, PeerRefused
 from dfs_core.local.process import start_mark

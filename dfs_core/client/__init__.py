@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:  # `as` exports a name for type checkers
     # isort: off
     from dfs_core.client.api.blocking_client import SyncClient as SyncClient
-    from dfs_core.client.api.client import Client as Client, NamePage as NamePage
+    from dfs_core.client.api.client import Client as Client
+    from dfs_core.client.api.key_calls import NamePage as NamePage
     from dfs_core.client.connections.connection import Connecting as Connecting, repeated_requests as repeated_requests
     from dfs_core.client.local_files.download_destination import IfExists as IfExists, Place as Place
     from dfs_core.client.transfers.download import Retrieval as Retrieval, Retrieved as Retrieved
@@ -191,7 +192,8 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
 
 _EXPORTS = {  # module → the public names that it defines
     "dfs_core.client.api.blocking_client": "SyncClient",
-    "dfs_core.client.api.client": "Client NamePage",
+    "dfs_core.client.api.client": "Client",
+    "dfs_core.client.api.key_calls": "NamePage",
     "dfs_core.client.connections.connection": "Connecting repeated_requests",
     "dfs_core.client.local_files.download_destination": "IfExists Place",
     "dfs_core.client.transfers.download": "Retrieval Retrieved",

@@ -12,7 +12,7 @@ from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
-from dfs_core.client.api import client
+from dfs_core.client.api import upload_calls
 from dfs_core.client.connections import connection
 from dfs_core.client.folders import scheduler
 from dfs_core.client.folders.excluded_paths import MOVED_MARK
@@ -335,7 +335,7 @@ def _as_remote_clients() -> Iterator[None]:
     """Make the computers transfer deltas like clients on other machines, even for files of a few bytes."""
     with (
         patch.object(connection, "PLAIN_ROLES", frozenset()),
-        patch.object(client, "DELTA_BYTES_MIN", 1),
+        patch.object(upload_calls, "DELTA_BYTES_MIN", 1),
         patch.object(batch, "DELTA_BYTES_MIN", 1),
         patch("tests.sync_model.user.PADDING_BYTES", 5000),  # enough for an edit to keep some blocks
         patch.object(delta_upload, "LOOKUP_BYTES_MIN", 1),

@@ -21,7 +21,7 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import FileVersion, MemberChange
-from dfs_core.client.api import client as client_module
+from dfs_core.client.api import download_calls, upload_calls
 from dfs_core.client.transfers import batch
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.encoding.message_base import ClientRequest
@@ -130,7 +130,11 @@ class Case:
 
     async def as_delta(self, upload):
         """Upload as a client on another machine would."""
-        with patch.object(client_module, "uses_deltas", bool), patch.object(batch, "uses_deltas", bool):
+        with (
+            patch.object(upload_calls, "uses_deltas", bool),
+            patch.object(download_calls, "uses_deltas", bool),
+            patch.object(batch, "uses_deltas", bool),
+        ):
             await upload()
 
     async def past(self, bridge):

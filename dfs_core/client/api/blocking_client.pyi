@@ -10,7 +10,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
-from dfs_core.client.api.client import Client, NamePage
+from dfs_core.client.api.client import Client
+from dfs_core.client.api.key_calls import NamePage
 from dfs_core.client.local_files.download_destination import IfExists
 from dfs_core.client.local_files.partial_files import Afterwards
 from dfs_core.client.local_files.upload_sources import Source

@@ -6,7 +6,8 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable
 
-from dfs_core.client.api.client import WATCH_S_MAX, Client, connect_to_selected
+from dfs_core.client.api.client import Client, connect_to_selected
+from dfs_core.client.api.cluster_calls import WATCH_S_MAX
 from dfs_core.client.sync_service.config import NodeTarget
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged
 from dfs_core.encoding.message_base import Done, Message, RequestFor
