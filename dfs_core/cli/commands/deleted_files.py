@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, DeletedEntry
+from dfs_core.client.connections.paged_listing import pages_before
 from dfs_core.util.format import format_size, format_wall
 
 
 async def list_deleted(client: Client, prefix: str, *, null: bool, as_json: bool) -> int:
     """Print the deleted files that begin with `prefix`, newest first, and return the exit code."""
-    page = await client.page_deleted(prefix)
-    if not page.entries:
-        say(f"no deleted file begins with {prefix!r}" if prefix else "there are no deleted files")
     titles = ("DELETED", "FILES", "SIZE", "KEY")
-    while page.entries:
+    has_files = False
+    async for page in pages_before(partial(client.page_deleted, prefix)):
+        if not page.entries:
+            break
+        has_files = True
         if as_json:
             out_json(*page.entries)
         elif null:
@@ -25,9 +28,8 @@ async def list_deleted(client: Client, prefix: str, *, null: bool, as_json: bool
         else:
             out_table(titles, map(_row, page.entries), right=frozenset((1, 2)))
             titles = ("", "", "", "")
-        if not page.before:
-            break
-        page = await client.page_deleted(prefix, page.before)
+    if not has_files:
+        say(f"no deleted file begins with {prefix!r}" if prefix else "there are no deleted files")
     return 0
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
+from functools import partial
 
 import click
 import msgspec
@@ -31,6 +32,7 @@ from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, FolderTotal, KeyChange, KeyEntry, KeyNotFound
+from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.texts.space_text import saving_text
 from dfs_core.client.texts.timespec import empty_at_time_error
 from dfs_core.model.ids import normal_forms
@@ -46,21 +48,23 @@ async def list_folder(client: Client, folder: str, at: datetime | None, *, as_js
     await warn_if_expired(client, at)
     summed = await client.folder_totals(folder, at=at)
     totals = {one.folder: one for one in summed.totals}
-    titles, after, prefix = ("FILES", "SIZE", "STORED", "KEY"), "", _prefix(folder)
-    while True:
-        page = await client.list_level(prefix, after=after, at=at)
+    titles = ("FILES", "SIZE", "STORED", "KEY")
+    prefix = _prefix(folder)
+    is_only_page = True
+    async for page in pages_after(partial(client.list_level, prefix, at=at)):
+        if page.after:
+            is_only_page = False
         files = {entry.key: entry for entry in page.entries}
         names = sorted([*files, *(name for name in page.folders if name in totals)], key=str.encode)
-        found = [files.get(name) or totals[name] for name in names]
-        if prefix and not (found or after or page.after):
+        rows = [files.get(name) or totals[name] for name in names]
+        if prefix and is_only_page and not rows:
             await report_no_keys(client, prefix, at)
         elif as_json:
-            out_json(*found)
-        elif found:
-            out_table(titles, map(_row, found), right=frozenset((0, 1)))
+            out_json(*rows)
+        elif rows:
+            out_table(titles, map(_row, rows), right=frozenset((0, 1)))
             titles = ("", "", "", "")
-        if not (after := page.after):
-            return 0
+    return 0
 
 
 def _row(one: KeyEntry | FolderTotal) -> tuple[str, str, str, str]:

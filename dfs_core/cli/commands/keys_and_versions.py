@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -16,6 +17,7 @@ from dfs_core.cli.output import names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
+from dfs_core.client.connections.paged_listing import pages_before
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.texts.rename_text import rename_note
 from dfs_core.errors import DfsError, KeyNotFound
@@ -149,19 +151,22 @@ def history(key: str, as_json: bool, where: NodeSelector) -> int:
     refuse_folders(key)
 
     async def show(client: Client) -> int:
-        page = await client.page_history(key, follow=True)
-        titles = ("VERSION", "SIZE", "STORED", "VIA")
-        name = known_normal_form(key, lambda one: any(entry.key == one for entry in page.entries))
+        fetch = partial(client.page_history, key, follow=True)
+        first = await fetch()
+        name = known_normal_form(key, lambda form: any(entry.key == form for entry in first.entries))
         named = short_id if as_json else await names_of(client)
-        while True:
+
+        def print_page(entries: list[KeyEntry], titles: tuple[str, str, str, str]) -> None:
             if as_json:
-                out_json(*page.entries)
+                out_json(*entries)
             else:
-                _show_versions(titles, page.entries, name, named)
-                titles = ("", "", "", "")
-            if not page.before:
-                return 0
-            page = await client.page_history(key, page.before, follow=True)
+                _show_versions(titles, entries, name, named)
+
+        print_page(first.entries, ("VERSION", "SIZE", "STORED", "VIA"))
+        if first.before:
+            async for page in pages_before(fetch, first.before):
+                print_page(page.entries, ("", "", "", ""))
+        return 0
 
     return with_client(where, show)
 

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
+from dfs_core.client.connections.paged_listing import pages_before
 from dfs_core.errors import KeyNotFound
 
 if TYPE_CHECKING:
@@ -19,15 +22,11 @@ async def history_rows(
 
     The other arguments are those of `Client.page_history`.
     """
-    before = 0
-    while True:
-        try:
-            page = await client.page_history(key, before, hashes=hashes, follow=follow, latest_keys=latest_keys)
-        except KeyNotFound:
-            return
-        for row in page.entries:
-            if row.version >= first:
-                yield row
-        before = page.before
-        if before <= first:  # it is 0 on the last page
-            return
+    fetch = partial(client.page_history, key, hashes=hashes, follow=follow, latest_keys=latest_keys)
+    with suppress(KeyNotFound):
+        async for page in pages_before(fetch):
+            for row in page.entries:
+                if row.version >= first:
+                    yield row
+            if page.before <= first:  # the next page has only older rows
+                return

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
+from dfs_core.client.connections.paged_listing import pages_before
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.warning_types import DenialLeft, SettingsEnd
 from dfs_core.errors import KeyNotFound
@@ -81,15 +84,12 @@ def _ending_access(bucket: str, settings: Mapping[str, str], keys: Sequence[Acce
 
 async def settings_of_bucket(client: Client, folder: str) -> dict[str, str]:
     """Return the settings of the bucket `folder`, or {} if it is none."""
-    before = 0
-    while "/" not in folder:
-        try:
-            page = await client.page_history(f"{folder}/{FOLDER_PART}", before, _HISTORY_PAGE, hashes=True)
-        except KeyNotFound:
-            break
-        for entry in page.entries:
-            if entry.removed or CREATED in entry.attributes:
-                return settings_in(entry.attributes)
-        if not (before := page.before):
-            break
+    if "/" in folder:
+        return {}
+    fetch = partial(client.page_history, f"{folder}/{FOLDER_PART}", limit=_HISTORY_PAGE, hashes=True)
+    with suppress(KeyNotFound):
+        async for page in pages_before(fetch):
+            for entry in page.entries:
+                if entry.removed or CREATED in entry.attributes:
+                    return settings_in(entry.attributes)
     return {}

@@ -9,9 +9,11 @@ import time
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
+from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key
 from dfs_core.encoding.admin_messages import KeyChange
 from dfs_core.encoding.control_messages import KeyEntry
@@ -122,10 +124,15 @@ async def folders_moving_back(client: Client, plan: FolderRestore, folders: Cont
 
 
 async def _has_files(client: Client, folder: str, at: datetime | None) -> bool:
-    page = await client.page_names(f"{folder}/", limit=100, at=at)
-    while page.after and not page.names:  # the page had only folder entries
-        page = await client.page_names(f"{folder}/", page.after, at=at)
-    return bool(page.names)
+    fetch = partial(client.page_names, f"{folder}/", at=at)
+    first = await fetch(limit=100)
+    if first.names:
+        return True
+    if first.after:  # the page had only folder entries
+        async for page in pages_after(fetch, first.after):
+            if page.names:
+                return True
+    return False
 
 
 def numbers_after(plan: FolderRestore, numbers: Mapping[str, int], folders: list[tuple[str, str]]) -> dict[str, int]:

@@ -15,7 +15,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING
 
 from dfs_core.client.connections.connection import naming_unanswered, with_reconnect
-from dfs_core.client.connections.paged_listing import pages
+from dfs_core.client.connections.paged_listing import pages, pages_after
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.conditional_removal import Remover, removal_obstacle
@@ -225,14 +225,15 @@ def _rename_warnings(
 async def _pages(client: Client, names: list[str], *, prefix: bool, purge: bool) -> list[RemovalPage]:
     fetch = partial(client.page_removal, names, prefix=prefix, purge=purge)
     try:
-        found = [await fetch()]
+        first = await fetch()
     except Refused as error:
         if error.reason != "version":
             raise
         return [await _page_from_listings(client, names, prefix=prefix, purge=purge)]
-    while found[-1].after:
-        found.append(await fetch(after=found[-1].after))
-    return found
+    if not first.after:
+        return [first]
+    later = [page async for page in pages_after(fetch, first.after)]
+    return [first, *later]
 
 
 async def _page_from_listings(client: Client, names: list[str], *, prefix: bool, purge: bool) -> RemovalPage:

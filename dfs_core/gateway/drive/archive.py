@@ -14,7 +14,8 @@ from functools import partial
 
 import msgspec
 
-from dfs_core.client import KeyEntry
+from dfs_core.client import KeyEntry, KeyPage
+from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.gateway.drive.archive_names import ArchiveNames
 from dfs_core.gateway.drive.drive_request import DriveRequest
@@ -114,14 +115,13 @@ class Archive:
                 yield entry
         for folder in (path[:-1] for path in paths if path.endswith("/")):
             for prefix in await self._prefixes(folder):
-                after = ""
-                while True:
-                    read = partial(self._files.client.page_keys, prefix, after, _PAGE_KEYS, folders=True)
-                    page = await self._files.look_up(read)
+                async for page in pages_after(partial(self._page_below, prefix)):
                     for entry in page.entries:
                         yield entry
-                    if not (after := page.after):
-                        break
+
+    async def _page_below(self, prefix: str, after: str) -> KeyPage:
+        read = partial(self._files.client.page_keys, prefix, after, _PAGE_KEYS, folders=True)
+        return await self._files.look_up(read)
 
     async def _prefixes(self, path: str) -> list[str]:
         folder = await self._files.folder(path)

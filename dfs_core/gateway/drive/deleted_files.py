@@ -7,7 +7,8 @@ from contextlib import aclosing
 from functools import partial
 from itertools import compress
 
-from dfs_core.client import DeletedEntry, KeyEntry
+from dfs_core.client import DeletedEntry, DeletedPage, KeyEntry
+from dfs_core.client.connections.paged_listing import pages_before
 from dfs_core.client.operations.execution import gather_each
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
@@ -45,17 +46,20 @@ class DeletedFiles:
         # The entry of a folder counts all its files, so it is only for a key that may list them all.
         is_grouped = words is None and await self._request.permissions.may_list(prefix, "")
         read = partial(self._client.page_deleted, prefix, limit=limit, flat=not is_grouped, by_subfolder=is_grouped)
-        start = len(self._request.path)
-        found: list[DeletedEntry] = []
-        while True:
+
+        async def fetch(before: int) -> DeletedPage:
             self._request.check_connected()
-            page = await read(before)
+            return await read(before)
+
+        start = len(self._request.path)
+        shown: list[DeletedEntry] = []
+        async for page in pages_before(fetch, before):
             entries = [entry for entry in page.entries if words is None or words.match(entry.key[start:])]
-            shown = await gather_each(entries, partial(self._shows, prefix))
-            found += compress(entries, shown)
-            before = page.before
-            if not before or len(found) >= limit:
-                return found, before
+            may_show = await gather_each(entries, partial(self._shows, prefix))
+            shown += compress(entries, may_show)
+            if len(shown) >= limit:
+                return shown, page.before
+        return shown, 0
 
     async def _shows(self, prefix: str, entry: DeletedEntry) -> bool:
         if entry.last:

@@ -7,6 +7,8 @@ from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from functools import partial
 
+from dfs_core.client import NamePage
+from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.files import Item, is_file
@@ -59,13 +61,15 @@ async def search(request: DriveRequest, words: Words) -> tuple[list[Item], bool]
 
 async def _matching_paths(request: DriveRequest, words: Words) -> AsyncGenerator[str, None]:
     """Yield the matches that the key may list. The path of a folder ends with a slash."""
+
+    async def fetch(prefix: str, after: str) -> NamePage:
+        request.check_connected()
+        return await request.files.look_up(partial(request.files.client.page_names, prefix, after, folders=True))
+
     depth = request.path.count("/") + 1 if request.path else 0
     previous = ""
     for prefix in await request.files.listable_prefixes(request.path):
-        after = ""
-        while True:
-            request.check_connected()
-            page = await request.files.look_up(partial(request.files.client.page_names, prefix, after, folders=True))
+        async for page in pages_after(partial(fetch, prefix)):
             for key in words.matching(page.names):
                 for path, name in _new_paths(key, previous, depth):
                     if not (words.match(name) and is_shown(name)):
@@ -73,8 +77,6 @@ async def _matching_paths(request: DriveRequest, words: Words) -> AsyncGenerator
                     if await request.permissions.may_list_name(path.removesuffix("/"), prefix):
                         yield path
                 previous = key
-            if not (after := page.after):
-                break
 
 
 def _new_paths(key: str, previous: str, depth: int) -> Iterator[tuple[str, str]]:
