@@ -25,6 +25,7 @@ from dfs_core.autolock.disk_key import key_for
 from dfs_core.db import page_encryption, portable
 from dfs_core.db.wal_check import page_bytes_of, wal_checksum
 from dfs_core.disk import fsync
+from dfs_core.disk.file_replacement import Flush, replacing
 
 _RESERVED_BYTES = 8  # reserving exactly this many bytes per page enables the extension
 _HEADER_BYTES, _PAGE_SIZE_AT, _RESERVED_AT = 100, 16, 20  # size of the file header, and offsets in it
@@ -229,11 +230,5 @@ def rewrite(path: Path) -> None:
         path.with_name(path.name + suffix).unlink(missing_ok=True)
     fsync.fsync_path(path.parent)  # they must not reappear, since they do not match the new file
     renewed = path.with_name(f"{path.name}.new")
-    try:
+    with replacing(path, renewed, Flush.CONTENT_AND_NAME, clean_up=True):
         copy(path, renewed, checked=False)
-        fsync.fsync_path(renewed)
-        renewed.replace(path)
-    except BaseException:
-        renewed.unlink(missing_ok=True)
-        raise
-    fsync.fsync_path(path.parent)

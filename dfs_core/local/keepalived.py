@@ -19,6 +19,7 @@ from itertools import count
 from pathlib import Path
 from typing import NamedTuple
 
+from dfs_core.disk.file_replacement import Flush, replacing
 from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
 from dfs_core.local.service_host import run_program
 from dfs_core.local.unit_file import address_unit_text
@@ -282,9 +283,9 @@ def _write(path: Path, text: str) -> None:
         path.parent.mkdir(parents=True)
         path.parent.chmod(0o755)  # whatever root's umask is
     draft = path.with_name(f".{path.name}.new")  # half a file would no longer count as ours
-    draft.write_text(text)
-    draft.chmod(0o644)
-    draft.replace(path)
+    with replacing(path, draft, Flush.CONTENT_AND_NAME):
+        draft.write_text(text)
+        draft.chmod(0o644)
 
 
 def _control(*words: str) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.disk.fsync import fsync_path
+from dfs_core.disk.file_replacement import Flush, replace_file
 from dfs_core.paths import home
 from dfs_core.util.format import format_wall, shell_line
 
@@ -101,12 +101,8 @@ def load_job(path: Path) -> Job | None:
 def save_job(job: Job) -> None:
     path = queue_dir() / f"{job.id}.json"
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    temporary = path.with_suffix(".new")
-    temporary.touch(mode=0o600)
-    temporary.write_text(json.dumps(msgspec.to_builtins(job)))
-    fsync_path(temporary)
-    temporary.replace(path)
-    fsync_path(path.parent)
+    content = json.dumps(msgspec.to_builtins(job)).encode("ascii")
+    replace_file(path, content, Flush.CONTENT_AND_NAME, mode=0o600)
 
 
 def now_ms() -> int:

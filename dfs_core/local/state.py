@@ -21,7 +21,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.disk import presence
-from dfs_core.disk.fsync import fsync_path
+from dfs_core.disk.file_replacement import Flush, replacing
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NodeFailed, StoreError
 from dfs_core.limits import CAPACITY_BYTES_MAX, CHUNK_BYTES_MAX
 from dfs_core.local import process
@@ -181,14 +181,15 @@ def repair(root: Path) -> str:
 def save(root: Path, record: ClusterRecord) -> None:
     """Replace cluster.json atomically, so that a crash of this process leaves either the old or the new file."""
     temporary = root / f".{STATE_NAME}.new"
-    temporary.write_bytes(msgspec.json.format(msgspec.json.encode(record)) + b"\n")
-    if os.geteuid() == 0:  # root may stop the nodes of a user, who must still be able to read the file
-        owner = root.stat()
-        with contextlib.suppress(PermissionError):  # root without capabilities, as in a sandbox
-            os.chown(temporary, owner.st_uid, owner.st_gid, follow_symlinks=False)
+    flush = Flush.NOTHING
     if any(node.folder for node in record.nodes):  # if a power cut damaged the file, `load` would miss these nodes
-        fsync_path(temporary)
-    temporary.replace(root / STATE_NAME)
+        flush = Flush.CONTENT
+    with replacing(root / STATE_NAME, temporary, flush):
+        temporary.write_bytes(msgspec.json.format(msgspec.json.encode(record)) + b"\n")
+        if os.geteuid() == 0:  # root may stop the nodes of a user, who must still be able to read the file
+            owner = root.stat()
+            with contextlib.suppress(PermissionError):  # root without capabilities, as in a sandbox
+                os.chown(temporary, owner.st_uid, owner.st_gid, follow_symlinks=False)
 
 
 def change(root: Path, changed: Callable[[ClusterRecord], ClusterRecord]) -> None:

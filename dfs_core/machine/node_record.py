@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 
+from dfs_core.disk.file_replacement import Flush, replacing
 from dfs_core.errors import ConfigError
 
 RECORD_NAME = "node.json"
@@ -94,7 +95,7 @@ def read_record(path: Path) -> RecordedNode | None:
 
 
 def write_record(path: Path, record: RecordedNode | None) -> None:
-    """Replace the record in the file `path` atomically, or delete it if `record` is None.
+    """Replace the record in the file `path` atomically and durably, or delete it if `record` is None.
 
     Raises ConfigError if the file cannot be written.
     """
@@ -106,12 +107,9 @@ def write_record(path: Path, record: RecordedNode | None) -> None:
             path.parent.mkdir(parents=True)
             path.parent.chmod(0o755 if record.user else 0o700)
         temporary = path.with_suffix(".new")
-        with temporary.open("wb") as file:
+        with replacing(path, temporary, Flush.CONTENT_AND_NAME), temporary.open("wb") as file:
             os.fchmod(file.fileno(), 0o644)
             file.write(msgspec.json.format(msgspec.json.encode(record)) + b"\n")
-            file.flush()
-            os.fsync(file.fileno())
-        temporary.replace(path)
     except OSError as error:
         sudo = "; run the same command with sudo" if isinstance(error, PermissionError) else ""
         raise ConfigError(f"cannot write {path}: {error.strerror}{sudo}") from error

@@ -28,6 +28,7 @@ from dfs_core.db import page_checksums
 from dfs_core.db.connection import record_damage, translate_errors
 from dfs_core.disk import fsync
 from dfs_core.disk.damage_tolerant_open import read_small
+from dfs_core.disk.file_replacement import Flush, replace_file
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import InvalidInput, NodeLocked, StoreError, StoreFull
 from dfs_core.limits import (
@@ -224,15 +225,8 @@ class NodeState:
         return False
 
     def _replace_backup(self, data: bytes) -> None:
-        temporary = self._backup_path.with_suffix(".new")
         with translate_os_errors(self._backup_path):
-            temporary.touch(mode=0o600)
-            with temporary.open("wb") as file:
-                file.write(data)
-                file.flush()
-                fsync.fsync_file(file.fileno())
-            temporary.replace(self._backup_path)
-            fsync.fsync_path(self._backup_path.parent)
+            replace_file(self._backup_path, data, Flush.CONTENT_AND_NAME, mode=0o600)
 
     # -- incarnation and running time
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import errno
 import logging
-import os
 import secrets
 import shutil
 import ssl
@@ -32,6 +31,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from dfs_core.autolock.encrypted_file import from_stored, to_stored
+from dfs_core.disk.file_replacement import Flush, replace_private_file
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.tls.tls_keys import load_key
 from dfs_core.util.host_names import is_address
@@ -263,12 +263,4 @@ def _read(path: Path) -> bytes:
 
 def _write(path: Path, content: bytes) -> None:
     """Replace a file atomically and durably. Only its owner can read it."""
-    descriptor, draft = tempfile.mkstemp(dir=path.parent)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(content)
-        fsync_path(draft)
-        Path(draft).replace(path)
-    finally:
-        Path(draft).unlink(missing_ok=True)
-    fsync_path(path.parent)
+    replace_private_file(path, content, Flush.CONTENT_AND_NAME)

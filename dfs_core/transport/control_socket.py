@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from dfs_core.disk.file_replacement import Flush, replacing
 from dfs_core.disk.io_error_classification import read_or_empty
 from dfs_core.errors import StoreError
 from dfs_core.limits import CONTROL_PATH_BYTES_MAX
@@ -110,9 +111,9 @@ def _replace(path: Path, content: bytes) -> None:
     """Replace the file atomically. It is not fsynced, since the node checks it at every start."""
     temporary = path.with_name(path.name + ".new")
     temporary.unlink(missing_ok=True)
-    file = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    try:
-        os.write(file, content)
-    finally:
-        os.close(file)
-    temporary.replace(path)
+    with replacing(path, temporary, Flush.NOTHING):
+        file = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        try:
+            os.write(file, content)
+        finally:
+            os.close(file)

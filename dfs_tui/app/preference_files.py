@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import os
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+from dfs_core.disk.file_replacement import Flush, replace_private_file
 from dfs_core.util.typed_text import decode
 from dfs_tui.cluster.local_fs import expand_home
 
@@ -63,11 +63,4 @@ def read(path: Path) -> str | None:
 def write(path: Path, text: str) -> None:
     """Replace the file atomically. Raises OSError on failure, and leaves the old file unchanged."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    number, name = tempfile.mkstemp(prefix=".dashboard-", dir=path.parent)
-    try:
-        with os.fdopen(number, "w", encoding="utf-8") as file:
-            file.write(text)
-        Path(name).replace(path)
-    except BaseException:
-        Path(name).unlink(missing_ok=True)
-        raise
+    replace_private_file(path, text.encode("utf-8"), Flush.NOTHING, temporary_prefix=".dashboard-")

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from dfs_core.client.connections.connection import first_link
 from dfs_core.crypto.identity import Identity
-from dfs_core.disk.fsync import fsync_path
+from dfs_core.disk.file_replacement import Flush, replace_file
 from dfs_core.encoding.control_messages import ListPeers, PeerStatus
 from dfs_core.encoding.message_base import Reply, RequestFor
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, decode_operator, encode_operator
@@ -252,9 +252,8 @@ class Operator:
     def _save_record(self) -> None:
         temporary = self._directory / f"{OPERATOR_NAME}.{os.getpid()}.{threading.get_ident()}.new"
         with contextlib.suppress(OSError):
-            temporary.write_bytes(encode_operator(self._record))
-            fsync_path(temporary)
-            temporary.replace(self._directory / OPERATOR_NAME)
+            content = encode_operator(self._record)
+            replace_file(self._directory / OPERATOR_NAME, content, Flush.CONTENT, temporary=temporary)
 
 
 def _announced(record: OperatorRecord, peers: list[PeerStatus]) -> dict[str, list[str]]:

@@ -19,6 +19,7 @@ import msgspec
 
 import dfs_core
 from dfs_core.disk import presence
+from dfs_core.disk.file_replacement import Flush, replace_file
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import ConfigError, InvalidInput, NotFound
 from dfs_core.machine.system_node import system_node_in
@@ -127,7 +128,7 @@ def edit_folders(config_dir: Path | None = None) -> Iterator[list[SyncedFolder]]
             before = list(folders)
             yield folders
             if folders != before:
-                replace_file(directory / LIST_NAME, msgspec.to_builtins(folders), durable=True)
+                replace_json_file(directory / LIST_NAME, msgspec.to_builtins(folders), durable=True)
                 fsync_path(directory)
     except OSError as error:
         raise ConfigError(
@@ -136,17 +137,14 @@ def edit_folders(config_dir: Path | None = None) -> Iterator[list[SyncedFolder]]
     wake_daemon(directory)
 
 
-def replace_file(path: Path, document: object, *, durable: bool = False) -> None:
+def replace_json_file(path: Path, document: object, *, durable: bool = False) -> None:
     """Atomically replace `path` with `document` as JSON. With `durable`, fsync the data before the rename.
 
     Uses the `json` module because msgspec rejects file names that are not UTF-8 (lone surrogates). Raises OSError if
     writing fails. Does blocking I/O.
     """
-    temporary = path.with_suffix(".new")
-    temporary.write_text(json.dumps(document), encoding="ascii")
-    if durable:
-        fsync_path(temporary)
-    temporary.replace(path)
+    flush = Flush.CONTENT if durable else Flush.NOTHING
+    replace_file(path, json.dumps(document).encode("ascii"), flush)
 
 
 @contextlib.contextmanager
@@ -164,7 +162,7 @@ def daemon_lock(config_dir: Path) -> Iterator[bool]:
                 return
             time.sleep(0.05)
         lock.truncate(0)
-        replace_file(config_dir / _PROGRAM_FILE_NAME, _program_identity(os.getpid(), dfs_core.__file__))
+        replace_json_file(config_dir / _PROGRAM_FILE_NAME, _program_identity(os.getpid(), dfs_core.__file__))
         lock.write(str(os.getpid()))
         lock.flush()
         yield True

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 from blake3 import blake3
 
-from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, daemon_pid, load_folders, replace_file
+from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, daemon_pid, load_folders, replace_json_file
 from dfs_core.client.sync_service.connections import SharedClient, connect
 from dfs_core.disk import presence
 from dfs_core.encoding.synced_folder_messages import ReportFolderRemoved
@@ -39,7 +39,7 @@ def mark_reported(folder: SyncedFolder, config_dir: Path) -> None:
     marker = _Marker(folder.id, folder.reach)
     if _read(path) != marker:
         with contextlib.suppress(OSError):
-            replace_file(path, msgspec.to_builtins(marker), durable=True)
+            replace_json_file(path, msgspec.to_builtins(marker), durable=True)
 
 
 async def send_removals(config_dir: Path) -> bool:

@@ -15,7 +15,7 @@ from dfs_core.client.sync_service.config import (
     daemon_is_outdated,
     daemon_pid,
     default_config_dir,
-    replace_file,
+    replace_json_file,
 )
 from dfs_core.problems.advice import RENEW_SYNC
 from dfs_core.util.format import shell_word
@@ -134,7 +134,7 @@ def how_to_renew(folder: SyncedFolder) -> str:
 
 def write_state(state: FolderState, config_dir: Path) -> None:
     """Replace a folder's state file atomically. Raises OSError if writing fails. Does blocking I/O."""
-    replace_file(_path(state.id, config_dir), msgspec.to_builtins(state))
+    replace_json_file(_path(state.id, config_dir), msgspec.to_builtins(state))
 
 
 def delete_state(id_: str, config_dir: Path) -> None:

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from dfs_core import reader
 from dfs_core.disk.damage_tolerant_open import read_small
+from dfs_core.disk.file_replacement import Flush, replacing
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.server.node_info import NodeInfo
@@ -144,14 +145,11 @@ def _renew_file(path: Path, mode: int, temporary_dir: Path) -> None:
     _check_room(temporary_dir)
     temporary = temporary_dir / path.name
     temporary.unlink(missing_ok=True)
-    try:
+    with replacing(path, temporary, Flush.NOTHING, clean_up=True):
         temporary.touch(mode, exist_ok=False)
         temporary.write_bytes(content)
         with suppress(OSError):  # FAT has no modes
             temporary.chmod(mode)
-        temporary.replace(path)
-    finally:
-        temporary.unlink(missing_ok=True)
 
 
 def _check_room(directory: Path) -> None:

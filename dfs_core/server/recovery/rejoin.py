@@ -28,6 +28,7 @@ import msgspec
 from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.disk import presence
+from dfs_core.disk.file_replacement import Flush, replace_file
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord
@@ -332,8 +333,4 @@ def _member_files(directory: Path) -> list[Path]:
 
 
 def _write_durably(path: Path, content: bytes) -> None:
-    temporary = path.with_suffix(".new")
-    temporary.write_bytes(content)
-    fsync_path(temporary)
-    temporary.replace(path)
-    fsync_path(path.parent)
+    replace_file(path, content, Flush.CONTENT_AND_NAME)

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dfs_core.disk import presence
+from dfs_core.disk.file_replacement import Flush, replace_file
 from dfs_core.model.ids import Address
 
 _ROOT = re.compile(r"[0-9a-f]{64}")
@@ -88,9 +89,8 @@ class ArrivalFiles:
     def replace_order(self, roots: Iterable[Address]) -> None:
         """Record the order of all `roots`, which are oldest first."""
         with suppress(OSError):
-            new = self._order.with_suffix(".new")
-            new.write_text("\n".join(map(str, roots)), "ascii")
-            new.replace(self._order)
+            lines = "\n".join(map(str, roots))
+            replace_file(self._order, lines.encode("ascii"), Flush.NOTHING)
 
     def add(self, root: Address, arrival: RootArrival) -> None:
         """Record when the root chunk of a catalog snapshot arrived on this vault."""
