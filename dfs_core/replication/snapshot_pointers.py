@@ -17,6 +17,7 @@ from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import ClusterId
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
@@ -63,14 +64,12 @@ class PointerRegistry:
 
         `on_authority_changed(certificate)` is called for each new authority.
         """
-        self._state, self._cluster, self._members = state, cluster, members
+        self._cluster, self._members = cluster, members
         self._on_authority_changed = on_authority_changed
-        document = state.get(RECOVERY_NAME)
-        found = (
-            msgspec.msgpack.decode(document, type=_PointersDocument) if document is not None else _PointersDocument()
-        )
-        self.epoch, self.authority = found.epoch, found.authority
-        self._pointers = [SnapshotPointer.decode(pointer) for pointer in found.pointers]
+        self._document = SavedDocument(state, RECOVERY_NAME, _PointersDocument, refuse_empty=True)
+        saved = self._document.load() or _PointersDocument()
+        self.epoch, self.authority = saved.epoch, saved.authority
+        self._pointers = [SnapshotPointer.decode(pointer) for pointer in saved.pointers]
         self._saved = self.epoch, self.pointers
         self._dirty = asyncio.Event()
         if self.authority:
@@ -176,7 +175,7 @@ class PointerRegistry:
         """
         epoch, authority, pointers = self.epoch, self.authority, self.pointers
         saved = _PointersDocument(epoch, authority, [pointer.encode() for pointer in pointers])
-        await self._state.put_using_reserve(RECOVERY_NAME, msgspec.msgpack.encode(saved))
+        await self._document.save_using_reserve(saved)
         self._saved = epoch, pointers
 
     def saved(self) -> SavedPointers:

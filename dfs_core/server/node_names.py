@@ -38,6 +38,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.dispatch import answers
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.transport.exchange import Exchange
 
 NAMES_NAME = "names"  # in state.sqlite: the newest record of each other node
@@ -111,9 +112,9 @@ class NameRegistry:
         """Return the encoded name records of all members, including this node, for a peer that has just connected."""
         return [self._records[node].encoded for node in self._listed() if node in self._records]
 
-    def to_save(self) -> bytes:
-        """Serialise all known name records for saving in state.sqlite."""
-        return msgspec.msgpack.encode([record.encoded for record in self._records.values()])
+    def to_save(self) -> list[bytes]:
+        """Return all encoded name records, for `names_document`."""
+        return [record.encoded for record in self._records.values()]
 
     def knows(self, node: NodeId) -> bool:
         """Return whether `node` has announced a name, even an empty one. Releases without node names announce none."""
@@ -268,9 +269,18 @@ def saved_names(data_dir: Path, known: MembersKnown) -> NameRegistry:
         return NameRegistry(MemberList(known), saved_name_records(state))
 
 
+def names_document(state: NodeState) -> SavedDocument[list[bytes]]:
+    """Return the document in which a node saves the encoded name records."""
+    return SavedDocument(state, NAMES_NAME, list[bytes])
+
+
 def saved_name_records(state: NodeState) -> list[bytes]:
     """Return the encoded name records that are saved in state.sqlite. Does blocking I/O."""
-    return msgspec.msgpack.decode(state.get(NAMES_NAME) or b"\x90", type=list[bytes])
+    return names_document(state).load() or []
+
+
+def _saved_override(state: NodeState) -> SavedDocument[_NameOverride]:
+    return SavedDocument(state, CHOSEN_NAME, _NameOverride, refuse_empty=True)
 
 
 def choose_name(state: NodeState, name: str, configured: str) -> None:
@@ -279,7 +289,7 @@ def choose_name(state: NodeState, name: str, configured: str) -> None:
     `configured` is the current value of the setting `name`. The saved name overrides that setting until the setting is
     changed.
     """
-    state.put(CHOSEN_NAME, msgspec.msgpack.encode(_NameOverride(name, configured)))
+    _saved_override(state).save(_NameOverride(name, configured))
 
 
 def name_at_start(state: NodeState, configured: str, host: str) -> str:
@@ -287,9 +297,7 @@ def name_at_start(state: NodeState, configured: str, host: str) -> str:
 
     That is the name from `dfs-core rename` or the setting `name`, whichever changed last, and otherwise the host name.
     """
-    saved = state.get(CHOSEN_NAME)
-    if saved is not None:
-        chosen = msgspec.msgpack.decode(saved, type=_NameOverride)
-        if chosen.instead_of == configured:
-            return chosen.name
+    chosen = _saved_override(state).load()
+    if chosen is not None and chosen.instead_of == configured:
+        return chosen.name
     return own_name(configured, host)

@@ -7,11 +7,8 @@ the election, so each full node saves the feature levels that its peers last rep
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from contextlib import suppress
-
-import msgspec
 
 from dfs_core.encoding.commands import SkipNumbers, encode_batch, encode_command
 from dfs_core.errors import StoreFull
@@ -19,6 +16,7 @@ from dfs_core.model.copies.layout import LEVEL_SKIPPED_NUMBERS
 from dfs_core.model.members.member import Member
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 
 LEVELS_NAME = "levels"  # in state.sqlite
 SAVE_INTERVAL_S = 1.0  # matches the interval of node reports
@@ -30,8 +28,9 @@ class NumberSkip:
 
     def __init__(self, context: NodeContext, state: NodeState) -> None:
         """Load the saved feature levels of the peers. Does blocking I/O."""
-        self._context, self._state = context, state
-        self._saved = msgspec.msgpack.decode(state.get(LEVELS_NAME) or b"\x80", type=dict[bytes, int])
+        self._context = context
+        self._document = SavedDocument(state, LEVELS_NAME, dict[bytes, int])
+        self._saved = self._document.load() or {}
 
     def entry(self) -> bytes:
         """Return the data of a log entry with the command `SkipNumbers`, or b"" if a member's release is too old."""
@@ -58,7 +57,7 @@ class NumberSkip:
             if (levels := self._levels()) != self._saved:
                 watch.check_soon()
                 with suppress(StoreFull):  # tried again in a second
-                    await asyncio.to_thread(self._state.put, LEVELS_NAME, msgspec.msgpack.encode(levels))
+                    await self._document.save_in_thread(levels)
                     self._saved = levels
 
     def _levels(self) -> dict[bytes, int]:

@@ -38,6 +38,7 @@ from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.stamp_file import StampFile
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.util.changes import Changes
 from dfs_core.util.task_record import TaskRecord
 
@@ -85,7 +86,8 @@ class StartCounter:
     def __init__(self, node: NodeId, state: NodeState, data_dir: Path) -> None:
         """Read the number of the node's last start from its files. Raises StoreError if `state` cannot be read."""
         self._node, self._state, self._path = node, state, data_dir / FILE_NAME
-        self._record = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x90", type=_StartRecord)
+        self._document = SavedDocument(state, DOCUMENT, _StartRecord)
+        self._record = self._document.load() or _StartRecord()
         self._in_file, self._end_path = _read(self._path), data_dir / END_NAME
         self._log_end = read_end_marker(self._end_path)
         ends = [self._log_end, *(read_end_marker((data_dir / name).with_suffix(".end")) for name in LOG_NAMES)]
@@ -161,7 +163,7 @@ class StartCounter:
         except OSError as error:  # the other files have the number
             _log.warning("cannot write %s: %s", self._path, error)
         record = _StartRecord(self.number, stamp_of(self._path))
-        self._state.put(DOCUMENT, msgspec.msgpack.encode(record))
+        self._document.save(record)
 
     async def run(self, changes: Changes, clock: Clock) -> None:
         """Update the stamp file every second if it has fallen behind a busy log. Runs until cancelled."""

@@ -11,8 +11,6 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-import msgspec
-
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.query import ClusterInfo
 from dfs_core.encoding.commands import AnyCommand, Expire, Outcome, Remove, RevokeAccess
@@ -26,6 +24,7 @@ from dfs_core.replication.workers.expiry_search import ExpirySearch, SearchState
 from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 
 STEP_S = 1.0  # the changes within this time are examined together
 
@@ -40,11 +39,16 @@ STEP_COMMANDS = 64  # proposed in one step; limited because applying them delays
 PARTS_PERIOD_MS = 600_000  # the log time between searches for abandoned multipart uploads
 
 
+def _saved_search(state: NodeState) -> SavedDocument[SearchState]:
+    return SavedDocument(state, DOCUMENT, SearchState, refuse_empty=True)
+
+
 def forget_purged_keys(state: NodeState, reader: FileReader) -> None:
     """Delete the saved position of the search if it names a file or bucket that is gone. Does blocking I/O."""
-    if (saved := state.get(DOCUMENT)) is None:
+    search = _saved_search(state).load()
+    if search is None:
         return
-    search, buckets = msgspec.msgpack.decode(saved, type=SearchState), BucketVersions(reader)
+    buckets = BucketVersions(reader)
     keys = filter(None, (search.pass_after, *search.again, *search.locked))
     if not all(map(reader.catalog.stretches, keys)) or any(
         buckets.settings_version(bucket) != number for bucket, number in search.buckets.items()
@@ -107,7 +111,7 @@ class ExpiryWorker:
         self._search = search.state
         if abs(search.state.rows - self._saved_rows) >= SAVE_ROWS:
             with suppress(StoreFull):  # expiry frees space
-                await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(search.state))
+                await _saved_search(self._state).save_in_thread(search.state)
                 self._saved_rows = search.state.rows
         ended = sum(not outcome.reason for outcome in outcomes)
         self.stats.done += ended
@@ -146,9 +150,11 @@ class ExpiryWorker:
 
     def _due(self, cluster: ClusterInfo, trusted_wall: float) -> tuple[list[AnyCommand], ExpirySearch, bool]:
         """Return the next commands, the search that found them, and whether it has more to read."""
-        if self._search is None and (saved := self._state.get(DOCUMENT)) is not None:
-            self._search = msgspec.msgpack.decode(saved, type=SearchState)
-            self._saved_rows = self._search.rows
+        if self._search is None:
+            saved = _saved_search(self._state).load()
+            if saved is not None:
+                self._search = saved
+                self._saved_rows = saved.rows
         commands = self._purge_stale_parts(cluster) or self._delete_ended_links(trusted_wall)
         search = ExpirySearch(self._reader, self._search, Policy.of(cluster.settings), cluster.log_ms)
         room = STEP_COMMANDS - len(commands)

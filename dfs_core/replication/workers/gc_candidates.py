@@ -19,6 +19,7 @@ import msgspec
 
 from dfs_core.errors import StoreError
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.util.task_record import TaskRecord
 
 DOCUMENT = "leftovers"
@@ -53,18 +54,19 @@ class Candidates:
 
     def __init__(self, state: NodeState, now_ms: int) -> None:
         """Read the saved table. Does blocking I/O."""
-        self._state, self._writing = state, asyncio.Lock()
+        self._document = SavedDocument(state, DOCUMENT, _Saved)
+        self._writing = asyncio.Lock()
         self.chunks: dict[bytes, Candidate] = {}
         self.hints_dropped = 0  # changes whenever a chunk of an ended upload leaves the table
         self.is_changed = False
         try:
-            saved = msgspec.msgpack.decode(state.get(DOCUMENT) or msgspec.msgpack.encode({}), type=_Saved)
+            saved = self._document.load() or {}
         except (StoreError, msgspec.DecodeError) as error:
             _log.warning("cannot read the list of chunks that may be unused: %s", error)
             saved = {}
         for address, row in saved.items():
             self.chunks[address] = Candidate(row, Reason.RELEASED, now_ms) if isinstance(row, int) else Candidate(*row)
-        self._saved_hash = hash(self._encoded())
+        self._document.assume_saved(self._rows_to_save())
         self.task = TaskRecord("gc_list", "save the list of chunks that may be unused")
 
     @property
@@ -103,16 +105,13 @@ class Candidates:
     async def save(self) -> None:
         """Write the table if it differs from the saved one. After a failure, `is_changed` stays set."""
         async with self._writing:
-            self.is_changed, encoded = False, self._encoded()
+            self.is_changed = False
             with self.task.attempt(StoreError):  # deleting must work on a full disk
-                if hash(encoded) != self._saved_hash:  # usually equal: the chunks of a running upload came and went
-                    await asyncio.to_thread(self._state.put, DOCUMENT, encoded)
-                    self._saved_hash = hash(encoded)
+                # Usually nothing has changed: the chunks of a running upload came and went.
+                await self._document.save_if_changed(self._rows_to_save())
             if self.task.error:
                 self.is_changed = True
 
-    def _encoded(self) -> bytes:
+    def _rows_to_save(self) -> _Saved:
         rows = sorted(self.chunks.items(), key=lambda row: row[1].reason != Reason.RELEASED)  # the audit finds the rest
-        return msgspec.msgpack.encode(
-            {address: (each.size, each.reason, each.since_ms) for address, each in islice(rows, CANDIDATES_MAX)}
-        )
+        return {address: (each.size, each.reason, each.since_ms) for address, each in islice(rows, CANDIDATES_MAX)}

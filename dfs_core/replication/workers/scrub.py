@@ -44,6 +44,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.base import intact
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.util.changes import sleep_until
 from dfs_core.util.format import format_duration
 
@@ -117,7 +118,8 @@ class Scrub:
         has_added_disks: bool,
     ) -> None:
         self._clock, self._events = context.clock, context.events
-        self._store, self._state, self._period_ms = store, state, period_ms
+        self._store, self._period_ms = store, period_ms
+        self._document = SavedDocument(state, DOCUMENT, ScrubPass, refuse_empty=True)
         self._inventory = inventory
         self._has_added_disks = has_added_disks
         self.stats = WorkerStats()
@@ -418,9 +420,9 @@ class Scrub:
 
     async def _loaded(self) -> ScrubPass:
         if self._pass is None:
-            kept = await asyncio.to_thread(self._state.get, DOCUMENT)
+            saved = await asyncio.to_thread(self._document.load)
             if self._pass is None:
-                self._pass = ScrubPass() if kept is None else self._resumed(kept)
+                self._pass = ScrubPass() if saved is None else self._resumed(saved)
                 self._begin(self._pass)
                 self._damaged_copies += self._pass.damaged_copies
                 if self._pass.saved_at:  # nothing is saved between passes
@@ -428,8 +430,7 @@ class Scrub:
                     self._pass.elapsed_s += min(unsaved_s, self._begins_in_s(self._pass))
         return self._pass
 
-    def _resumed(self, kept: bytes) -> ScrubPass:
-        saved = msgspec.msgpack.decode(kept, type=ScrubPass)
+    def _resumed(self, saved: ScrubPass) -> ScrubPass:
         if saved.version < _VERSION and self._has_added_disks:
             return ScrubPass(
                 began_s=0.0,
@@ -458,7 +459,7 @@ class Scrub:
         self._pass.saved_at = self._clock.wall()
         self._pass.damaged_copies = self._damaged_copies
         self._total = (await self._store.usage()).chunks
-        await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(self._pass))
+        await self._document.save_in_thread(self._pass)
 
     @property
     def _period_s(self) -> float:

@@ -27,6 +27,7 @@ from dfs_core.problems.problem import Problem
 from dfs_core.problems.wordings import paused_worker
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.util.changes import Watch
 from dfs_core.util.rate_estimator import Rate
 from dfs_core.util.task_record import TaskRecord
@@ -364,8 +365,8 @@ class WorkerPool:
             case _:
                 raise InvalidInput(f"unknown worker action {action[:20]!r}; use pause, resume, pace or hours")
         self._report()
-        kept = msgspec.msgpack.encode(WorkerSettings(runner.paused, runner.pace, str(runner.hours or "any")))
-        await asyncio.to_thread(self._state.put, _document(name), kept)
+        settings = WorkerSettings(runner.paused, runner.pace, str(runner.hours or "any"))
+        await _saved_settings(self._state, name).save_in_thread(settings)
         return runner.status()
 
     async def run(self) -> None:
@@ -387,9 +388,9 @@ class WorkerPool:
         """Apply the saved settings of a worker. A command can arrive before `run` has done that."""
         if name in self._loaded:
             return
-        kept = await asyncio.to_thread(self._state.get, _document(name))
-        if kept is not None and name not in self._loaded:
-            settings, runner = msgspec.msgpack.decode(kept, type=WorkerSettings), self._runners[name]
+        settings = await asyncio.to_thread(_saved_settings(self._state, name).load)
+        if settings is not None and name not in self._loaded:
+            runner = self._runners[name]
             runner.paused, runner.pace = settings.paused, settings.pace
             runner.hours = Hours.parse(settings.hours)
         self._loaded.add(name)
@@ -425,5 +426,5 @@ def _significant_fields(status: WorkerStatus) -> tuple[object, ...]:
     return (active, status.paused, status.pace, status.waiting, status.done, status.last_error, status.detail)
 
 
-def _document(name: str) -> str:
-    return f"worker {name}"
+def _saved_settings(state: NodeState, worker: str) -> SavedDocument[WorkerSettings]:
+    return SavedDocument(state, f"worker {worker}", WorkerSettings, refuse_empty=True)

@@ -38,6 +38,7 @@ from dfs_core.problems.problem import Problem
 from dfs_core.problems.released_texts import decode_message
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 
 _log = logging.getLogger(__name__)
 
@@ -81,10 +82,11 @@ class CatalogComparison:
 
     def __init__(self, context: FullContext, path: Path, applier: Applier, state: NodeState) -> None:
         """Load the saved alarm from `state`. `path` is the catalog's file. Does blocking I/O."""
-        self._context, self._path, self._applier, self._state = context, path, applier, state
+        self._context, self._path, self._applier = context, path, applier
         self._watch = context.watch(COMPARE_INTERVAL_S)
         self._checked, self._checked_at = 0, float("-inf")  # the log index and time of the last scan
-        self._alarm = self._saved = msgspec.msgpack.decode(state.get(ALARM_NAME) or b"\x80", type=_Difference)
+        self._document = SavedDocument(state, ALARM_NAME, _Difference)
+        self._alarm = self._saved = self._document.load() or _Difference()
 
     def problems(self) -> list[Problem]:
         """Return a problem if this node's catalog differs from a peer's, although no damage was found in it."""
@@ -234,5 +236,5 @@ class CatalogComparison:
         if (alarm := self._alarm) != self._saved:
             self._watch.check_soon()
             with suppress(StoreFull):  # tried again after the next comparison
-                await asyncio.to_thread(self._state.put, ALARM_NAME, msgspec.msgpack.encode(alarm))
+                await self._document.save_in_thread(alarm)
                 self._saved = alarm

@@ -15,6 +15,7 @@ import msgspec
 from dfs_core.catalog.apply import Applier, LogMoment
 from dfs_core.errors import StoreError
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.util.task_record import TaskRecord
 
 DOCUMENT = "erasure"
@@ -43,11 +44,10 @@ class PurgeRecord:
         self, state: NodeState, applier: Applier, *, on_scheduled: Callable[[], None], is_repaired: bool
     ) -> None:
         """Load the record. Does blocking I/O. A catalog that `is_repaired` may have replayed erased purges."""
-        self._state = state
+        self._saved_document = SavedDocument(state, DOCUMENT, _PurgeDocument)
         self._applier = applier
         self._on_scheduled = on_scheduled
-        data = state.get(DOCUMENT)
-        saved = msgspec.msgpack.decode(data, type=_PurgeDocument) if data else _PurgeDocument(has_purges=False)
+        saved = self._saved_document.load() or _PurgeDocument(has_purges=False)
         self._saved = saved
         now = LogMoment(applier.applied_index, applier.log_ms)
         self.scheduled = min(LogMoment(saved.index, saved.log_ms), now)  # the catalog may have been rolled back
@@ -120,6 +120,6 @@ class PurgeRecord:
         document = self._document()
         with self.task.attempt(StoreError):
             if document != self._saved:
-                await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(document))
+                await self._saved_document.save_in_thread(document)
                 self._saved = document
         return self.task.error is None

@@ -47,6 +47,7 @@ from dfs_core.server.databases.db_repair import (
 )
 from dfs_core.server.members.heartbeat import load_members, save_members
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 
 _log = logging.getLogger(__name__)
 
@@ -62,14 +63,13 @@ class _Rejoin(msgspec.Struct, frozen=True):
     generation: int  # the one that the node tried to join
 
 
-def _load(state: NodeState) -> _Rejoin | None:
-    saved = state.get(DOCUMENT)
-    return msgspec.msgpack.decode(saved, type=_Rejoin) if saved else None
+def _saved_rejoin(state: NodeState) -> SavedDocument[_Rejoin]:
+    return SavedDocument(state, DOCUMENT, _Rejoin)
 
 
 def _former_members(state: NodeState) -> MembersKnown | None:
     """Return the member list from before the rejoin that is in progress, or None if this node is not rejoining."""
-    rejoin = _load(state)
+    rejoin = _saved_rejoin(state).load()
     return rejoin.former if rejoin and load_members(state).generation > rejoin.former.generation else None
 
 
@@ -86,13 +86,13 @@ def newest_generation(state: NodeState) -> int:
 
     Does blocking I/O.
     """
-    rejoin = _load(state)
+    rejoin = _saved_rejoin(state).load()
     return max(load_members(state).generation, rejoin.generation if rejoin else 0)
 
 
 def forget_rejoin(state: NodeState) -> None:
     """Delete the record of a pending rejoin, because this node no longer uses the abandoned log. Does blocking I/O."""
-    state.put(DOCUMENT, b"")
+    _saved_rejoin(state).clear()
 
 
 def _delete_download(data_dir: Path) -> None:
@@ -116,7 +116,7 @@ class LogAbandoned(RestartRequired):
         _delete_download(data_dir)  # a catalog snapshot of the old generation
         with closing(NodeState(data_dir / STATE_NAME)) as state:
             rejoin = _Rejoin(_former_members(state) or load_members(state), self._members.generation)
-            state.put(DOCUMENT, msgspec.msgpack.encode(rejoin))
+            _saved_rejoin(state).save(rejoin)
         save_members(data_dir, self._members)
 
 

@@ -34,8 +34,9 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.report_deltas import ReportSender, has_news
-from dfs_core.server.node_names import NAMES_NAME, NameRegistry
+from dfs_core.server.node_names import NameRegistry, names_document
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 
 ASK_MEMBERS_TIMEOUT_S = 5.0
 
@@ -227,18 +228,19 @@ def _relevant(report: NodeReport) -> NodeReport:
 _log = logging.getLogger(__name__)
 
 
+def _saved_members(state: NodeState) -> SavedDocument[MembersKnown]:
+    return SavedDocument(state, MEMBERS_NAME, MembersKnown, refuse_empty=True)
+
+
 def load_members(state: NodeState) -> MembersKnown:
     """Load the last saved member list, or an empty one on the first start. Does blocking I/O."""
-    saved = state.get(MEMBERS_NAME)
-    if saved is None:
-        return MembersKnown(0, COPIES_DEFAULT, [])
-    return msgspec.msgpack.decode(saved, type=MembersKnown)
+    return _saved_members(state).load() or MembersKnown(0, COPIES_DEFAULT, [])
 
 
 def save_members(data_dir: Path, known: MembersKnown) -> None:
     """Save the member list in the data directory of a node that is not running. Does blocking I/O."""
     with closing(NodeState(data_dir / "state.sqlite")) as state:
-        state.put(MEMBERS_NAME, msgspec.msgpack.encode(known))
+        _saved_members(state).save(known)
 
 
 class PeerRecords:
@@ -253,9 +255,8 @@ class PeerRecords:
     def on_members(self, known: MembersKnown) -> None:
         """Save a newer member list in the background."""
         if known.revision:
-            value = msgspec.msgpack.encode(known)
-            task = asyncio.get_running_loop().run_in_executor(None, self._state.put, MEMBERS_NAME, value)
-            task.add_done_callback(_log_failure)
+            saving = _saved_members(self._state).save_in_background(known)
+            saving.add_done_callback(_log_failure)
 
     def on_address_record(self, data: bytes) -> None:
         """Process a signed address record, and save it if it is newer and belongs to another node."""
@@ -269,9 +270,8 @@ class PeerRecords:
         """Process signed name records, and save all names if any of them changed."""
         changed = [self._names.receive(record) for record in records]
         if any(changed):
-            asyncio.get_running_loop().run_in_executor(
-                None, self._state.put, NAMES_NAME, self._names.to_save()
-            ).add_done_callback(_log_failure)
+            saving = names_document(self._state).save_in_background(self._names.to_save())
+            saving.add_done_callback(_log_failure)
 
 
 def _log_failure(done: asyncio.Future[None]) -> None:

@@ -6,7 +6,6 @@ member list, so a removal or restriction takes effect on each node as soon as th
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 
@@ -22,6 +21,7 @@ from dfs_core.model.members.member import require_permission
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.transport.exchange import Exchange
 
 DOCUMENT = "operators"
@@ -46,9 +46,9 @@ class Operators:
         On a full node, `changes_rules(request)` returns whether the request changes an S3 bucket's configuration.
         """
         self._changes_rules = changes_rules or _never
-        self._members, self._info, self._state, self._clock = members, info, state, clock
-        document = state.get(DOCUMENT)
-        saved = msgspec.msgpack.decode(document, type=dict[str, float]) if document is not None else {}
+        self._members, self._info, self._clock = members, info, clock
+        self._document = SavedDocument(state, DOCUMENT, dict[str, float], refuse_empty=True)
+        saved = self._document.load() or {}
         self._seen = {NodeId.parse(node): wall_s for node, wall_s in saved.items()}
         self._saved = dict(self._seen)
 
@@ -73,7 +73,7 @@ class Operators:
             self._saved[node] = now
             listed = {str(each): seen for each, seen in self._saved.items() if self._members.member(each)}
             with contextlib.suppress(StoreError):  # the disk may be full
-                await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(listed))
+                await self._document.save_in_thread(listed)
 
     def seen_here(self) -> list[OperatorSeen]:
         """Return `NodeReport.operators`: those that this node has seen most recently."""

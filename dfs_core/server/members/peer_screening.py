@@ -19,8 +19,6 @@ import logging
 import threading
 from collections.abc import Callable, Sequence
 
-import msgspec
-
 from dfs_core.clock import Clock
 from dfs_core.errors import StoreError
 from dfs_core.limits import DIAL_BACKOFF_S_MAX, SUSPECT_AFTER_S
@@ -31,6 +29,7 @@ from dfs_core.problems.node_kinds import CLONED
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.released_texts import WAIT, decode_refusal
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.link import Link
 
@@ -60,11 +59,12 @@ class PeerScreening:
         `started_at` is the time of this node's start by `clock`. `links(node)` returns the links to a peer, and `check`
         is `RollbackCheck.check_hello`.
         """
-        self._state, self._clock, self._links, self._check = state, clock, links, check
+        self._clock, self._links, self._check = clock, links, check
         self._started_at = started_at
         self._appeared_at: dict[tuple[NodeId, bytes], float] = {}  # of each newcomer, by node and nonce
         self._clones: dict[tuple[NodeId, bytes], float] = {}  # when each was last refused
-        self._rejected = msgspec.msgpack.decode(state.get(REJECTED_PEERS_NAME) or b"\x80", type=dict[bytes, str])
+        self._document = SavedDocument(state, REJECTED_PEERS_NAME, dict[bytes, str])
+        self._rejected = self._document.load() or {}
         self._saving = threading.Lock()
 
     def check_hello(self, node: NodeId, hello: Hello) -> str:
@@ -122,6 +122,6 @@ class PeerScreening:
     def _save(self) -> None:
         with self._saving:
             try:
-                self._state.put(REJECTED_PEERS_NAME, msgspec.msgpack.encode(self._rejected))
+                self._document.save(self._rejected)
             except StoreError as error:  # only advice depends on it
                 _log.warning("cannot save which nodes were rejected: %s", error)

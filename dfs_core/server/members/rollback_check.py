@@ -48,6 +48,7 @@ from dfs_core.server.members.abandoned_log import LogAbandoned, is_rejoining
 from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.mesh import Mesh
 from dfs_core.util.changes import Changes
@@ -83,9 +84,6 @@ class _SavedIncarnation(msgspec.Struct, frozen=True, array_like=True):
     log_end: int
 
 
-_decoder = msgspec.msgpack.Decoder(list[_SavedIncarnation])
-
-
 class RollbackCheck:
     """Refuse peers that were restored from a backup or cloned, and notice if other nodes refuse this one.
 
@@ -99,8 +97,11 @@ class RollbackCheck:
 
         `nonce` identifies this run of the node, and distinguishes it from a clone with the same counter.
         """
-        self._state, self._info, self._nonce, self._members = state, info, nonce, members
-        saved = _decoder.decode(state.get(INCARNATIONS_NAME) or b"\x90")
+        self._info = info
+        self._nonce = nonce
+        self._members = members
+        self._document = SavedDocument(state, INCARNATIONS_NAME, list[_SavedIncarnation])
+        saved = self._document.load() or []
         signed = _signed_incarnations(state)
         self._incarnations = Incarnations(
             {
@@ -349,7 +350,7 @@ class RollbackCheck:
     async def _save(self, now: float) -> None:
         items = self._incarnations.items()
         saved = [_SavedIncarnation(node.digest, seen.boot, seen.nonce, seen.term, seen.log_end) for node, seen in items]
-        await asyncio.to_thread(self._state.put, INCARNATIONS_NAME, msgspec.msgpack.encode(saved))
+        await self._document.save_in_thread(saved)
         self._saved, self._saved_at = items, now
 
 

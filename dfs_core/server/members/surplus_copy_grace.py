@@ -13,8 +13,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping, Sequence
 
-import msgspec
-
 from dfs_core.catalog.apply_context import ApplyResult, CopiesLowered
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
 from dfs_core.errors import DfsError
@@ -22,6 +20,7 @@ from dfs_core.model.audit.surplus_copies import GracePeriod
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 
 DOCUMENT, ENDED_DOCUMENT = "returns", "returns_ended"
 RETURNS_MAX = 10  # remembered for each node
@@ -41,16 +40,15 @@ class ReturnGrace:
 
         `kept_s` is how long surplus copies stay after a return.
         """
-        self._state, self._clock, self._kept_s = state, context.clock, kept_s
+        self._clock, self._kept_s = context.clock, kept_s
         self._clock_trust = context.clock_trust
         self._over: set[float] = set()  # the times of the returns whose grace period a trusted clock has ended
         self._last_return_at = context.clock.now()  # or a later time
-        self._members, ended = context.members, state.get(ENDED_DOCUMENT)
-        self._ended_at = msgspec.msgpack.decode(ended, type=float) if ended else 0.0
-        document = state.get(DOCUMENT)
-        self._times: dict[str, list[float]] = (
-            msgspec.msgpack.decode(document, type=dict[str, list[float]]) if document else {}
-        )
+        self._members = context.members
+        self._ended_document = SavedDocument(state, ENDED_DOCUMENT, float)
+        self._ended_at = self._ended_document.load() or 0.0
+        self._times_document = SavedDocument(state, DOCUMENT, dict[str, list[float]])
+        self._times = self._times_document.load() or {}
         self._out = {member.node.digest for member in context.members.layout.members if member.state == "out"}
         context.members.listen(self._changed)
 
@@ -63,11 +61,7 @@ class ReturnGrace:
         for node in back:
             times = self._times.setdefault(node.hex(), [])
             self._times[node.hex()] = [*times, self._clock.wall()][-RETURNS_MAX:]
-        self._save(DOCUMENT, self._times)
-
-    def _save(self, name: str, value: object) -> None:
-        saving = asyncio.get_running_loop().run_in_executor(None, self._state.put, name, msgspec.msgpack.encode(value))
-        saving.add_done_callback(_log_failure)
+        self._times_document.save_in_background(self._times).add_done_callback(_log_failure)
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
         """End the grace period if one of these log entries has lowered a number of copies."""
@@ -85,7 +79,7 @@ class ReturnGrace:
     def end_grace_period(self) -> None:
         """End the grace period because the space is needed. The next return of a node starts a new one."""
         self._ended_at = max([self._ended_at, *self._returns().values()])
-        self._save(ENDED_DOCUMENT, self._ended_at)
+        self._ended_document.save_in_background(self._ended_at).add_done_callback(_log_failure)
 
     def left_s(self) -> float:
         """Return how much longer the grace period lasts, or 0 if it has ended."""

@@ -22,6 +22,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.dispatch import answers
 from dfs_core.server.records.shared_state import MERGE_TIMEOUT_S, SharedState, checksum, latest
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.transport.exchange import Exchange
 
 CHOICES, RECORDS = "choices", "records"  # documents in `NodeState`
@@ -46,19 +47,19 @@ def _id(topic: str, name: str) -> bytes:
     return blake3(f"{topic} {name}".encode()).digest(16)
 
 
-def _saved_records(state: NodeState) -> list[Record]:
-    document = state.get(RECORDS)
-    return msgspec.msgpack.decode(document, type=list[Record]) if document else []
+def _records_document(state: NodeState) -> SavedDocument[list[Record]]:
+    return SavedDocument(state, RECORDS, list[Record])
 
 
 def add_while_stopped(state: NodeState, topic: str, values: Mapping[str, object]) -> None:
     """Add records to those of a node that is not running. It shares them after its start. Does blocking I/O."""
-    saved = _saved_records(state)
+    document = _records_document(state)
+    saved = document.load() or []
     changed = max((each.changed for each in saved), default=0) + 1
     added = [
         Record(_id(topic, name), changed, topic, name, msgspec.msgpack.encode(value)) for name, value in values.items()
     ]
-    state.put(RECORDS, msgspec.msgpack.encode(_latest([*saved, *added])))
+    document.save(_latest([*saved, *added]))
 
 
 class RecordStore(SharedState[Records]):
@@ -66,9 +67,9 @@ class RecordStore(SharedState[Records]):
 
     def __init__(self, context: FullContext, state: NodeState) -> None:
         """Load the saved records. Does blocking I/O."""
-        self._state = state
-        choices = state.get(CHOICES)
-        saved = Records(msgspec.msgpack.decode(choices, type=list[Choice]) if choices else [], _saved_records(state))
+        self._choices_document = SavedDocument(state, CHOICES, list[Choice])
+        self._records_document = _records_document(state)
+        saved = Records(self._choices_document.load() or [], self._records_document.load() or [])
         super().__init__(context, "choices", "share dismissals, expected backups and other records", saved)
 
     def of_topic(self, topic: str) -> dict[str, Choice]:
@@ -96,9 +97,9 @@ class RecordStore(SharedState[Records]):
 
     def _write(self, value: Records) -> None:
         if value.choices != self._saved.choices:
-            self._state.put(CHOICES, msgspec.msgpack.encode(value.choices))
+            self._choices_document.save(value.choices)
         if value.records != self._saved.records:
-            self._state.put(RECORDS, msgspec.msgpack.encode(value.records))
+            self._records_document.save(value.records)
 
     def _changed(self) -> None:
         self.choices_checksum = checksum(self.value.choices) if self.value.choices else ""

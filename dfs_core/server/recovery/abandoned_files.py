@@ -16,8 +16,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from pathlib import Path
 
-import msgspec
-
 from dfs_core.catalog.given_up import vault_of
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.disk import presence
@@ -37,6 +35,7 @@ from dfs_core.server.recovery.lost_file_list import LostFileList, Progress
 from dfs_core.server.recovery.member_sources import MemberChunks
 from dfs_core.server.recovery.rejoin import former_directories
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
@@ -49,7 +48,11 @@ _FILES_PER_STEP = 256
 
 
 def _saved_counts(state: NodeState) -> dict[str, int]:
-    return msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x80", type=dict[str, int])
+    return _counts_document(state).load() or {}
+
+
+def _counts_document(state: NodeState) -> SavedDocument[dict[str, int]]:
+    return SavedDocument(state, DOCUMENT, dict[str, int])
 
 
 def _settled_by_former_members(data_dir: Path) -> dict[str, int]:
@@ -86,12 +89,18 @@ class AbandonedFiles:
         send_report: Callable[[NodeId], Awaitable[None]],
     ) -> None:
         """Load the saved counts. Does blocking I/O. `send_report(node)` sends a fresh report of this node to `node`."""
-        self._context, self._state, self._data_dir = context, state, data_dir
+        self._context, self._data_dir = context, data_dir
         self._chunks, self._send_report = chunks, send_report
         self.alarm = LostFileAlarm(context, records, data_dir)
         self._counts = _saved_counts(state) or _settled_by_former_members(data_dir)  # by relative path
-        self._saved = {PROGRESS: state.get(PROGRESS) or msgspec.msgpack.encode(Progress()), DOCUMENT: b"\x80"}
-        self._list = LostFileList(data_dir, reader, msgspec.msgpack.decode(self._saved[PROGRESS], type=Progress))
+        self._counts_document = _counts_document(state)
+        self._counts_document.assume_saved({})  # the first update saves any counts, wherever they came from
+        self._progress_document = SavedDocument(state, PROGRESS, Progress)
+        progress = self._progress_document.load()
+        if progress is None:
+            progress = Progress()
+            self._progress_document.assume_saved(progress)
+        self._list = LostFileList(data_dir, reader, progress)
         self._unfinished = set(self._list.progress.catalogs)  # before this start
         self._read: set[str] = set()  # the old catalogs that were read since this start
         self._asked: frozenset[NodeId] = frozenset()  # for the chunks of all files that are not counted
@@ -263,10 +272,8 @@ class AbandonedFiles:
             for peer in sorted(self._context.peers.alive()):
                 await self._send_report(peer)
         progress.catalogs = sorted({each.catalog for each in self._list.files} | (self._unfinished - self._read))
-        for name, value in ((PROGRESS, progress), (DOCUMENT, self._counts)):
-            if (document := msgspec.msgpack.encode(value)) != self._saved[name]:
-                await asyncio.to_thread(self._state.put, name, document)
-                self._saved[name] = document
+        await self._progress_document.save_if_changed(progress)
+        await self._counts_document.save_if_changed(self._counts)
 
     async def _give_up(self) -> None:
         progress = self._list.progress

@@ -12,8 +12,6 @@ import logging
 from contextlib import closing
 from pathlib import Path
 
-import msgspec
-
 from dfs_core.catalog.log import LogStore
 from dfs_core.disk import presence
 from dfs_core.encoding.commands import GrantAccess, RevokeAccess, SetMember, decode_batch, decode_command
@@ -22,6 +20,7 @@ from dfs_core.limits import MIB
 from dfs_core.model.consensus.raft_types import COMMAND
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
@@ -33,7 +32,8 @@ _OLD_LOGS = ("log.given-up-*.sqlite", "former-*/log*.sqlite")  # of this node, a
 
 async def repeat_lost_revocations(context: FullContext, state: NodeState, data_dir: Path) -> None:
     """Repeat the lost revocations in each old log that was not searched yet. Waits for a majority if necessary."""
-    searched = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x90", type=list[str])
+    document = SavedDocument(state, DOCUMENT, list[str])
+    searched = document.load() or []
     task = context.tasks.add(TaskRecord("revocations", "repeat the revocations that a recovery has undone"))
     for name in await asyncio.to_thread(_old_logs, data_dir):
         if name in searched:
@@ -43,7 +43,7 @@ async def repeat_lost_revocations(context: FullContext, state: NodeState, data_d
             while (keys or members) and not await _revoke(context, task, keys, members):
                 await context.clock.sleep(RETRY_S)
             searched.append(name)
-            await asyncio.to_thread(state.put, DOCUMENT, msgspec.msgpack.encode(searched))
+            await document.save_in_thread(searched)
         except DfsError as error:
             _log.warning("cannot check whether %s has revocations that the cluster has lost: %s", name, error)
 

@@ -35,6 +35,7 @@ from dfs_core.server.dispatch import answers
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.restore import drill_in
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.transport.exchange import Exchange
 
 DOCUMENT = "drill"
@@ -71,9 +72,9 @@ class DrillWorker:
         self._peers, self._clock, self._catalog = context.peers, context.clock, context.catalog
         self._started_at, self._not_before = context.clock.now(), 0.0
         self._data_dir, self._keyring, self._addresses = data_dir, keyring, addresses
-        self._state, self._vault_cover = state, vault_cover
-        saved = state.get(DOCUMENT)
-        self.last = msgspec.msgpack.decode(saved, type=Drilled) if saved is not None else Drilled()
+        self._vault_cover = vault_cover
+        self._document = SavedDocument(state, DOCUMENT, Drilled, refuse_empty=True)
+        self.last = self._document.load() or Drilled()
         self.stats = WorkerStats()
         self._undialable: list[NodeId] = []  # the vaults that have prevented the due drill
 
@@ -159,4 +160,4 @@ class DrillWorker:
 
     async def _save(self, result: Drilled) -> None:
         self.last = result
-        await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(result))
+        await self._document.save_in_thread(result)

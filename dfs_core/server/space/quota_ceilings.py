@@ -19,6 +19,7 @@ from dfs_core.model.space.quotas import Quota, Quotas
 from dfs_core.quota_growth import RECENT_S, ceiling_bytes
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.util.task_record import TaskRecord
 
 DOCUMENT = "quota bases"
@@ -40,11 +41,10 @@ class QuotaCeilings:
         self._clock = context.clock
         self._clock_trust = context.clock_trust
         self._quotas = quotas
-        self._state = state
+        self._document = SavedDocument(state, DOCUMENT, dict[bytes, _Base])
         self._changed = asyncio.Event()
         self._task = context.tasks.add(TaskRecord("quotas", "save the sizes of folders", retry=self._changed.set))
-        saved = state.get(DOCUMENT)
-        self._bases = msgspec.msgpack.decode(saved, type=dict[bytes, _Base]) if saved else {}
+        self._bases = self._document.load() or {}
         self._seen: Quotas = {}
         self._update()
 
@@ -64,7 +64,7 @@ class QuotaCeilings:
             await self._changed.wait()
             self._changed.clear()
             with self._task.attempt():
-                await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(self._bases))
+                await self._document.save_in_thread(self._bases)
 
     def _update(self) -> None:
         quotas = self._quotas()

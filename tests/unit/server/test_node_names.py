@@ -70,7 +70,7 @@ def test_names_survive_a_restart(state):
     book = NameRegistry(members_of(ANNA, BERT))
     book.receive(said(BERT, "cellar"))
     assert saved_name_records(state) == []
-    state.put(node_names.NAMES_NAME, book.to_save())
+    node_names.names_document(state).save(book.to_save())
     again = NameRegistry(members_of(ANNA, BERT), saved_name_records(state))
     assert again.label(BERT.node_id) == "cellar"
 
