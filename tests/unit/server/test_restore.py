@@ -551,6 +551,17 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
     await cluster.vault.hold.find_problems()
     await advance_until(lambda: "older snapshots back to" in cluster.vault.health.report.vaults.text)
     monkeypatch.setattr(restore_drill, "PERIOD_S", 0.0)
+    with monkeypatch.context() as patch:
+        promised = cluster.full.health.report.vaults
+
+        async def fail_after_new_uploads(vaults):
+            patch.setattr(worker, "_vault_cover", lambda: msgspec.structs.replace(promised, restorable=False))
+            return Drilled(1, False, "a chunk is missing")
+
+        patch.setattr(restore_drill, "RETRY_AFTER_S", 0.0)
+        patch.setattr(worker, "_drill", fail_after_new_uploads)
+        assert not await worker.step()
+    assert worker.last.ok and worker.stats.obstacle == "the vaults did not have everything yet"
     intact = dict(cluster.vault_chunks)
     cluster.vault_chunks.clear()
     assert await worker.step()
@@ -560,3 +571,5 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
     cluster.vault_chunks |= intact
     assert (await cluster.run("recovery", "drill", *cluster.sheet.text().split()))[0] == 0
     await advance_until(lambda: "could restore all 1 files" in cluster.vault.health.report.vaults.text)
+    worker.last = msgspec.structs.replace(worker.last, at_ms=worker.last.at_ms + 10**9)
+    assert await worker.step(), "a result from the future delays nothing"

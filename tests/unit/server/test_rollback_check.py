@@ -7,11 +7,12 @@ from unittest.mock import patch
 
 import pytest
 
+from dfs_core.catalog.snapshot import GAP
 from dfs_core.clock import SystemClock
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Met
 from dfs_core.errors import StoreFull
 from dfs_core.model.ids import NodeId
-from dfs_core.problems.released_texts import REMOVED, decode_refusal
+from dfs_core.problems.released_texts import GIVEN_UP, OTHER_RESTORE, REMOVED, STILL_MEMBER, TWICE, decode_refusal
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.members.rollback_check import CHECK_INTERVAL_S, EXPELLED_CHECKS, SAVE_PERIOD_S, RollbackCheck
 from dfs_core.server.members.surplus_copy_grace import DOCUMENT, OFTEN_RETURNS, ReturnGrace
@@ -109,6 +110,57 @@ def test_a_restored_node_with_one_vault_gets_working_advice(bench, role, said):
     reason = bench.meet(OTHER, 6)
     assert ("if no full node is left, run 'dfs-core recovery restore'" in reason) == said
     assert decode_refusal(reason).is_permanent
+
+
+EARLIER, SAME, RIVAL, LATER = (1, b"earlier"), (2, b"own"), (2, b"rival"), (3, b"later")
+
+
+def after_a_recovery(bench, role, *, joined_at=0):
+    """Put the node into the generation SAME, from which THIRD was left out. After a restore, `joined_at` is not 0."""
+    bench.facts.role = role
+    members = [(ME, role, "joined"), (OTHER, "full", "joined"), (THIRD, "full", "removed"), (VAULT, "vault", "joined")]
+    records = [MemberRecord(node.digest, b"", kind, "", 1, state, [], joined_at) for node, kind, state in members]
+    assert bench.members.offer(MembersKnown(GAP + 1, 3, records, [], *SAME))
+
+
+def greet(bench, node, generation):
+    number, generation_id = generation
+    return bench.standing.check_hello(node, Hello(generation=number, generation_id=generation_id, term=1))
+
+
+@pytest.mark.parametrize(
+    ("role", "peer", "generation", "reason", "is_split"),
+    [
+        ("full", OTHER, SAME, "", False),
+        ("full", OTHER, EARLIER, STILL_MEMBER, False),
+        ("full", THIRD, EARLIER, GIVEN_UP, False),
+        ("full", OTHER, LATER, "abandoned in a forced recovery", False),
+        ("full", THIRD, LATER, "", False),
+        ("full", OTHER, RIVAL, TWICE, True),
+        ("full", THIRD, RIVAL, TWICE, False),
+        ("full", VAULT, EARLIER, "", False),
+        ("full", VAULT, RIVAL, "", False),
+        ("full", NodeId(b"x" * 32), RIVAL, "", False),
+        ("vault", OTHER, LATER, "", False),
+        ("vault", OTHER, RIVAL, TWICE, True),
+        ("vault", THIRD, RIVAL, TWICE, True),
+        ("vault", VAULT, RIVAL, OTHER_RESTORE, False),
+    ],
+)
+def test_the_roles_decide_whether_a_peer_of_another_generation_is_refused(
+    bench, role, peer, generation, reason, is_split
+):
+    after_a_recovery(bench, role)
+    refusal = greet(bench, peer, generation)
+    assert reason in refusal
+    assert bool(refusal) == bool(reason)
+    assert (TWICE in greet(bench, OTHER, SAME)) == is_split
+
+
+def test_a_vault_that_has_accepted_a_restore_refuses_only_its_rival(bench):
+    after_a_recovery(bench, "vault", joined_at=GAP)
+    assert greet(bench, OTHER, RIVAL) == OTHER_RESTORE
+    assert greet(bench, OTHER, SAME) == ""
 
 
 def test_links_to_an_outdated_process_of_a_node_are_closed(bench):
