@@ -96,13 +96,15 @@ class NameRegistry:
         record = _verified(data) if len(data) <= _RECORD_BYTES_MAX else None
         if record is None:
             return False
-        known = self._records.get(record.node)
         if self._own is not None and record.node == self._own.node:
             return False  # this node is the only source of its own name
-        if known.sequence >= record.sequence if known else len(self._records) >= RECORDS_MAX:
-            return False
+        previous = self._records.get(record.node)
+        if previous is None and len(self._records) >= RECORDS_MAX:
+            return False  # there is no room for another node
+        if previous is not None and record.sequence <= previous.sequence:
+            return False  # a repeated or outdated record
         self._keep(record)
-        return known is None or known.name != record.name
+        return previous is None or previous.name != record.name
 
     def _keep(self, record: NameRecord) -> None:
         self._records[record.node] = record
