@@ -25,26 +25,41 @@ from dfs_core.store.node_state import NodeState
 from dfs_core.store.saved_document import SavedDocument
 from dfs_core.transport.exchange import Exchange
 
-CHOICES, RECORDS = "choices", "records"  # documents in `NodeState`
+CHOICES = "choices"  # a document in `NodeState`
+RECORDS = "records"  # a document in `NodeState`
 WITHDRAWN_MAX = 1000  # for each topic; a node that has missed more withdrawals brings the oldest of those records back
+
+_ID_BYTES = 16
 
 R = TypeVar("R", Choice, Record)
 V = TypeVar("V")
 
 
 def _latest(records: Iterable[R]) -> list[R]:
-    """Return the latest version of each record, in the order that nodes of 0.14.0 use for the checksum of choices."""
+    """Return the latest version of each record, in the order that nodes of 0.14.0 use for the checksum of choices.
+
+    A withdrawal is a record without a name. It is kept so that another node cannot bring the withdrawn record back.
+    """
     in_effect: list[R] = []
-    withdrawn: dict[str, list[R]] = defaultdict(list)
-    for each in latest(records, key=lambda each: each.id, order=astuple):
-        (in_effect if each.name else withdrawn[each.topic]).append(each)
-    for topic in sorted(withdrawn):
-        in_effect += sorted(withdrawn[topic], key=lambda each: each.changed)[-WITHDRAWN_MAX:]
-    return in_effect
+    withdrawals_by_topic: dict[str, list[R]] = defaultdict(list)
+    for record in latest(records, key=lambda record: record.id, order=astuple):
+        if record.name:
+            in_effect.append(record)
+        else:
+            withdrawals_by_topic[record.topic].append(record)
+    recent_withdrawals: list[R] = []
+    for topic in sorted(withdrawals_by_topic):
+        oldest_first = sorted(withdrawals_by_topic[topic], key=lambda record: record.changed)
+        recent_withdrawals += oldest_first[-WITHDRAWN_MAX:]
+    return in_effect + recent_withdrawals
 
 
 def _id(topic: str, name: str) -> bytes:
-    return blake3(f"{topic} {name}".encode()).digest(16)
+    return blake3(f"{topic} {name}".encode()).digest(_ID_BYTES)
+
+
+def _record(topic: str, name: str, value: object, changed: int) -> Record:
+    return Record(_id(topic, name), changed, topic, name, msgspec.msgpack.encode(value))
 
 
 def _records_document(state: NodeState) -> SavedDocument[list[Record]]:
@@ -55,10 +70,8 @@ def add_while_stopped(state: NodeState, topic: str, values: Mapping[str, object]
     """Add records to those of a node that is not running. It shares them after its start. Does blocking I/O."""
     document = _records_document(state)
     saved = document.load() or []
-    changed = max((each.changed for each in saved), default=0) + 1
-    added = [
-        Record(_id(topic, name), changed, topic, name, msgspec.msgpack.encode(value)) for name, value in values.items()
-    ]
+    changed = max((record.changed for record in saved), default=0) + 1
+    added = [_record(topic, name, value, changed) for name, value in values.items()]
     document.save(_latest([*saved, *added]))
 
 
@@ -74,7 +87,7 @@ class RecordStore(SharedState[Records]):
 
     def of_topic(self, topic: str) -> dict[str, Choice]:
         """Return the choices of `topic` by name."""
-        return {each.name: each for each in self.value.choices if each.topic == topic}
+        return {choice.name: choice for choice in self.value.choices if choice.topic == topic}
 
     async def put(self, topic: str, names: Iterable[str], *, every_ms: int = 0, since_ms: int = 0) -> list[Choice]:
         """Add or replace a choice for each of `names`, and return them."""
@@ -84,13 +97,16 @@ class RecordStore(SharedState[Records]):
         return choices
 
     async def withdraw(self, topic: str, names: Iterable[str]) -> None:
+        """Withdraw the choice for each of `names`."""
         changed = self.next_change()
         await self.change(Records([Choice(_id(topic, name), changed) for name in names]))
 
     def next_change(self) -> int:
         """Return a value of `changed` that wins against all records that this node knows."""
-        known = [each.changed for each in self.value.choices] + [each.changed for each in self.value.records]
-        return max(int(self._context.clock.wall() * 1000), max(known, default=0) + 1)
+        last_choice = max((choice.changed for choice in self.value.choices), default=0)
+        last_record = max((record.changed for record in self.value.records), default=0)
+        now_ms = int(self._context.clock.wall() * 1000)
+        return max(now_ms, last_choice + 1, last_record + 1)
 
     def _merged(self, one: Records, other: Records) -> Records:
         return Records(_latest([*one.choices, *other.choices]), _latest([*one.records, *other.records]))
@@ -144,8 +160,11 @@ class Topic(Generic[V]):
         """Return the values by name. This is quick, and does no I/O."""
         if self._decoded_from is not self._store.value:
             self._decoded_from = self._store.value
-            records = (each for each in self._decoded_from.records if each.topic == self._topic and each.name)
-            self._values = {each.name: self._decoder.decode(each.value) for each in records}
+            self._values = {
+                record.name: self._decoder.decode(record.value)
+                for record in self._decoded_from.records
+                if record.topic == self._topic and record.name  # a withdrawal has no name
+            }
         return self._values
 
     async def change(self, values: Mapping[str, V | None]) -> None:
@@ -159,12 +178,16 @@ class Topic(Generic[V]):
             self._store.note(Records(records=records))
 
     def _records(self, values: Mapping[str, V | None]) -> list[Record]:
-        known = self.all()
-        news = {name: value for name, value in values.items() if value != known.get(name)}
-        changed = self._store.next_change() if news else 0
-        return [
-            Record(_id(self._topic, name), changed, self._topic)
-            if value is None
-            else Record(_id(self._topic, name), changed, self._topic, name, msgspec.msgpack.encode(value))
-            for name, value in news.items()
-        ]
+        """Return a record for each of `values` that differs from the current one."""
+        current = self.all()
+        differing = {name: value for name, value in values.items() if value != current.get(name)}
+        if not differing:
+            return []
+        changed = self._store.next_change()
+        records = []
+        for name, value in differing.items():
+            if value is None:
+                records.append(Record(_id(self._topic, name), changed, self._topic))  # a withdrawal
+            else:
+                records.append(_record(self._topic, name, value, changed))
+        return records
