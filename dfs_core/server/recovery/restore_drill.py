@@ -68,10 +68,17 @@ class DrillWorker:
         `addresses(node)` returns a vault's addresses. `vault_cover()` returns the part of the latest health report that
         describes the vaults.
         """
-        self._cluster, self._consensus, self._members = context.cluster, context.consensus, context.members
-        self._peers, self._clock, self._catalog = context.peers, context.clock, context.catalog
-        self._started_at, self._not_before = context.clock.now(), 0.0
-        self._data_dir, self._keyring, self._addresses = data_dir, keyring, addresses
+        self._cluster = context.cluster
+        self._consensus = context.consensus
+        self._members = context.members
+        self._peers = context.peers
+        self._clock = context.clock
+        self._catalog = context.catalog
+        self._started_at = context.clock.now()
+        self._not_before = 0.0  # by the monotonic clock; an inconclusive drill postpones the next
+        self._data_dir = data_dir
+        self._keyring = keyring
+        self._addresses = addresses
         self._vault_cover = vault_cover
         self._document = SavedDocument(state, DOCUMENT, Drilled, refuse_empty=True)
         self.last = self._document.load() or Drilled()
@@ -88,23 +95,28 @@ class DrillWorker:
 
     async def step(self) -> bool:
         """Run a restore drill if one is due and this node is the leader. Return whether a drill produced a result."""
-        if self._vault_cover().drilled.at_ms > self.last.at_ms:
-            await self._save(self._vault_cover().drilled)
+        reported = self._vault_cover().drilled
+        if reported.at_ms > self.last.at_ms:  # another node has a newer result
+            await self._save(reported)
         if not (self._consensus.leads and self._vault_cover().restorable and self._is_due()):
             self.stats.obstacle = ""
             return False
         if self._clock.now() < self._not_before:
             return False
         vaults = sorted(self._members.layout.vaults)
-        undialable = [vault for vault in vaults if (await self._peers.reach(vault)).failure]
-        addresses = [address for vault in vaults if vault not in undialable for address in self._addresses(vault)]
+        undialable = []
+        for vault in vaults:
+            dial_result = await self._peers.reach(vault)
+            if dial_result.failure:
+                undialable.append(vault)
+        addresses: list[str] = []
+        for vault in vaults:
+            if vault not in undialable:
+                addresses += self._addresses(vault)
         result = await self._drill(addresses) if addresses else Drilled()
+        # A failure proves nothing if a vault was out of reach, or if the vaults fell behind during the drill.
         if not result.ok and (undialable or not self._vault_cover().restorable):
-            names = ", ".join(vault.short for vault in undialable)
-            why = f"the leader cannot connect to {names}" if undialable else "the vaults did not have everything yet"
-            self.stats.detail, self._not_before = f"not tested: {why}", self._clock.now() + RETRY_AFTER_S
-            self.stats.obstacle = "" if undialable else why
-            self._undialable = undialable
+            self._postpone(undialable)
             return False
         await self._save(result)
         self._undialable = []
@@ -112,18 +124,35 @@ class DrillWorker:
         self.stats.done += 1
         return True
 
+    def _postpone(self, undialable: list[NodeId]) -> None:
+        """Record why the drill was inconclusive, and delay the next one."""
+        if undialable:
+            names = ", ".join(vault.short for vault in undialable)
+            reason = f"the leader cannot connect to {names}"
+            self.stats.obstacle = ""  # `problems` reports this, as a mere suggestion
+        else:
+            reason = "the vaults did not have everything yet"
+            self.stats.obstacle = reason
+        self.stats.detail = f"not tested: {reason}"
+        self._not_before = self._clock.now() + RETRY_AFTER_S
+        self._undialable = undialable
+
     async def wait(self) -> None:
         """Sleep for a minute before the next check."""
         await self._clock.sleep(CHECK_INTERVAL_S)
 
     @answers(RecordDrill)
     async def _record(self, exchange: Exchange, request: RecordDrill) -> None:
-        at_ms = max(int(self._clock.wall() * 1000), self.last.at_ms + 1, self._vault_cover().drilled.at_ms + 1)
+        """Save the result of a `recovery drill`, and pass it on to the other full nodes."""
+        now_ms = int(self._clock.wall() * 1000)
+        latest_result_ms = max(self.last.at_ms, self._vault_cover().drilled.at_ms)
+        at_ms = max(now_ms, latest_result_ms + 1)  # it must replace that result even if this clock is behind
         await self._save(msgspec.structs.replace(request.drilled, at_ms=at_ms))
         if exchange.link.role == "full":
-            return
+            return  # the sender is passing it on
         for node in sorted(self._peers.alive()):
-            if (member := self._members.member(node)) and member.holds_secrets:
+            member = self._members.member(node)
+            if member is not None and member.holds_secrets:
                 with suppress(DfsError):  # an older leader keeps its own result until its next test
                     await self._peers.call(node, request, timeout_s=REQUEST_TIMEOUT_S)
 
@@ -131,19 +160,24 @@ class DrillWorker:
         if self._clock.now() - self._started_at < STARTUP_DELAY_S:
             return False
         passed_s = self._clock.wall() - self.last.at_ms / 1000
-        return not 0 <= passed_s < (PERIOD_S if self.last.ok else RETRY_AFTER_S)
+        if passed_s < 0:
+            return True  # a wrong clock must not delay the drill
+        interval_s = PERIOD_S if self.last.ok else RETRY_AFTER_S
+        return passed_s >= interval_s
 
     async def _drill(self, vaults: list[str]) -> Drilled:
         sheet = RecoverySheet(self._cluster, self._keyring.secrets)
-        work_dir, at_ms = self._data_dir / "tmp" / "drill", int(self._clock.wall() * 1000)
+        work_dir = self._data_dir / "tmp" / "drill"
+        at_ms = int(self._clock.wall() * 1000)
         try:
             await asyncio.to_thread(self._prepare, work_dir)
-            found = await drill_in(sheet, vaults, work_dir, SAMPLE_FILES, SystemRandom(), size_max=FILE_BYTES_MAX)
+            report = await drill_in(sheet, vaults, work_dir, SAMPLE_FILES, SystemRandom(), size_max=FILE_BYTES_MAX)
         except DfsError as error:
             return Drilled(at_ms, False, str(error))
         finally:
             await asyncio.to_thread(shutil.rmtree, work_dir, ignore_errors=True)
-        return (await found.without_purged(self._has_version)).for_status(at_ms)
+        report = await report.without_purged(self._has_version)
+        return report.for_status(at_ms)
 
     async def _has_version(self, key: str, number: int) -> bool:
         return await asyncio.to_thread(self._catalog.version, key, number) is not None
