@@ -5,6 +5,9 @@ incarnation number (a count of its starts) went backwards. Without a connection,
 of copies. Nodes report the newest incarnations that they have seen, so the others refuse it too within a second. The
 reason is sent when the connection is closed, and both sides show it in `status` and `peers`.
 
+Each forced recovery starts a new *generation* of the log, which has a number and a random id. Two recoveries may start
+generations with the same number. These are *rivals*, and the log is then *split*. Generations are compared first.
+
 New incarnations are saved within a second. The peers' log progress is saved every ten seconds and at shutdown.
 
 Nodes of other releases search the reason for REFUSED, GIVEN_UP, STILL_MEMBER and TWICE, so those texts must not change.
@@ -101,25 +104,19 @@ class RollbackCheck:
         self._nonce = nonce
         self._members = members
         self._document = SavedDocument(state, INCARNATIONS_NAME, list[_SavedIncarnation])
-        saved = self._document.load() or []
-        signed = _signed_incarnations(state)
-        self._incarnations = Incarnations(
-            {
-                NodeId(each.node): Incarnation(each.boot, each.nonce, each.term, each.log_end)
-                for each in saved
-                if each.boot <= signed.get(NodeId(each.node), each.boot)  # a higher number must be corrupt
-            }
-        )
+        self._incarnations = _plausible_incarnations(self._document.load() or [], _signed_incarnations(state))
         self._saved: list[tuple[NodeId, Incarnation]] = self._incarnations.items()
         self._saved_at = -SAVE_PERIOD_S
         self._split = ""  # why two logs exist
         self._abandoned: LogAbandoned | None = None  # set once this node must rejoin a later generation
         self._is_rejoining = is_rejoining(state)
-        members.listen(self._members_changed)
-        self._greeted_in = self._generation
+        members.listen(self._members_changed)  # sets `_generation` at once
+        self._generation_at_last_check = self._generation
         self._clone = ""  # why another process seems to run with this node's identity
-        self._refusals: list[str] = []
-        self._expelled, self._expelled_why, self._expelled_checks = asyncio.Event(), "", 0
+        self._refusals: list[str] = []  # the warnings about peers that refuse this node
+        self._expelled = asyncio.Event()
+        self._expelled_why = ""
+        self._expelled_checks = 0  # consecutive checks at which most full nodes refused this node permanently
         self.task = TaskRecord("start_counters", "save the start counters of other nodes")
 
     def hello_fields(self, log: OwnLog | None) -> dict[str, Any]:
@@ -130,9 +127,10 @@ class RollbackCheck:
         """
         number, id_ = self._generation
         fields: dict[str, Any] = {"generation": number, "generation_id": id_}
-        if log is None:
-            return fields
-        return {**fields, "term": log.term, "log_end": log.last_index if log.is_whole() else KNOWN_LOSS}
+        if log is not None:
+            fields["term"] = log.term
+            fields["log_end"] = log.last_index if log.is_whole() else KNOWN_LOSS
+        return fields
 
     def _members_changed(self, known: MembersKnown) -> None:
         self._generation = known.generation, known.generation_id
@@ -140,46 +138,77 @@ class RollbackCheck:
     def _generation_refusal(self, node: NodeId, hello: Hello) -> str:
         """Return why `node` is refused because of its log generation, or "" if it is not.
 
-        Each forced recovery starts a new generation of the log. Full nodes of different generations have different logs
-        and must not connect. A vault follows the later generation, and so does a full node that is still a member.
-        A vault that has accepted a restore stays with it, and exchanges no chunks with the vaults of a rival.
+        Full nodes of different generations have different logs and must not connect. A vault follows the later
+        generation, and so does a full node that is still a member. If `hello` reveals a split or a later generation,
+        this method also records that for `run`.
         """
         member = self._members.member(node)
-        theirs, (number, id_) = hello.generation, self._generation
-        is_rival = theirs == number and hello.generation_id != id_
-        if is_rival and member is not None and self._stays_despite(member):
+        if member is None:
+            return ""
+        own_number, _ = self._generation
+        if hello.generation == own_number:
+            return self._refusal_of_same_number(member, hello)
+        if member.role != "full":
+            return ""
+        if hello.generation < own_number:
+            return self._refusal_of_earlier(member, hello)
+        return self._refusal_of_later(member, hello)
+
+    def _refusal_of_same_number(self, member: Member, hello: Hello) -> str:
+        """Return why `member`, whose generation has the same number as this node's, is refused, or "" if it is not."""
+        own_number, own_id = self._generation
+        is_rival = hello.generation_id != own_id
+        if is_rival and self._stays_despite(member):
             return OTHER_RESTORE
-        if self._split and theirs == number and member is not None and member.role == "full":
+        if member.role != "full":
+            return ""
+        if self._split:
             return f"{REFUSED}{self._split}"
-        if member is None or member.role != "full" or (theirs, hello.generation_id) == (number, id_):
+        if not is_rival:
             return ""
-        if theirs == number:
-            split = f"generation {number} of the log {TWICE}"
-            if member.listed or self._info.role != "full":  # a removed node must not be able to stop a full node
-                self._split = split
-            return f"{REFUSED}{split}"
-        if theirs < number:
-            fact = f"{REFUSED}it is of generation {theirs} of the log, and {GIVEN_UP} as generation {number}"
-            if member.listed and self._is_rejoining:  # two nodes without the catalog would wait for each other
-                return f"this node is still fetching the catalog of generation {number} of the log"
-            if member.listed:
-                return with_advice(f"{fact}. {STILL_MEMBER} {number} ({id_.hex()})", AWAIT_REJOIN())
+        split = f"generation {own_number} of the log {TWICE}"
+        if member.listed or self._info.role != "full":  # a removed node must not be able to stop a full node
+            self._split = split
+        return f"{REFUSED}{split}"
+
+    def _refusal_of_earlier(self, member: Member, hello: Hello) -> str:
+        """Return why the full node `member`, which has an earlier generation, is refused, and what it should do."""
+        own_number, own_id = self._generation
+        fact = f"{REFUSED}it is of generation {hello.generation} of the log, and {GIVEN_UP} as generation {own_number}"
+        if not member.listed:
             return with_advice(fact, REJOIN_HERE(option=""))
-        if self._info.role != "full" or not member.listed:  # the mesh refuses a removed node
-            return ""
+        if self._is_rejoining:  # two nodes without the catalog would wait for each other
+            return f"this node is still fetching the catalog of generation {own_number} of the log"
+        return with_advice(f"{fact}. {STILL_MEMBER} {own_number} ({own_id.hex()})", AWAIT_REJOIN())
+
+    def _refusal_of_later(self, member: Member, hello: Hello) -> str:
+        """Return why the full node `member`, which has a later generation, is refused, or "" if it is not."""
+        if self._info.role != "full":
+            return ""  # a vault follows the later generation
+        if not member.listed:
+            return ""  # the mesh refuses a removed node
         if hello.term:  # otherwise that node has no catalog to supply
-            self._abandon_log(node, theirs, hello.generation_id)  # that node dials only its members
-        return f"this node has generation {number} of the log, which was abandoned in a forced recovery"
+            self._abandon_log(member.node, hello.generation, hello.generation_id)  # that node dials only its members
+        own_number, _ = self._generation
+        return f"this node has generation {own_number} of the log, which was abandoned in a forced recovery"
 
     def _stays_despite(self, rival: Member) -> bool:
-        """Return whether this node is a vault that refuses only `rival`. Of two forced quorums, it refuses both."""
-        is_decided = rival.role == "vault" or (rival.role == "full" and is_restored(self._members.known))
-        return self._info.role == "vault" and is_decided
+        """Return whether this node is a vault that refuses only `rival`, and stays with its own generation.
+
+        A vault exchanges no chunks with the vaults of a rival generation. If it has accepted a restore, it stays with
+        that. Of two forced quorums, it refuses the full nodes of both.
+        """
+        if self._info.role != "vault":
+            return False
+        if rival.role == "vault":
+            return True
+        return rival.role == "full" and is_restored(self._members.known)
 
     def _greet_vaults_again(self, mesh: Mesh) -> None:
         """Repeat a vault's handshakes with the others after it has followed a recovery, as they may follow a rival."""
-        was, self._greeted_in = self._greeted_in, self._generation
-        if was != self._generation and self._info.role == "vault":
+        has_changed = self._generation != self._generation_at_last_check
+        self._generation_at_last_check = self._generation
+        if has_changed and self._info.role == "vault":
             for member in self._members.layout.members:
                 if member.role == "vault":
                     mesh.disconnect(member.node, "the vault has followed a recovery, and connects again")
@@ -190,10 +219,12 @@ class RollbackCheck:
         The node restarts with a provisional member list of itself and `peer`, from which it gets the real list. With
         its old list, it would invite the nodes that the recovery has removed to rejoin too.
         """
-        known, both = self._members.known, (self._info.node.digest, peer.digest)
-        if generation > known.generation:
-            records = [record for record in known.members if record.node in both]
-            self._abandoned = LogAbandoned(MembersKnown(0, known.copies, records, [], generation, generation_id))
+        current = self._members.known
+        if generation <= current.generation:
+            return
+        both_nodes = (self._info.node.digest, peer.digest)
+        records = [record for record in current.members if record.node in both_nodes]
+        self._abandoned = LogAbandoned(MembersKnown(0, current.copies, records, [], generation, generation_id))
 
     def check_hello(self, node: NodeId, hello: Hello) -> str:
         """Check the handshake `hello` of `node`. Return why the node must be refused, or "" if it may connect."""
@@ -201,12 +232,12 @@ class RollbackCheck:
             return reason
         if not hello.boot_nonce:
             return ""
-        met = Incarnation(hello.boot, hello.boot_nonce, hello.term, hello.log_end)
+        incarnation = Incarnation(hello.boot, hello.boot_nonce, hello.term, hello.log_end)
         layout = self._members.layout
-        voting = [each.node for each in layout.members if each.holds_secrets and not each.is_intermittent]
+        voting = [member.node for member in layout.members if member.holds_secrets and not member.is_intermittent]
         needed_for_majority = node in voting and len(voting) == 2 and not layout.witnesses
         return self._incarnations.observe(
-            node, met, by_vault=self._info.role != "full", needed_for_majority=needed_for_majority
+            node, incarnation, by_vault=self._info.role != "full", needed_for_majority=needed_for_majority
         )
 
     def problems(self) -> Iterator[Problem]:
@@ -220,7 +251,8 @@ class RollbackCheck:
 
     def voter_incarnations(self, voters: Sequence[bytes]) -> list[Met]:
         """Return the highest known count of starts (incarnation) of each voter, to report to peers."""
-        return [Met(node.digest, seen.boot, seen.nonce) for node, seen in self._incarnations.to_share(voters)]
+        shared = self._incarnations.to_share(voters)
+        return [Met(node.digest, incarnation.boot, incarnation.nonce) for node, incarnation in shared]
 
     async def run(self, mesh: Mesh, changes: Changes, clock: Clock) -> None:
         """Check the peers' reports and save changes until cancelled.
@@ -255,22 +287,37 @@ class RollbackCheck:
     def read_reports(self, mesh: Mesh) -> None:
         """Update the known start counters from the peers' reports, and check whether peers refuse this node."""
         for node, report in sorted(self._info.reports.of_peers.items()):
-            self._incarnations.record_progress(
-                node, report.boot, report.log_term, report.applied if report.log_term else 0
-            )
+            log_end = report.applied if report.log_term else 0
+            self._incarnations.record_progress(node, report.boot, report.log_term, log_end)
             member = self._members.member(node)
             if member is not None and member.holds_secrets:
                 self._receive(node, report.met, mesh)
-        was, self._refusals = self._refusals, _refusals(self._members, mesh)
+        self._update_refusals(mesh)
+        self._check_expulsion(mesh)
+
+    def _update_refusals(self, mesh: Mesh) -> None:
+        """Log each new reason for which peers refuse this node, and record a split that one of them reports."""
+        already_logged = self._refusals
+        self._refusals = _refusals(self._members, mesh)
         for reason in self._refusals:
-            if reason not in was:
+            if reason not in already_logged:
                 _log.error("%s", reason)
             if decode_refusal(reason).is_split and self._info.role == "full":
                 self._split = reason
-        given_up, why = self._later_generation(mesh), self._permanent_refusal(mesh)
-        self._expelled_checks = self._expelled_checks + 1 if why else 0
-        if (given_up or self._expelled_checks == EXPELLED_CHECKS) and not self._expelled.is_set():
-            self._expelled_why = given_up or why
+
+    def _check_expulsion(self, mesh: Mesh) -> None:
+        """End the wait of `expelled` if its conditions are met."""
+        self._rejoin_if_invited(mesh)
+        left_out_reason = self._left_out_reason(mesh)
+        majority_reason = self._permanent_refusal(mesh)
+        if majority_reason:
+            self._expelled_checks += 1
+        else:
+            self._expelled_checks = 0
+        if self._expelled.is_set():
+            return
+        if left_out_reason or self._expelled_checks == EXPELLED_CHECKS:
+            self._expelled_why = left_out_reason or majority_reason
             self._expelled.set()
 
     async def expelled(self) -> str:
@@ -283,26 +330,36 @@ class RollbackCheck:
         await self._expelled.wait()
         return self._expelled_why
 
-    def _later_generation(self, mesh: Mesh) -> str:
-        """Return the reason why peers refuse this node if a forced recovery has removed it, and otherwise "".
+    def _other_full_nodes(self) -> list[NodeId]:
+        members = self._members.layout.members
+        return [member.node for member in members if member.holds_secrets and member.node != self._info.node]
 
-        If a peer's refusal says that this node is still a member, start rejoining the new log instead.
-        """
+    def _rejoin_if_invited(self, mesh: Mesh) -> None:
+        """Start to rejoin a later generation, if a peer's refusal says that this full node is still a member of it."""
         if self._info.role != "full":
-            return ""
-        others = [each.node for each in self._members.layout.members if each.holds_secrets]
-        refusals = {node: _refusal(mesh, node) for node in others if node != self._info.node}
-        for node, refusal in refusals.items():
+            return
+        for node in self._other_full_nodes():
+            refusal = _refusal(mesh, node)
             if refusal.rejoin:
                 self._abandon_log(node, *refusal.rejoin)
-        removals = (each.reason for each in refusals.values() if each.is_given_up and not each.rejoin)
-        return "" if self._abandoned else next(removals, "")
+
+    def _left_out_reason(self, mesh: Mesh) -> str:
+        """Return the reason why peers refuse this full node if a forced recovery has removed it, and otherwise ""."""
+        if self._info.role != "full" or self._abandoned is not None:
+            return ""
+        for node in self._other_full_nodes():
+            refusal = _refusal(mesh, node)
+            if refusal.is_given_up and not refusal.rejoin:
+                return refusal.reason
+        return ""
 
     def _permanent_refusal(self, mesh: Mesh) -> str:
-        full = [each.node for each in self._members.layout.members if each.holds_secrets]
-        others = [node for node in full if node != self._info.node]
-        reasons = [refusal.reason for node in others if (refusal := _refusal(mesh, node)).is_permanent]
-        return reasons[0] if 2 * len(reasons) > len(others) else ""
+        """Return a reason if more than half of the other full nodes refuse this node permanently, and otherwise ""."""
+        refusals = [_refusal(mesh, node) for node in self._other_full_nodes()]
+        permanent = [refusal for refusal in refusals if refusal.is_permanent]
+        if 2 * len(permanent) > len(refusals):
+            return permanent[0].reason
+        return ""
 
     def _handle_split(self, mesh: Mesh) -> None:
         """Handle a split of the cluster: two forced recoveries have each started a log with the same generation number.
@@ -315,23 +372,30 @@ class RollbackCheck:
             if member.role == "full":
                 mesh.shut_out(member.node, b"", f"{REFUSED}{self._split}")
 
-    def _receive(self, reporter: NodeId, met: Sequence[Met], mesh: Mesh) -> None:
-        for each in met:
-            node = NodeId(each.node)
+    def _receive(self, reporter: NodeId, reported: Sequence[Met], mesh: Mesh) -> None:
+        """Learn the incarnations that `reporter` has met, and shut out any process that they reveal as a copy."""
+        for met in reported:
+            node = NodeId(met.node)
             if node == self._info.node:
-                self._receive_about_itself(reporter, each)
-            elif self._incarnations.learn(node, each.boot, each.nonce):
-                seen = self._incarnations.get(node)
+                self._receive_about_itself(reporter, met)
+                continue
+            has_other_process = self._incarnations.learn(node, met.boot, met.nonce)
+            if has_other_process:
+                newest = self._incarnations.get(node)
                 reason = (
                     f"{REFUSED}{reporter.short} has seen another process run as the same node, with start counter"
-                    f" {each.boot}"
+                    f" {met.boot}"
                 )
-                mesh.shut_out(node, seen.nonce if seen else b"", reason)
+                mesh.shut_out(node, newest.nonce if newest else b"", reason)
 
     def _receive_about_itself(self, reporter: NodeId, met: Met) -> None:
         boot = self._info.boot
-        if met.boot < boot or (met.boot, met.nonce) == (boot, self._nonce) or self._clone:
-            return
+        if met.boot < boot:
+            return  # an earlier run of this node
+        if met.boot == boot and met.nonce == self._nonce:
+            return  # this process
+        if self._clone:
+            return  # already reported
         self._clone = (
             f"{reporter.short} has seen this node with start counter {met.boot}, but this process has {boot}:"
             " another process runs on a copy of this data directory. Stop one of the two, and never start it again"
@@ -339,19 +403,38 @@ class RollbackCheck:
         _log.error("%s", self._clone)
 
     def _is_due(self, now: float) -> bool:
-        items = self._incarnations.items()
-        if items == self._saved:
+        """Return whether to save now: at once after a peer's restart, and periodically for mere log progress."""
+        current = self._incarnations.items()
+        if current == self._saved:
             return False
-        incarnations = [(node, seen.boot, seen.nonce) for node, seen in items]
-        return now - self._saved_at >= SAVE_PERIOD_S or incarnations != [
-            (node, seen.boot, seen.nonce) for node, seen in self._saved
-        ]
+        if now - self._saved_at >= SAVE_PERIOD_S:
+            return True
+        return _without_progress(current) != _without_progress(self._saved)
 
     async def _save(self, now: float) -> None:
-        items = self._incarnations.items()
-        saved = [_SavedIncarnation(node.digest, seen.boot, seen.nonce, seen.term, seen.log_end) for node, seen in items]
-        await self._document.save_in_thread(saved)
-        self._saved, self._saved_at = items, now
+        current = self._incarnations.items()
+        rows = [
+            _SavedIncarnation(node.digest, incarnation.boot, incarnation.nonce, incarnation.term, incarnation.log_end)
+            for node, incarnation in current
+        ]
+        await self._document.save_in_thread(rows)
+        self._saved = current
+        self._saved_at = now
+
+
+def _without_progress(incarnations: list[tuple[NodeId, Incarnation]]) -> list[tuple[NodeId, int, bytes]]:
+    return [(node, incarnation.boot, incarnation.nonce) for node, incarnation in incarnations]
+
+
+def _plausible_incarnations(rows: list[_SavedIncarnation], signed_boots: dict[NodeId, int]) -> Incarnations:
+    """Return the saved incarnations, except those with a higher start counter than their node has signed."""
+    by_node: dict[NodeId, Incarnation] = {}
+    for row in rows:
+        node = NodeId(row.node)
+        if node in signed_boots and row.boot > signed_boots[node]:
+            continue  # the number must be corrupt
+        by_node[node] = Incarnation(row.boot, row.nonce, row.term, row.log_end)
+    return Incarnations(by_node)
 
 
 def _signed_incarnations(state: NodeState) -> dict[NodeId, int]:
@@ -371,8 +454,10 @@ def _refusal(mesh: Mesh, node: NodeId) -> Refusal:
 
 def _refusals(members: MemberList, mesh: Mesh) -> list[str]:
     """Return one warning for each distinct reason that peers give for refusing this node."""
-    found: dict[str, list[str]] = {}
+    peers_by_reason: dict[str, list[str]] = {}
     for member in members.layout.members:
         if reason := _refusal(mesh, member.node).reason:
-            found.setdefault(reason, []).append(member.node.short)
-    return [f"{some_names(nodes)}: this node is {REFUSED}{reworded(reason)}" for reason, nodes in found.items()]
+            peers_by_reason.setdefault(reason, []).append(member.node.short)
+    return [
+        f"{some_names(peers)}: this node is {REFUSED}{reworded(reason)}" for reason, peers in peers_by_reason.items()
+    ]
