@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from operator import methodcaller
 
 from dfs_core.client import Client, KeyPage, NodeLocked, NotAllowed
+from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.connections.read_scope import track_reads
 from dfs_tui.cluster import events
 from dfs_tui.cluster.node_link import NodeLink
@@ -91,10 +91,9 @@ class KeyFeed:
         return self._missed or self._followed() is None or self._is_cut_off() or (self._stale and best.has_leader)
 
     async def _list(self, name: str) -> None:
+        async def fetch(after: str) -> KeyPage:
+            return await self._call(lambda client: client.page_keys(after=after, limit=PAGE_KEYS, folders=True), name)
+
         self._emit(events.KeysRestarted())
-        after = ""
-        while True:
-            page = await self._call(methodcaller("page_keys", after=after, limit=PAGE_KEYS, folders=True), name)
+        async for page in pages_after(fetch):
             self._emit(events.KeysListed(tuple(page.entries), complete=not page.after))
-            if not (after := page.after):
-                return

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage
+from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage, VersionPage
+from dfs_core.client.connections.paged_listing import pages_after, pages_before
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import plan_removal
@@ -135,10 +136,12 @@ class FileOperations:
 
     async def _pages_at(self, at_s: float) -> AsyncIterator[tuple[Sequence[KeyEntry], bool]]:
         """Yield the pages of the keys at the Unix time `at_s`, each with whether it is the last."""
-        after, is_last = "", False
-        while not is_last:
-            page = await self.bridge.source.call(partial(_keys_after, after=after, at_s=at_s), wait_s=PAST_TIMEOUT_S)
-            after, is_last = page.after, not page.after
+
+        async def fetch(after: str) -> KeyPage:
+            return await self.bridge.source.call(partial(_keys_after, after=after, at_s=at_s), wait_s=PAST_TIMEOUT_S)
+
+        async for page in pages_after(fetch):
+            is_last = not page.after
             yield page.entries, is_last
 
     async def _deleted_pages(self) -> AsyncIterator[tuple[Sequence[KeyEntry], bool]]:
@@ -146,10 +149,12 @@ class FileOperations:
 
         Each entry is a file's last version, with the time of its deletion in `stored_ms`.
         """
-        before, is_last = 0, False
-        while not is_last:
-            page = await self.bridge.source.call(partial(_deleted_before, before=before), wait_s=PAST_TIMEOUT_S)
-            before, is_last = page.before, not page.before
+
+        async def fetch(before: int) -> DeletedPage:
+            return await self.bridge.source.call(partial(_deleted_before, before=before), wait_s=PAST_TIMEOUT_S)
+
+        async for page in pages_before(fetch):
+            is_last = not page.before
             entries = (replace(one.last, stored_ms=one.deleted_ms, copies=-1) for one in page.entries if one.last)
             yield sorted(entries, key=lambda entry: entry.key), is_last
 
@@ -167,16 +172,16 @@ class FileOperations:
 
     async def history(self, key: str) -> list[KeyEntry] | str:
         """Return the versions of the file `key` under all its names, newest first, or an error message."""
-        found: list[KeyEntry] = []
-        before, is_last = 0, False
-        while not is_last:
-            request = methodcaller("page_history", key, before, follow=True)
-            page = await self.bridge.result_or_error(self.bridge.source.call(request))
-            if isinstance(page, str):
-                return page
-            found += page.entries
-            before, is_last = page.before, not page.before
-        return found
+        return await self.bridge.result_or_error(self._all_versions(key))
+
+    async def _all_versions(self, key: str) -> list[KeyEntry]:
+        async def fetch(before: int) -> VersionPage:
+            return await self.bridge.source.call(lambda client: client.page_history(key, before, follow=True))
+
+        versions: list[KeyEntry] = []
+        async for page in pages_before(fetch):
+            versions += page.entries
+        return versions
 
     async def compare(self, key: str, old: KeyEntry, new: KeyEntry) -> Comparison | str:
         """Compare two versions of `key`. Returns an error message if one of them cannot be read."""
