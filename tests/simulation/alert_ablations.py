@@ -17,7 +17,7 @@ from dfs_core.server.alerts import receivers, records
 from dfs_core.server.alerts.courier import Courier
 from dfs_core.server.alerts.outbox import Outbox
 from dfs_core.server.members.clock_comparison import ClockComparison
-from dfs_core.server.problems import alert_conditions, folder_checks
+from dfs_core.server.problems import alert_names, folder_checks, permitted_absences
 from dfs_core.server.records.record_store import RecordStore, Topic
 from tests.simulation.ablation_search import Replacement, print_first_failures
 
@@ -65,7 +65,7 @@ def _keep_address(receiver, address="", **changes):
     return replace(receiver, **changes)
 
 
-def _name_without_thing(kind: str, subject: str = "", node=None, name=alert_conditions.condition_name) -> str:
+def _name_without_thing(kind: str, subject: str = "", node=None, name=alert_names.condition_name) -> str:
     return name(kind, "" if node else subject, node)
 
 
@@ -85,11 +85,11 @@ ABLATIONS = {
     "a missed problem is named": Ablation((rules, "missed", lambda *_: {}), 1, "has not got the missed"),
     "a mail command never travels": Ablation((receivers, "replace", _keep_address), 2, "has the mail command"),
     "each thing has its own incident": Ablation(
-        (alert_conditions, "condition_name", _name_without_thing), 14, "has not got"
+        (alert_names, "condition_name", _name_without_thing), 14, "has not got"
     ),
     "a mute covers only what is failing": Ablation((records.AlertRecords, "muted", _muted_by_kind), 14, "has not got"),
     "a permitted absence is excused": Ablation(
-        (alert_conditions, "explained_shortfalls", lambda *_: []), 10, "has no cause|ordinary life"
+        (permitted_absences, "shortfalls_caused_by", lambda *_: []), 10, "has no cause|ordinary life"
     ),
     "a missing directory is no question": Ablation(
         (folder_checks, "kind_of_error", lambda _: FOLDER_WAITING), 10, "invents"

@@ -19,7 +19,7 @@ from dfs_core.problems.cluster_kinds import FOLDER_WAITING, LINK_BROKEN
 from dfs_core.problems.health_kinds import DISK_LOST, LAGGING
 from dfs_core.problems.kinds import NODE_KINDS
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.server.problems.alert_conditions import condition_name, node_of
+from dfs_core.server.problems.alert_names import condition_name, node_of
 from dfs_core.server.problems.folder_checks import kind_of_error
 from dfs_core.server.records.record_store import RecordStore, Topic
 

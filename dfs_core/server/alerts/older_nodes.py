@@ -28,7 +28,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.alerts.courier import couriers
 from dfs_core.server.alerts.receivers import MAIL, SENT_MAX, Receivers
 from dfs_core.server.alerts.records import OLDER_NODES, AlertRecords
-from dfs_core.server.problems.alert_conditions import HEALTH_NAMES, MAJORITY, node_of
+from dfs_core.server.problems.alert_names import HEALTH_NAMES, MAJORITY, node_of
 from dfs_core.server.records.record_store import Topic
 from dfs_core.store.node_state import NodeState
 

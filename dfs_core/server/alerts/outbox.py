@@ -22,7 +22,7 @@ from dfs_core.server.alerts.delivery import TEXT_BYTES_MAX, TIMEOUT_S
 from dfs_core.server.alerts.older_nodes import HEAD_START_S, OlderNodes
 from dfs_core.server.alerts.receivers import HEARTBEAT, Receivers
 from dfs_core.server.alerts.records import OLDER_NODES, AlertRecords, Failure
-from dfs_core.server.problems.alert_conditions import condition_names, needs_majority
+from dfs_core.server.problems.alert_names import condition_names, needs_majority
 
 RETRY_S, RETRY_S_MAX = 60.0, 600.0  # the pause after a failure doubles
 UNANSWERED_RETRY_S_MAX = 3600.0  # a receiver that has not responded in time may get the message with each attempt

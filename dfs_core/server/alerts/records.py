@@ -17,7 +17,7 @@ from dfs_core.problems.kinds import KINDS
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.alerts.grouped_records import GroupedTopic, ReleasedNames, Stored
 from dfs_core.server.alerts.receivers import SENT_MAX
-from dfs_core.server.problems.alert_conditions import HEALTH_NAMES
+from dfs_core.server.problems.alert_names import HEALTH_NAMES
 from dfs_core.server.records.record_store import RecordStore, Topic
 
 OLDER_NODES = "older-nodes"  # in place of a receiver's id, for what the nodes of 0.14.0 were told

@@ -36,7 +36,8 @@ from dfs_core.server.alerts.older_nodes import OlderNodes
 from dfs_core.server.alerts.receivers import MAIL, SENT_MAX, Receivers
 from dfs_core.server.alerts.records import AlertRecords, Delivery
 from dfs_core.server.dispatch import answers
-from dfs_core.server.problems.alert_conditions import HEALTH_NAMES, MAJORITY, condition_names, level_of
+from dfs_core.server.problems.alert_conditions import level_of
+from dfs_core.server.problems.alert_names import HEALTH_NAMES, MAJORITY, condition_names
 from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.format import format_wall

@@ -243,7 +243,7 @@ class Alerts:
         for receiver in (OLDER_NODES, *(each.id for each in self._receivers.of_alerts())):
             notices = self.records.notices(receiver)
             for name, incident in ended.items():
-                if name in notices and (why := observer.why_void(name)):
+                if name in notices and (why := observer.why_not_repaired(name)):
                     resolved = f"no longer applies, because {why} (was: {incident.summary})"
                     self.records.note_notices(receiver, {name: replace(notices[name], resolved=resolved)})
                 elif receiver != OLDER_NODES and name not in muted and name != self._outbox.undelivered_name(receiver):

@@ -11,7 +11,7 @@ from dfs_core.model.incidents import Incident
 from dfs_core.problems.kinds import is_lasting, kind_of
 from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.server.problems.alert_conditions import condition_names
+from dfs_core.server.problems.alert_names import condition_names
 
 
 @dataclass(slots=True)
