@@ -262,6 +262,16 @@ _SPLIT = {
         "dfs_core.client.local_files.upload_sources",
         "dfs_core.client.transfers.upload",
     ),
+    "dfs_core.server.recovery.secret_and_snapshot_upkeep": (
+        "dfs_core.server.recovery.gc_pause",
+        "dfs_core.server.recovery.introducer",
+        "dfs_core.server.recovery.pointer_sharing",
+        "dfs_core.server.recovery.pointers_api",
+        "dfs_core.server.recovery.recovery_parts",
+        "dfs_core.server.recovery.recovery_state",
+        "dfs_core.server.recovery.secrets_api",
+        "dfs_core.server.recovery.snapshots_api",
+    ),
 }
 # Renamed packages. Each is imported as an empty package, so that its modules are looked up in `_MOVED`. As an alias,
 # it would let Python find their files, and load each module a second time under its old name.

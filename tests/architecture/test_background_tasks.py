@@ -17,7 +17,7 @@ DECISIONS = {
     "it only starts other tasks": "Alerts:run Consensus:run DisksApi:run Node:run VaultHold:run WorkerPool:run",
     "an error stops the node": """
         AddressAnnouncer:run ApplyListener:run AutolockSwitchApi:run HealthBoard:run LeaderTransfer:run LoadMeter:run
-        RecoveryService:_run RecoveryService:_share SharedAddressApi:run VoterManager:run WorkerPool:_report_changes
+        PointerSharing:run RecoveryState:run SharedAddressApi:run VoterManager:run WorkerPool:_report_changes
         ClockComparison:run RivalRestores:run db_repair:watch_for_damage
     """,
     "it survives only a full disk": """

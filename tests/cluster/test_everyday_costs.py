@@ -130,7 +130,7 @@ class Household:
 
     async def await_restore_point(self):
         """Wait until the vault has a restore point with all changes."""
-        backup, vault = self.world.node.full.recovery.backup, self.vault.node_id
+        backup, vault = self.world.node.full.recovery.sharing.backup, self.vault.node_id
         await advance(2)
         await advance_until(
             lambda: backup.latest,

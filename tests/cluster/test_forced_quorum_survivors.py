@@ -210,7 +210,7 @@ def test_a_survivor_that_was_offline_rejoins_later_and_keeps_lost_files_safe_unt
         await cluster.force_quorum(left, [], last_voter=True)
         await cluster.start(left)
         await rejoined(cluster, left, generation=2)
-        await cluster.ask(left, left.ready.full.recovery.lift())
+        await cluster.ask(left, left.ready.full.recovery.gc_pause.lift())
         await cluster.start(laptop)
         for _ in range(2):  # the alarm survives a restart
             await until_alarm(left, "knows 1 file that the cluster lost")
@@ -220,12 +220,12 @@ def test_a_survivor_that_was_offline_rejoins_later_and_keeps_lost_files_safe_unt
         await rejoined(cluster, left, laptop, generation=2)
         await until_alarm(left, "knows 1 file")
         assert f"'dfs-core recovery files SHEET --from {laptop.data_dir} --from NODE'" in await alarms(laptop)
-        assert left.ready.full.recovery.gc_pause_reason
-        await cluster.ask(left, left.ready.full.recovery.lift())
+        assert left.ready.full.recovery.gc_pause.reason
+        await cluster.ask(left, left.ready.full.recovery.gc_pause.lift())
         await kill(cluster, laptop)
         await cluster.start(laptop)
         await asyncio.sleep(3.0)
-        assert not left.ready.full.recovery.gc_pause_reason and not await alarms(laptop)
+        assert not left.ready.full.recovery.gc_pause.reason and not await alarms(laptop)
 
     run_scenario(4, tmp_path, scenario, intermittent=1)
 
@@ -263,7 +263,7 @@ def test_a_file_that_is_only_in_the_log_of_a_survivor_is_reported_once_and_can_b
         assert (await cluster.force_quorum(left, dead)).source is None
         await cluster.start(left)
         await until_alarm(left, "knows 1 file that the cluster lost")
-        assert left.ready.full.recovery.gc_pause_reason and "late" in recoverable(learner)
+        assert left.ready.full.recovery.gc_pause.reason and "late" in recoverable(learner)
         await kill(cluster, learner)
         shutil.copy(*(learner.data_dir / f"catalog.given-up-{number}.sqlite" for number in (1, 2)))
         await cluster.start(learner)

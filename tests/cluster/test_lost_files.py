@@ -186,14 +186,14 @@ async def test_a_silent_vault_blocks_nothing_and_is_compared_when_it_answers(wor
     await restart(world)
     vault = await start_again(world, vault)
     assert await missing(world) == {"late": "recoverable"}
-    assert world.node.full.recovery.gc_pause_reason
+    assert world.node.full.recovery.gc_pause.reason
     await world.stop(vault)
     await restart(world)
     assert await kinds(world) == {"files_abandoned"}, "it stays counted while its chunks are out of reach"
     await succeed(world, "recovery", "lift", "--yes")
     await start_again(world, vault)
     await restart(world)
-    assert await kinds(world) == set() and not world.node.full.recovery.gc_pause_reason
+    assert await kinds(world) == set() and not world.node.full.recovery.gc_pause.reason
 
 
 async def test_a_peer_that_does_not_say_which_chunks_it_has_cannot_keep_files_from_pausing_deletion(world, monkeypatch):
@@ -217,7 +217,7 @@ async def test_a_peer_that_does_not_say_which_chunks_it_has_cannot_keep_files_fr
     monkeypatch.setattr(Mesh, "call", failing)
     other = await rejoin(world, other)
     await advance(10)
-    assert await kinds(world) == {"files_incomplete"} and world.node.full.recovery.gc_pause_reason
+    assert await kinds(world) == {"files_incomplete"} and world.node.full.recovery.gc_pause.reason
     assert world.node.full.recovery.abandoned_files.alarm.reported() == {other.node_id: 1}, "0.15.0 reads only this"
 
 

@@ -10,7 +10,7 @@ from dfs_core.encoding.commands import SetMember
 from dfs_core.errors import NotEnoughCopies
 from dfs_core.limits import GIB
 from dfs_core.server.creation.cluster_join import join
-from dfs_core.server.recovery import secret_and_snapshot_upkeep
+from dfs_core.server.recovery import introducer
 from tests.cluster.problems.cluster_setup import (
     force_quorum,
     join_voters,
@@ -144,7 +144,7 @@ async def test_a_rotation_changes_nothing_and_the_removal_of_the_vault_ends_the_
 
 async def test_a_vault_refuses_a_rival_that_does_not_ask_first(own_world, monkeypatch):
     """That is how a node of 0.15.0 offers its list."""
-    monkeypatch.setattr(secret_and_snapshot_upkeep, "is_shut_out", lambda *_, by: False)
+    monkeypatch.setattr(introducer, "is_shut_out", lambda *_, by: False)
     vault = await vault_with_restore_point(own_world)
     await restore_twice(own_world, vault)
     real = await accepted(own_world, "real", vault)

@@ -482,10 +482,10 @@ class Owner:
         self.oracle.give_up(await self._missing_files())
 
         async def lift() -> bool:
-            if self.leader.ready.full.recovery.gc_pause_reason:
+            if self.leader.ready.full.recovery.gc_pause.reason:
                 await self.cluster.command(self.leader, lambda client: client.lift_hold())
                 self.note("lift")
-            return not self.leader.ready.full.recovery.gc_pause_reason
+            return not self.leader.ready.full.recovery.gc_pause.reason
 
         await self.retry(lift, "the GC pause is lifted")
 

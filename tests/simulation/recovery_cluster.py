@@ -18,7 +18,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.server.config import CONFIG_NAME, NodeConfig, render_config
 from dfs_core.server.node import Node
-from dfs_core.server.recovery import restore, secret_and_snapshot_upkeep, surviving_nodes, vault_snapshots
+from dfs_core.server.recovery import introducer, restore, surviving_nodes, vault_snapshots
 from dfs_core.server.recovery.directory_catalogs import catalogs_in, copy_catalog
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 from dfs_core.store.data_dir import DataDir
@@ -64,7 +64,7 @@ class RecoveryCluster(SimCluster):
 
         with ExitStack() as stack:
             stack.enter_context(patch.object(vault_snapshots, "SystemClock", lambda: self.owners_clock))
-            for module in (surviving_nodes, secret_and_snapshot_upkeep):
+            for module in (surviving_nodes, introducer):
                 stack.enter_context(patch.object(module, "connect_tls", connect))
                 stack.enter_context(patch.object(module, "recovery_context", lambda _: None))
             yield

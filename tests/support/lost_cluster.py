@@ -71,7 +71,7 @@ class LostCluster:
         parts, chunks = self.full.full.recovery, self.chunks_of_full
         await parts.snapshot_worker.take()
         newest = self.full.full.catalog.snapshots()[-1].number
-        await advance_until(lambda: parts.newest_snapshot_on(self.vault.node_id) >= newest)
+        await advance_until(lambda: parts.sharing.newest_snapshot_on(self.vault.node_id) >= newest)
         await advance_until(lambda: chunks.keys() <= self.vault_chunks.keys())
         await advance_until(lambda: [each.number for each in self.vault.hold.points.receipts] == [newest])
 

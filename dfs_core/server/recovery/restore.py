@@ -11,7 +11,7 @@
 
 The new node has a new identity. Its first log entries admit it and remove the full nodes that did not respond, so that
 none of them can return and commit entries; the user confirms this first. Vaults receive the new member list once the
-node runs (`Introducer` in `secret_and_snapshot_upkeep.py`).
+node runs (`introducer.py`).
 
 Existing files are never overwritten. The data directory's marker is written last, so an interrupted command can be run
 again. If the user declines, everything that was created is removed.

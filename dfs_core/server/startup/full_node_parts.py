@@ -34,6 +34,7 @@ from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_content import StoredContent
 from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter
+from dfs_core.replication.log.changes import LogChanges
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.leader_transfer import LeaderTransfer
@@ -41,10 +42,14 @@ from dfs_core.replication.log.lost_member_lists import replace_lost_member_lists
 from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.voters import VoterManager
+from dfs_core.replication.restore_point_offer import RestorePointOffers
 from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.vault_receipts import VaultReceipts
+from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker, SnapshotWorker
 from dfs_core.replication.workers.expiry import ExpiryWorker
 from dfs_core.replication.workers.feature_level import FeatureLevelWorker
 from dfs_core.replication.workers.mark_out import MarkOutWorker
+from dfs_core.replication.workers.snapshot_base import SegmentMaker
 from dfs_core.replication.workers.worker import Worker
 from dfs_core.server.alerts.service import Alerts
 from dfs_core.server.api.dismissals import Dismissals
@@ -79,11 +84,18 @@ from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.server.problems.recorded_moves import RecordedMoves
 from dfs_core.server.records.record_store import RecordStore
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
+from dfs_core.server.recovery.gc_pause import GcPause
+from dfs_core.server.recovery.introducer import Introducer
 from dfs_core.server.recovery.lost_revocations import repeat_lost_revocations
 from dfs_core.server.recovery.member_sources import MemberChunks
+from dfs_core.server.recovery.pointer_sharing import PointerSharing
+from dfs_core.server.recovery.recovery_parts import RecoveryParts
+from dfs_core.server.recovery.recovery_state import RecoveryState
 from dfs_core.server.recovery.restore_drill import DrillWorker
 from dfs_core.server.recovery.rival_restores import RivalRestores
-from dfs_core.server.recovery.secret_and_snapshot_upkeep import RecoveryService
+from dfs_core.server.recovery.secret_rotation import Rotation
+from dfs_core.server.recovery.secrets_api import SecretsApi
+from dfs_core.server.recovery.snapshots_api import SnapshotsApi
 from dfs_core.server.recovery.vault_comparison import VaultComparison
 from dfs_core.server.space.copy_space import CopySpace
 from dfs_core.server.space.quota_ceilings import QuotaCeilings
@@ -112,7 +124,7 @@ class _FileParts:
 class _UpkeepParts:
     """The parts that keep the stored data safe, and that delete it."""
 
-    recovery: RecoveryService
+    recovery: RecoveryParts
     drill: DrillWorker | None  # None in a simulation
     returns: ReturnGrace
     level_worker: FeatureLevelWorker
@@ -259,7 +271,7 @@ def build_full_parts(
     `send_report(node)` sends that node a fresh report of this one. Raises StoreError if the secrets in the data
     directory belong to another cluster.
     """
-    later_upkeep: Forward[_UpkeepParts] = Forward("the audit and the recovery service")
+    later_upkeep: Forward[_UpkeepParts] = Forward("the audit and the recovery parts")
     later_space: Forward[_SpaceParts] = Forward("the admission of versions")
     gc = GcService(
         replica.context,
@@ -269,7 +281,7 @@ def build_full_parts(
         audit=lambda: later_upkeep.get().audit.audit,
         compaction=compaction,
         send_report=send_report,
-        forbidden=lambda: local.info.names.in_text(later_upkeep.get().recovery.gc_pause_reason),
+        forbidden=lambda: local.info.names.in_text(later_upkeep.get().recovery.gc_pause.reason),
     )
     files = _build_file_parts(
         replica, local, chunk_service, gc, transfers, environment.windows, later_space, later_upkeep
@@ -370,7 +382,7 @@ def _build_file_parts(
         windows=windows,
         fetch_many=chunks.fetcher.fetch_many,
         spool_directory=spool_directory,
-        fetch_secrets=lambda: later_upkeep.get().recovery.fetch_secrets(),  # noqa: PLW0108 - it is built later
+        fetch_secrets=lambda: later_upkeep.get().recovery.secrets_api.fetch_secrets(),  # noqa: PLW0108 - built later
     )
     writer = FileWriter(
         context,
@@ -410,40 +422,8 @@ def _build_upkeep_parts(
     context, data_dir = replica.context, local.data_dir.path
     is_real = environment.network is None  # a simulated node has no TLS and restores nothing
     later_audit: Forward[AuditService] = Forward("the audit")
-    member_chunks = MemberChunks(context, local.chunk_store)
-    abandoned_files = AbandonedFiles(
-        context,
-        local.state,
-        records,
-        data_dir=data_dir,
-        reader=files.reader,
-        chunks=member_chunks,
-        send_report=send_report,
-    )
-    recovery = RecoveryService(
-        context,
-        data_dir=data_dir,
-        identity=local.identity,
-        keyring=replica.keyring,
-        pointers=pointers,
-        writer=files.writer,
-        bootstrap=local.info.config.bootstrap,
-        abandoned_files=abandoned_files,
-        vault_comparison=VaultComparison(
-            context,
-            records,
-            data_dir=data_dir,
-            keyring=replica.keyring,
-            chunks=member_chunks,
-            abandoned_files=abandoned_files,
-        ),
-        log=replica.log,
-        applier=replica.applier,
-        levels=files.levels,
-        has_all=lambda vault: later_audit.get().has_all(vault),
-        lost_chunks=lambda: later_audit.get().audit.lost(),  # noqa: PLW0108 - the audit is built later
-        on_snapshot_dropped=gc.snapshot_dropped,
-        introduces=is_real,
+    recovery = _build_recovery_parts(
+        replica, local, files, gc, pointers, records, later_audit, send_report, introduces=is_real
     )
     drill = _build_drill(replica, local, chunk_service) if is_real else None
     returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
@@ -466,7 +446,7 @@ def _build_upkeep_parts(
         returns=returns,
         level_worker=level_worker,
         audit=audit,
-        expiry=ExpiryWorker(context, files.reader, local.state, lambda: recovery.gc_pause_reason),
+        expiry=ExpiryWorker(context, files.reader, local.state, lambda: recovery.gc_pause.reason),
         eraser=Eraser(
             replica,
             workers=chunk_service.worker_pool,
@@ -475,9 +455,81 @@ def _build_upkeep_parts(
             chunks=chunk_service.chunks,
             reader=files.reader,
             snapshots=recovery.snapshot_worker,
-            forbidden=lambda: recovery.gc_pause_reason,
+            forbidden=lambda: recovery.gc_pause.reason,
         ),
         catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier, local.state),
+    )
+
+
+def _build_recovery_parts(
+    replica: LogReplica,
+    local: LocalState,
+    files: _FileParts,
+    gc: GcService,
+    pointers: PointerRegistry,
+    records: RecordStore,
+    later_audit: Forward[AuditService],
+    send_report: Callable[[NodeId], Awaitable[None]],
+    *,
+    introduces: bool,
+) -> RecoveryParts:
+    """Does blocking I/O. Raises StoreError if this node's secrets belong to another cluster."""
+    context = replica.context
+    keyring = replica.keyring
+    data_dir = local.data_dir.path
+    member_chunks = MemberChunks(context, local.chunk_store)
+    abandoned_files = AbandonedFiles(
+        context,
+        local.state,
+        records,
+        data_dir=data_dir,
+        reader=files.reader,
+        chunks=member_chunks,
+        send_report=send_report,
+    )
+    vault_comparison = VaultComparison(
+        context, records, data_dir=data_dir, keyring=keyring, chunks=member_chunks, abandoned_files=abandoned_files
+    )
+    state = RecoveryState(context, keyring, pointers, vault_comparison, abandoned_files)
+    rotation = Rotation(context, keyring, state.refresh)
+
+    segments = SegmentMaker(context, files.writer, replica.log, replica.applier, files.levels)
+    changes = LogChanges(replica.log, replica.applier)
+    maker = SnapshotMaker(
+        context, data_dir=data_dir, secrets=keyring.for_sealing, writer=files.writer, segments=segments
+    )
+    offers = RestorePointOffers(context, lambda: replica.applier.collected_ms)
+    receipts = VaultReceipts(context, offers, files.levels, changes)
+    sharing = PointerSharing(context, pointers, receipts)
+    snapshot_worker = SnapshotWorker(
+        context,
+        identity=local.identity,
+        maker=maker,
+        pointers=pointers,
+        known=sharing.newest_snapshot_on,
+        receipts=receipts,
+        changes=changes,
+        has_all=lambda vault: later_audit.get().has_all(vault),
+        on_dropped=gc.snapshot_dropped,
+        has_lost_chunks=lambda: not later_audit.get().audit.lost().isdisjoint(sharing.backup.latest.chunks),
+    )
+
+    state.load()
+    return RecoveryParts(
+        state=state,
+        keyring=keyring,
+        rotation=rotation,
+        secrets_api=SecretsApi(context, state, keyring, rotation, files.writer),
+        pointers=pointers,
+        sharing=sharing,
+        receipts=receipts,
+        snapshot_worker=snapshot_worker,
+        snapshots_api=SnapshotsApi(context, snapshot_worker, sharing),
+        gc_pause=GcPause(context, state, files.writer, vault_comparison, abandoned_files),
+        abandoned_files=abandoned_files,
+        vault_comparison=vault_comparison,
+        introducer=Introducer(context, keyring, local.info.config.bootstrap),
+        introduces=introduces,
     )
 
 
@@ -485,7 +537,7 @@ def _build_shared_parts(
     replica: LogReplica,
     local: LocalState,
     files: _FileParts,
-    recovery: RecoveryService,
+    recovery: RecoveryParts,
     records: RecordStore,
     problems: ProblemList,
     environment: Environment,
@@ -590,7 +642,7 @@ def _follow_log(full: FullParts) -> None:
     """Have these parts notified, in this order, whenever log entries were applied."""
     for part in (
         full.apply_listener,
-        full.recovery,
+        full.recovery.state,
         full.gc.worker,
         full.aborted_uploads,
         full.shared_address,
@@ -659,8 +711,8 @@ def _full_nodes_up(context: FullContext) -> int:
 
 
 def _snapshot_on_vaults(
-    context: FullContext, recovery: RecoveryService, level_worker: FeatureLevelWorker
+    context: FullContext, recovery: RecoveryParts, level_worker: FeatureLevelWorker
 ) -> LatestSnapshot:
     """Describe the catalog snapshot that the vaults hold, for the health report."""
     oldest_ms = [report.past_ms for report in context.reports.values() if report.past_ms]
-    return replace(recovery.backup.latest, held_up=level_worker.stats.detail, past_ms=min(oldest_ms, default=0))
+    return replace(recovery.sharing.backup.latest, held_up=level_worker.stats.detail, past_ms=min(oldest_ms, default=0))

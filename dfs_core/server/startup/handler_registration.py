@@ -41,7 +41,7 @@ from dfs_core.server.members.theft_api import TheftApi
 from dfs_core.server.node_names import NamesApi
 from dfs_core.server.recovery.chunk_import import ChunkImportApi
 from dfs_core.server.recovery.missing_files_api import MissingFilesApi
-from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointersApi
+from dfs_core.server.recovery.pointers_api import PointersApi
 from dfs_core.server.redirection import redirect_to_full_node
 from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.server.space.quota_moves import QuotaMoves
@@ -189,7 +189,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         pins=parts.storage.chunk_service.chunks.pins,
         erasures=erasures,
         surplus_kept_s=full.returns.left_s,
-        forbidden=lambda: full.recovery.gc_pause_reason,
+        forbidden=lambda: full.recovery.gc_pause.reason,
     )
     board = parts.storage.chunk_service.health_board
     return [
@@ -232,7 +232,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             return_grace=full.returns,
             survey=survey,
             erasures=erasures,
-            forbidden=lambda: full.recovery.gc_pause_reason,
+            forbidden=lambda: full.recovery.gc_pause.reason,
         ),
         FolderCopiesApi(
             context,
@@ -243,7 +243,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             board.expect_missing_copies,
         ),
         ChunkImportApi(context, parts.storage.chunk_service.chunks),
-        *(full.reservations, full.gc, full.eraser, full.recovery, full.audit, full.replica),
+        *(full.reservations, full.gc, full.eraser, *full.recovery.handlers(), full.audit, full.replica),
         *(full.records, full.dismissals, full.expected_backups, full.folders),
         full.shared_address,
         *(full.alerts.handlers() if full.alerts else []),

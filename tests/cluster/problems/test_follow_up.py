@@ -139,7 +139,7 @@ async def test_lift_at_a_terminal_ends_the_steps_that_need_the_owners_word(own_w
 
     await succeed(world, "recovery", "lift")
     await until_steps(world.node, *staying)
-    assert not world.node.full.recovery.gc_pause_reason
+    assert not world.node.full.recovery.gc_pause.reason
 
 
 @pytest.mark.parametrize("unattended", [("--yes",), ()], ids=["--yes", "no terminal"])
@@ -149,7 +149,7 @@ async def test_an_unattended_lift_ends_no_step_and_the_owner_can_review_later(ow
     steps = ("lost_machines", "lost_changes", "nodes_not_replaced")
     await until_steps(world.node, *steps, "gc_paused")
     await succeed(world, "recovery", "lift", *unattended, given="" if unattended else "no\nyes\n")
-    assert not world.node.full.recovery.gc_pause_reason
+    assert not world.node.full.recovery.gc_pause.reason
     await until_steps(world.node, *steps)
     await succeed(world, "recovery", "lift", answers=["no"])
     await until_steps(world.node, "nodes_not_replaced")
@@ -162,7 +162,7 @@ async def test_lift_asks_also_on_a_node_that_has_just_joined(own_world):
     await lose_voter_and_force(world)
     new = await world.join("full")
     _, output = await world.run("recovery", "lift", node=new, answers=["yes"])
-    assert "--stolen" in output and world.node.full.recovery.gc_pause_reason
+    assert "--stolen" in output and world.node.full.recovery.gc_pause.reason
 
 
 async def test_lift_leaves_the_steps_of_a_theft(own_world):
@@ -209,5 +209,5 @@ async def test_lift_gives_up_lost_files_only_after_a_question_of_its_own(
     await store_lost(world, "photos/lost")
     code, output = await world.run("recovery", "lift", *options, answers=answers)
     assert code == 0 and ("Names: photos/lost" in output) == bool(answers), output
-    assert bool(world.node.full.recovery.gc_pause_reason) != is_lifted
+    assert bool(world.node.full.recovery.gc_pause.reason) != is_lifted
     assert [entry.key async for entry in world.client.keys("")] == ([] if is_given_up else ["photos/lost"])

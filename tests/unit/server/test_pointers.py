@@ -15,7 +15,8 @@ from dfs_core.errors import InvalidInput, NotAllowed, Refused, StoreFull
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.replication.log.member_list import MemberList
-from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointerRegistry, PointersApi
+from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.server.recovery.pointers_api import PointersApi
 from dfs_core.store.node_state import NodeState
 from tests.support.context import context
 from tests.support.lost_cluster import LostCluster

@@ -16,7 +16,7 @@ from dfs_core.replication.workers import gc
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.creation.cluster_join import join
-from dfs_core.server.recovery.secret_and_snapshot_upkeep import RecoveryService
+from dfs_core.server.recovery.gc_pause import GcPause
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World
 
@@ -40,7 +40,7 @@ async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_
     assert len(held) == 15, "looking deletes nothing"
 
     # After a forced recovery, a file that looks deleted may be one that only the lost nodes knew.
-    with patch.object(RecoveryService, "gc_pause_reason", "nothing is deleted until 'dfs-core recovery lift'"):
+    with patch.object(GcPause, "reason", "nothing is deleted until 'dfs-core recovery lift'"):
         with pytest.raises(Refused, match="recovery lift"):
             await client.free("deleted")
         assert await freeable(own_world) == {}
@@ -98,7 +98,7 @@ async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_wor
     assert 86_000 < early.pending.next_s <= 86_400
     await client.change_setting("grace_ms", 0)
     assert await client.collect(dry_run=True) == CollectReported(COUNT, BYTES, PendingFree(COUNT, BYTES, next_s=0))
-    with patch.object(RecoveryService, "gc_pause_reason", "somebody forced a majority"):
+    with patch.object(GcPause, "reason", "somebody forced a majority"):
         held_back = await client.collect()
         assert (held_back.off, held_back.pending.condemned_chunks) == ("somebody forced a majority", 0)
     assert (await client.collect()).chunks == COUNT

@@ -341,7 +341,7 @@ async def test_files_that_were_purged_before_the_last_snapshot_come_back(cluster
     last = 2 + SNAPSHOTS_KEPT  # so the vault has no pointer to the states before
     for _ in range(SNAPSHOTS_KEPT):
         await upkeep.take()
-    await advance_until(lambda: cluster.full.full.recovery.newest_snapshot_on(cluster.vault.node_id) == last)
+    await advance_until(lambda: cluster.full.full.recovery.sharing.newest_snapshot_on(cluster.vault.node_id) == last)
     await cluster.lose_full_node()
     made = await restored(cluster)
     assert (made.snapshot.number, made.snapshot.keys, made.snapshot.removed_later) == (2, 6, 5)
@@ -382,7 +382,7 @@ async def snapshots_that_the_vault_cannot_store(cluster):
     for _ in range(SNAPSHOTS_KEPT + 1):
         await recovery.snapshot_worker.take()
     last = cluster.full.full.catalog.snapshots()[-1].number
-    await advance_until(lambda: recovery.newest_snapshot_on(cluster.vault.node_id) >= last)
+    await advance_until(lambda: recovery.sharing.newest_snapshot_on(cluster.vault.node_id) >= last)
 
 
 async def test_the_last_snapshot_of_a_full_vault_is_kept_named_and_restored(cluster):

@@ -52,11 +52,11 @@ async def api(own_world):
     members = own_world.node.full.context.members
     others = [record(FULL, "full"), record(VAULT, "vault"), record(GONE, "full", "removed")]
     members.offer(MembersKnown(10**6, 3, [*members.known.members, *others]))
-    return own_world.node.full.recovery
+    return own_world.node.full.recovery.secrets_api
 
 
-async def test_listed_full_nodes_exchange_secrets(api):
-    secrets = api.keyring.secrets
+async def test_listed_full_nodes_exchange_secrets(own_world, api):
+    secrets = own_world.node.full.recovery.keyring.secrets
     asked, held = AskSecret(1, secrets.hash(1)), HoldSecret(2, b"n" * 32)
     for peer in (VAULT, GONE, STRANGER, None):
         for request in (asked, held):
