@@ -5,6 +5,10 @@
 3. It asks from the same network as in its last rehearsal.
 4. It has been away for at most `unlock_within` of this node's running time, so a long power cut does not count.
 
+A node asks for its key with a random *ticket*, of which the keeper has only the digest. To renew the key, the running
+node offers a new key and ticket, and then asks for that key as a locked node would. Only this *rehearsal* makes the
+keeper replace the old key (docs/internals/autolock.md).
+
 A node that keeps no key does nothing in the background.
 """
 
@@ -52,6 +56,10 @@ OFFER_S = 60.0  # from an offer to its rehearsal, which is exempt from the rules
 WAIVER_S = 900.0
 ASKING_S = 30.0  # a locked node repeats its request well within this time
 SAVE_EVERY_S = 60.0  # while a node is away
+_CHECK_INTERVAL_S = 1.0
+# A kill loses the absence that was counted since the last save. One of these shares bounds the loss.
+_UNSAVED_SHARE_OF_LIMIT = 1 / 8
+_UNSAVED_SHARE_OF_ABSENCE = 1 / 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,8 +111,12 @@ class Keeper:
     ) -> None:
         """`members_applied()` returns once the member list follows the catalog. It is None without a catalog."""
         self._members_applied = members_applied
-        self._context, self._directory, self._kept, self._names = context, directory, kept, names
-        self._machine, self._clock = machine, context.clock
+        self._context = context
+        self._clock = context.clock
+        self._directory = directory
+        self._kept = kept
+        self._names = names
+        self._machine = machine
         self._saved = msgspec.msgpack.encode(kept)
         self._changing = asyncio.Lock()
         self._has_key = asyncio.Event()
@@ -122,8 +134,9 @@ class Keeper:
         """Return the locked nodes that are asking this node in vain."""
         if not self._refused:
             return []
-        since, alive = self._clock.now() - ASKING_S, self._context.peers.alive()
-        return [each for node, each in sorted(self._refused.items()) if each.at > since and node not in alive]
+        since = self._clock.now() - ASKING_S
+        alive = self._context.peers.alive()
+        return [request for node, request in sorted(self._refused.items()) if request.at > since and node not in alive]
 
     @property
     def keeps_keys(self) -> bool:
@@ -143,8 +156,8 @@ class Keeper:
         async with self._changing:  # a rehearsal that is being saved decides which key is held
             self._offers[node] = _Offer(ticket_digest(request.ticket), request.key, self._clock.now() + OFFER_S)
             self._kept.rules = request.rules
-            held = self._kept.keys.get(node.digest)
-        await exchange.respond(UnlockKeyOffered(held.ticket_digest if held else b"", self._machine))
+            old_key = self._kept.keys.get(node.digest)
+        await exchange.respond(UnlockKeyOffered(old_key.ticket_digest if old_key else b"", self._machine))
 
     async def _accept_rehearsal(self, digest: bytes, address: str) -> bytes | None:
         """Replace a node's key by the one that it has offered with this ticket. Returns None if there is no offer.
@@ -156,7 +169,8 @@ class Keeper:
                 is_open = self._clock.now() < offer.until and self._context.peers.link(node) is not None
                 if is_open and hmac.compare_digest(offer.ticket_digest, digest):
                     del self._offers[node]
-                    await self._save(self._kept.keys | {node.digest: KeptKey(digest, offer.key, network_of(address))})
+                    new_key = KeptKey(digest, offer.key, network_of(address))
+                    await self._save(self._kept.keys | {node.digest: new_key})
                     self._has_key.set()
                     return offer.key
         return None
@@ -167,61 +181,84 @@ class Keeper:
         assert node is not None, "only full nodes send this request"
         async with self._changing:
             self._offers.pop(node, None)
-            await self._save({each: kept for each, kept in self._kept.keys.items() if each != node.digest})
+            await self._save({owner: key for owner, key in self._kept.keys.items() if owner != node.digest})
 
     async def _save(self, keys: dict[bytes, KeptKey]) -> None:
         """Make `keys` durable and then use them, even if the caller is cancelled. The caller holds `_changing`."""
 
         async def save() -> None:
             encoded = msgspec.msgpack.encode(KeptKeys(keys, self._kept.rules))
-            if encoded != self._saved and (keys or self._kept.keys):
+            has_or_had_keys = bool(keys or self._kept.keys)  # otherwise new rules alone would create the file
+            if encoded != self._saved and has_or_had_keys:
                 await asyncio.to_thread(save_kept_keys, self._directory, encoded)
-            self._kept.keys, self._saved = keys, encoded
+            self._kept.keys = keys
+            self._saved = encoded
 
         await finish_future(save())
 
     # -- unlocking
 
     @answers(AskUnlockKey)
-    async def _tell(self, exchange: Exchange, request: AskUnlockKey) -> None:
-        digest, address = ticket_digest(request.ticket), exchange.link.address
-        key = await self._accept_rehearsal(digest, address) or await self._key_for_locked_node(digest, address)
+    async def _send_key(self, exchange: Exchange, request: AskUnlockKey) -> None:
+        digest = ticket_digest(request.ticket)
+        address = exchange.link.address
+        key = await self._accept_rehearsal(digest, address)
+        if key is None:
+            key = await self._key_for_locked_node(digest, address)
         await exchange.respond(UnlockKeyTold(key))
 
     async def _key_for_locked_node(self, digest: bytes, address: str) -> bytes:
-        """Apply the four rules, and return the key. Raises NotAllowed with the reason."""
+        """Apply the four rules, and return the key for a ticket's `digest`. Raises NotAllowed with the reason."""
         context = self._context
         await self._clock.sleep(max(0.0, context.started_at + STARTUP_S - self._clock.now()))
-        rules = self._kept.rules
-        if isinstance(context, FullContext) and self._members_applied and self._owner(digest) is not None:
-            if context.consensus.leader is not None:
-                await context.consensus.catch_up()  # `remove` may just have returned on another node
-            await self._members_applied()
-            rules = await read_rules(context)
-        node, alive = self._owner(digest), context.peers.alive()
+        rules = await self._current_rules(digest)
+        node = self._owner(digest)
+        alive = context.peers.alive()
         if node is None or not self._is_member(node):
             error = NotAllowed("has no key for it: the node was removed, or this is an old copy of its data directory")
             error.is_removed = True
             raise error
         if node in alive:
             raise NotAllowed("is still connected to it, so this may be a copy of its data directory")
-        if any(link.hello.read_to > context.members.revision for link in filter(None, map(context.peers.link, alive))):
+        if any(map(self._has_newer_member_list, alive)):  # which may lack the node
             raise NotAllowed("is catching up with the list of members")
         self._count_absences()
-        kept = self._kept.keys[node.digest]
-        is_waived = self._waived_until.pop(node, -math.inf) > self._clock.now()
-        if not is_waived and (reason := _broken_rule(kept, network_of(address), rules)):
-            self._record_refusal(RefusedRequest(node, reason, address, True, self._clock.now()))
-            raise NotAllowed(f"{reason} ('dfs-core unlock {self._names.label(node)}' on a running node allows it)")
+        kept_key = self._kept.keys[node.digest]
+        waived_until = self._waived_until.pop(node, -math.inf)  # a waiver serves one request
+        if waived_until <= self._clock.now():
+            reason = _broken_rule(kept_key, network_of(address), rules)
+            if reason:
+                self._record_refusal(RefusedRequest(node, reason, address, can_be_waived=True, at=self._clock.now()))
+                raise NotAllowed(f"{reason} ('dfs-core unlock {self._names.label(node)}' on a running node allows it)")
         self._refused.pop(node, None)
         context.events.record("info", f"unlocked {node.short}, which asked from {split_host_port(address)[0]}")
-        return kept.key
+        return kept_key.key
+
+    async def _current_rules(self, digest: bytes) -> UnlockRules:
+        """Return the rules. A full node first catches up with the log, and so also updates its member list."""
+        context = self._context
+        if not isinstance(context, FullContext) or self._members_applied is None:
+            return self._kept.rules
+        if self._owner(digest) is None:  # anybody can send an unknown ticket, so it must cause no work
+            return self._kept.rules
+        if context.consensus.leader is not None:
+            await context.consensus.catch_up()  # `remove` may just have returned on another node
+        await self._members_applied()
+        return await read_rules(context)
+
+    def _has_newer_member_list(self, peer: NodeId) -> bool:
+        link = self._context.peers.link(peer)
+        return link is not None and link.hello.read_to > self._context.members.revision
 
     def _owner(self, digest: bytes) -> NodeId | None:
-        return next((NodeId(node) for node, kept in self._kept.keys.items() if kept.ticket_digest == digest), None)
+        """Return the node whose ticket has this `digest`, or None if no key is kept for it."""
+        for owner, key in self._kept.keys.items():
+            if key.ticket_digest == digest:
+                return NodeId(owner)
+        return None
 
     def _record_refusal(self, refused: RefusedRequest) -> None:
-        is_new = not any(each.node == refused.node and each.reason == refused.reason for each in self.asking())
+        is_new = not any(other.node == refused.node and other.reason == refused.reason for other in self.asking())
         self._refused[refused.node] = refused
         if is_new:
             self._context.events.record("warning", f"{refused.node.short} stays locked: this node {refused.reason}")
@@ -233,7 +270,8 @@ class Keeper:
 
     @answers(AllowUnlock)
     async def _allow(self, exchange: Exchange, request: AllowUnlock) -> None:
-        context, node = self._context, self._names.resolve(request.node)
+        context = self._context
+        node = self._names.resolve(request.node)
         alive = context.peers.alive()
         if node == context.node or node in alive:
             raise Refused("running", f"{node.short} is running, so it is not locked")
@@ -258,50 +296,61 @@ class Keeper:
 
     def _waive(self, node: NodeId) -> bool:
         """Waive rules 3 and 4 for the next request of `node`. Returns False if this node has no key for it."""
-        if self.keeps_key_for(node):
-            self._waived_until[node] = self._clock.now() + WAIVER_S
-        return self.keeps_key_for(node)
+        if not self.keeps_key_for(node):
+            return False
+        self._waived_until[node] = self._clock.now() + WAIVER_S
+        return True
 
     # -- absences and removals
 
     async def run(self) -> None:
         """Count how long each node is away, and delete the keys of removed nodes, until cancelled."""
         await self._has_key.wait()
-        watch, saved_at = self._context.watch(1.0), self._clock.now()
+        watch = self._context.watch(_CHECK_INTERVAL_S)
+        saved_at = self._clock.now()
         while True:
-            was_away = set(self._counted_at)
+            were_away = set(self._counted_at)
             self._count_absences()
-            keys, now = self._kept.keys, self._clock.now()
-            # A kill loses the time since the last save. That is small beside both the limit and the absence so far.
-            shortest_s = min((keys[node.digest].away_s for node in self._counted_at), default=math.inf)
-            step_s = max(min(SAVE_EVERY_S, self._kept.rules.within_ms / 8000), shortest_s / 16)
-            has_removed = any(map(self._is_removed, keys))
-            if has_removed or self._task.error or was_away != set(self._counted_at) or now - saved_at >= step_s:
-                await self._save_members()
+            now = self._clock.now()
+            interval_s = self._save_interval_s()
+            has_changed = were_away != set(self._counted_at) or any(map(self._is_removed, self._kept.keys))
+            if has_changed or self._task.error or now - saved_at >= interval_s:
+                await self._save_without_removed()
                 saved_at = now
-            await watch.wait(saved_at + step_s)
+            await watch.wait(saved_at + interval_s)
 
-    async def _save_members(self) -> None:
+    def _save_interval_s(self) -> float:
+        """Return how often to save the absences: more seldom as they grow, and never while no node is away."""
+        if not self._counted_at:
+            return math.inf
+        limit_s = self._kept.rules.within_ms / 1000
+        shortest_absence_s = min(self._kept.keys[node.digest].away_s for node in self._counted_at)
+        at_first_s = min(SAVE_EVERY_S, limit_s * _UNSAVED_SHARE_OF_LIMIT)
+        return max(at_first_s, shortest_absence_s * _UNSAVED_SHARE_OF_ABSENCE)
+
+    async def _save_without_removed(self) -> None:
         with self._task.attempt(StoreError):
             async with self._changing:
-                await self._save({each: kept for each, kept in self._kept.keys.items() if not self._is_removed(each)})
+                await self._save({owner: key for owner, key in self._kept.keys.items() if not self._is_removed(owner)})
 
     def _count_absences(self) -> None:
-        now, alive = self._clock.now(), self._context.peers.alive()
-        counted_at, self._counted_at = self._counted_at, {}
-        for digest, kept in self._kept.keys.items():
-            node = NodeId(digest)
+        now = self._clock.now()
+        alive = self._context.peers.alive()
+        last_counted_at = self._counted_at
+        self._counted_at = {}
+        for owner, key in self._kept.keys.items():
+            node = NodeId(owner)
             if node in alive:
-                kept.away_s = 0.0
+                key.away_s = 0.0
                 self._waived_until.pop(node, None)
                 self._refused.pop(node, None)
             else:
-                kept.away_s += now - counted_at.get(node, now)
+                key.away_s += now - last_counted_at.get(node, now)
                 self._counted_at[node] = now
 
-    def _is_removed(self, digest: bytes) -> bool:
+    def _is_removed(self, owner: bytes) -> bool:
         """Return False for an unknown node, because this node may have lost its member list."""
-        member = self._context.members.member(NodeId(digest))
+        member = self._context.members.member(NodeId(owner))
         return member is not None and not member.listed
 
     def _is_member(self, node: NodeId) -> bool:
@@ -309,10 +358,10 @@ class Keeper:
         return member is not None and member.listed
 
 
-def _broken_rule(kept: KeptKey, network: str, rules: UnlockRules) -> str:
+def _broken_rule(key: KeptKey, network: str, rules: UnlockRules) -> str:
     """Return why rule 3 or 4 keeps a node locked, or ""."""
-    if network != kept.network and not rules.from_anywhere:
-        return f"refuses it, because it asks from another network, {network} instead of {kept.network}"
-    if kept.away_s * 1000 > rules.within_ms:
+    if network != key.network and not rules.from_anywhere:
+        return f"refuses it, because it asks from another network, {network} instead of {key.network}"
+    if key.away_s * 1000 > rules.within_ms:
         return "refuses it, because it has been away for longer than the setting unlock_within allows"
     return ""
