@@ -56,60 +56,78 @@ class GatewayReach:
         self._shared = shared
         self._info = info
         self._state = state
-        self._known: set[_Gateway] = set()
+        self._remembered: set[_Gateway] = set()
         self._missing_since: dict[_Gateway, float] = {}
 
     async def run(self) -> None:
         """Remember the gateways until cancelled."""
         if document := await asyncio.to_thread(self._state.get, DOCUMENT):
-            self._known = set(msgspec.msgpack.decode(document, type=list[_Gateway]))
-        saved = self._known
+            self._remembered = set(msgspec.msgpack.decode(document, type=list[_Gateway]))
+        saved = self._remembered
         watch = self._context.watch(_CHECK_INTERVAL_S)
         while True:
             await watch.wait(min(self._missing_since.values(), default=math.inf) + FORGOTTEN_AFTER_S)
             self._update()
-            if self._known != saved:
+            if self._remembered != saved:
                 with suppress(StoreError):  # the disk is full; the next check tries again
-                    await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(sorted(self._known)))
-                    saved = self._known
+                    await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(sorted(self._remembered)))
+                    saved = self._remembered
 
     def _update(self) -> None:
+        """Remember the running gateways, and forget those that their running node no longer has."""
         now = self._context.clock.now()
         reports = self._running_reports()
         running = _gateways_in(reports)
-        missing = [each for each in self._known - running if NodeId(each.node) in reports]
-        since = {each: self._missing_since.get(each, now) for each in missing}
-        services = {(each.node, each.service) for each in running}
-        moved = {each for each in missing if (each.node, each.service) in services}
-        ended = moved | {each for each in missing if now - since[each] >= FORGOTTEN_AFTER_S}
-        self._missing_since = {each: since[each] for each in missing if each not in ended}
-        members = self._permanent_nodes()
-        self._known = {each for each in (self._known | running) - ended if NodeId(each.node) in members}
+        running_services = {(gateway.node, gateway.service) for gateway in running}
+        ended = set()
+        missing_since = {}
+        for gateway in self._remembered - running:
+            if NodeId(gateway.node) not in reports:  # it is down with its node
+                continue
+            since = self._missing_since.get(gateway, now)
+            has_other_url = (gateway.node, gateway.service) in running_services
+            if has_other_url or now - since >= FORGOTTEN_AFTER_S:
+                ended.add(gateway)
+            else:
+                missing_since[gateway] = since
+        self._missing_since = missing_since
+        always_on = self._always_on_nodes()
+        gateways = (self._remembered | running) - ended
+        self._remembered = {gateway for gateway in gateways if NodeId(gateway.node) in always_on}
 
-    def _permanent_nodes(self) -> set[NodeId]:
-        members = self._context.members.layout.members
-        return {each.node for each in members if each.is_node and each.role == "full" and not each.is_intermittent}
+    def _always_on_nodes(self) -> set[NodeId]:
+        """Return the full nodes that are not intermittent."""
+        full = [member for member in self._context.members.layout.members if member.is_node and member.role == "full"]
+        return {member.node for member in full if not member.is_intermittent}
 
     def _running_reports(self) -> dict[NodeId, NodeReport]:
+        """Return the reports of the full nodes that are running."""
         context = self._context
         alive = context.peers.alive() | {context.node}
-        reports = self._info.all_reports().items()
-        return {node: each for node, each in reports if node in alive and context.members.layout.has_role(node, "full")}
+        return {
+            node: report
+            for node, report in self._info.all_reports().items()
+            if node in alive and context.members.layout.has_role(node, "full")
+        }
 
     def problems(self) -> Iterator[Problem]:
         """Yield the problems. They are only true on a node with a majority: another one may be cut off itself."""
         reports = self._running_reports()
         yield from self._of_shared_address(reports)
         yield from self._offline_gateways(_gateways_in(reports))
-        nodes = self._permanent_nodes()
-        if len(nodes) >= _SPARE_NODES_FROM and nodes <= reports.keys():
+        always_on = self._always_on_nodes()
+        are_all_running = always_on <= reports.keys()
+        if len(always_on) >= _SPARE_NODES_FROM and are_all_running:
             yield from self._lone_gateways(reports)
 
     def _of_shared_address(self, reports: dict[NodeId, NodeReport]) -> Iterator[Problem]:
         address = self._shared().address
         if not address or is_loopback(address):
             return
-        holders = {self._host(node, each): node for node, each in reports.items() if each.address_state == HOLDER}
+        holders = {}  # one node of each machine that has the address
+        for node, report in reports.items():
+            if report.address_state == HOLDER:
+                holders[self._machine(node, report)] = node
         if not holders:
             yield ADDRESS_UNHELD(f"no machine has the shared address {address}", advice.INSTALL_ADDRESS())
         elif len(holders) > 1:
@@ -117,53 +135,62 @@ class GatewayReach:
             yield ADDRESS_CONFLICT(f"{names} have the shared address {address} at once", advice.ALLOW_VRRP())
         yield from self._mismatches(reports)
 
-    def _host(self, node: NodeId, report: NodeReport) -> Hashable:
+    def _machine(self, node: NodeId, report: NodeReport) -> Hashable:
         """Return a value that is equal for nodes with the same interfaces. Containers share only their kernel."""
         addresses = self._context.addresses_of(node)
-        return report.kernel or node, frozenset(split_host_port(each)[0] for each in addresses)
+        return report.kernel or node, frozenset(split_host_port(address)[0] for address in addresses)
 
     def _mismatches(self, reports: dict[NodeId, NodeReport]) -> Iterator[Problem]:
         """Yield a problem for each service that a device would not recognize on another machine."""
         is_shared = self._shared().is_in
-        offers: dict[str, list[set[object]]] = {"s3": [], "drive": []}
+        offers: dict[str, list[set[object]]] = {"s3": [], "drive": []}  # what each node serves at the shared address
         for report in reports.values():
             offers["s3"].append({url for url in report.gateways if is_shared(url)})
-            offers["drive"].append({(each.url, each.fingerprint) for each in report.drives if is_shared(each.url)})
-        for service, by_node in offers.items():
-            if any(by_node) and not set.intersection(*filter(None, by_node)):
+            offers["drive"].append({(drive.url, drive.fingerprint) for drive in report.drives if is_shared(drive.url)})
+        for service, of_all_nodes in offers.items():
+            of_serving_nodes = [offer for offer in of_all_nodes if offer]
+            if of_serving_nodes and not set.intersection(*of_serving_nodes):
                 summary = f"{TITLES[service]} has another port or certificate on some machines of the shared address"
                 yield ADDRESS_MISMATCH(summary, advice.MATCH_GATEWAYS(setting=service), subject=service)
 
     def _offline_gateways(self, running: set[_Gateway]) -> Iterator[Problem]:
         silent = self._context.peers.silences()
-        offline = [each for each in sorted(self._known) if NodeId(each.node) in silent]
-        served = {each.url for each in running}
-        for service, url in sorted({(each.service, each.url) for each in offline if each.url not in served}):
-            names = some_names(NodeId(each.node).short for each in offline if each.url == url)
+        served_urls = {gateway.url for gateway in running}
+        offline = [gateway for gateway in sorted(self._remembered) if NodeId(gateway.node) in silent]
+        unserved = {(gateway.service, gateway.url) for gateway in offline if gateway.url not in served_urls}
+        for service, url in sorted(unserved):
+            names = some_names(NodeId(gateway.node).short for gateway in offline if gateway.url == url)
             summary = f"{TITLES[service]} at {escaped(url)} is down with {names}, and no other machine serves it"
             yield GATEWAY_OFFLINE(summary, advice.START(it=names), subject=url)
 
     def _lone_gateways(self, reports: dict[NodeId, NodeReport]) -> Iterator[Problem]:
         """Yield a suggestion for each service that has no URL which two machines could serve."""
         is_shared = self._shared().is_in
-        candidates = {node.digest for node, each in reports.items() if each.address_state}
-        usable = [each for each in sorted(self._known) if each.node in candidates or not is_shared(each.url)]
+        can_take_address = {node.digest for node, report in reports.items() if report.address_state}
+        usable = [
+            gateway
+            for gateway in sorted(self._remembered)
+            if gateway.node in can_take_address or not is_shared(gateway.url)
+        ]
         for service, title in TITLES.items():
-            gateways = [each for each in usable if each.service == service]
-            if gateways and len({each.url for each in gateways}) == len(gateways):
-                node, url = NodeId(gateways[0].node), gateways[0].url
-                remedy = advice.INSTALL_ADDRESS() if self._shared().address else advice.SHARE_ADDRESS()
-                summary = f"{title} at {escaped(url)} stops whenever {node.short} does"
-                yield LONE_GATEWAY(summary, remedy, nodes=[node], subject=service)
+            gateways = [gateway for gateway in usable if gateway.service == service]
+            urls = {gateway.url for gateway in gateways}
+            has_url_on_two_nodes = len(urls) < len(gateways)
+            if not gateways or has_url_on_two_nodes:
+                continue
+            node = NodeId(gateways[0].node)
+            remedy = advice.INSTALL_ADDRESS() if self._shared().address else advice.SHARE_ADDRESS()
+            summary = f"{title} at {escaped(gateways[0].url)} stops whenever {node.short} does"
+            yield LONE_GATEWAY(summary, remedy, nodes=[node], subject=service)
 
 
 def _gateways_in(reports: dict[NodeId, NodeReport]) -> set[_Gateway]:
     """Return the gateways that other machines can use."""
-    found = set()
+    gateways = set()
     for node, report in reports.items():
-        found |= {_Gateway(node.digest, "s3", url) for url in report.gateways}
-        found |= {_Gateway(node.digest, "drive", each.public_url or each.url) for each in report.drives}
-    return {each for each in found if not _is_local(each.url)}
+        gateways |= {_Gateway(node.digest, "s3", url) for url in report.gateways}
+        gateways |= {_Gateway(node.digest, "drive", drive.public_url or drive.url) for drive in report.drives}
+    return {gateway for gateway in gateways if not _is_local(gateway.url)}
 
 
 def _is_local(url: str) -> bool:
