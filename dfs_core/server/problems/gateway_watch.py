@@ -56,25 +56,30 @@ class _Gateway:
 
     def __init__(self, report: ReportGateway) -> None:
         self.report = report
-        self.title = TITLES.get(report.service, "a gateway") + ("" if report.by_node else f" at {report.address}")
+        self.title = TITLES.get(report.service, "a gateway")
+        if not report.by_node:
+            self.title += f" at {report.address}"
         self.records: dict[tuple[str, str], TaskRecord] = {}  # by name and target
         self.link: Link | None = None
         self.is_frozen = False
-        self.silent_s = 0.0
-        self.gone_at = 0.0  # the wall-clock time since which it has no connection
+        self.silent_s = 0.0  # since its last message, or since its connection ended
+        self.gone_at = 0.0  # the wall-clock time since which it has no connection; 0 until that is noticed
         self._received_bytes = 0
 
     def update(self, report: ReportGateway, link: Link | None) -> None:
-        self.report, self.link = report, link
-        self.is_frozen, self.silent_s, self.gone_at = False, 0.0, 0.0
-        self.records = {(each.name, each.target): self._record(each) for each in report.tasks}
+        self.report = report
+        self.link = link
+        self.is_frozen = False
+        self.silent_s = 0.0
+        self.gone_at = 0.0
+        self.records = {(outcome.name, outcome.target): self._updated_record(outcome) for outcome in report.tasks}
 
-    def _record(self, outcome: TaskOutcome) -> TaskRecord:
-        record = self.records.get((outcome.name, outcome.target)) or TaskRecord(
-            f"{_key(self.report)} {outcome.name}",
-            outcome.work.replace("{}", self.title),
-            is_essential=outcome.is_essential,
-        )
+    def _updated_record(self, outcome: TaskOutcome) -> TaskRecord:
+        """Add `outcome` to the record of its task, and return that."""
+        record = self.records.get((outcome.name, outcome.target))
+        if record is None:
+            work = outcome.work.replace("{}", self.title)
+            record = TaskRecord(f"{_key(self.report)} {outcome.name}", work, is_essential=outcome.is_essential)
         if outcome.has_succeeded:
             record.succeeded()
         if (failure := outcome.failure) is not None:
@@ -84,18 +89,29 @@ class _Gateway:
     def count_time(self, passed_s: float, wall: float) -> None:
         self.silent_s += passed_s
         if self.link is not None and self.link.ended:  # which a frozen process cannot cause without ending
-            self.link, self.is_frozen, self.silent_s = None, False, 0.0
+            self.link = None
+            self.is_frozen = False
+            self.silent_s = 0.0
         if self.link is None:
             self.gone_at = self.gone_at or wall
             return
         if self.link.received_bytes != self._received_bytes:
-            self._received_bytes, self.silent_s = self.link.received_bytes, 0.0
+            self._received_bytes = self.link.received_bytes
+            self.silent_s = 0.0
         self.is_frozen = self.silent_s >= FROZEN_AFTER_S
 
     def has_ended(self, wall: float) -> bool:
-        is_overdue = 0 < self.gone_at <= wall - ABANDONED_AFTER_S
-        is_abandoned = self.report.has_stopped or is_overdue or self.saved() is None
-        return self.link is None and self.silent_s >= RESTART_S and is_abandoned
+        """Return whether the gateway is not expected back, so that it can be forgotten."""
+        if self.report.by_node:  # the node starts it again
+            return False
+        if self.link is not None or self.silent_s < RESTART_S:
+            return False
+        if self.report.has_stopped:
+            return True
+        # It has vanished without a last report. If it had problems, they stay listed for much longer.
+        has_problems = self.to_save() is not None
+        is_abandoned = 0 < self.gone_at <= wall - ABANDONED_AFTER_S
+        return is_abandoned or not has_problems
 
     def problems(self) -> Iterator[Problem]:
         key = _key(self.report)
@@ -107,26 +123,29 @@ class _Gateway:
             then = "the node then starts it again" if self.report.by_node else "then start it again"
             yield GATEWAY_FROZEN(f"{self.title} does not respond", KILL_GATEWAY(pid=pid, then=then), subject=key)
 
-    def saved(self) -> _SavedGateway | None:
+    def to_save(self) -> _SavedGateway | None:
         """Return what must outlast a restart of the node, or None if all is well."""
-        tasks = [
-            _SavedTask(replace(each, has_succeeded=False, failure=_on_wire(record.error)), record.keeps_failing)
-            for each in self.report.tasks
-            if isinstance((record := self.records[each.name, each.target]).error, DfsError)
-        ]
+        failed_tasks = []
+        for outcome in self.report.tasks:
+            record = self.records[outcome.name, outcome.target]
+            if isinstance(record.error, DfsError):
+                failure = replace(outcome, has_succeeded=False, failure=_on_wire(record.error))
+                failed_tasks.append(_SavedTask(failure, record.keeps_failing))
         is_frozen = self.is_frozen and not self.report.by_node  # that process ends with the node
-        if not (tasks or is_frozen or self.report.problems):
+        if not (failed_tasks or is_frozen or self.report.problems):
             return None
-        return _SavedGateway(replace(self.report, tasks=[]), tasks, is_frozen, self.gone_at)
+        return _SavedGateway(replace(self.report, tasks=[]), failed_tasks, is_frozen, self.gone_at)
 
     @classmethod
     def restored(cls, saved: _SavedGateway) -> _Gateway:
         gateway = cls(saved.report)
-        gateway.update(replace(saved.report, tasks=[each.outcome for each in saved.tasks]), None)
-        gateway.is_frozen, gateway.gone_at = saved.is_frozen, saved.gone_at
+        gateway.update(replace(saved.report, tasks=[task.outcome for task in saved.tasks]), None)
+        gateway.is_frozen = saved.is_frozen
+        gateway.gone_at = saved.gone_at
         for task, record in zip(saved.tasks, gateway.records.values(), strict=True):
             if task.keeps_failing:
-                record.keeps_failing, record.failing_s = True, FAILING_S
+                record.keeps_failing = True
+                record.failing_s = FAILING_S
         return gateway
 
 
@@ -143,7 +162,9 @@ class GatewayWatch:
     """The gateways of one node. `process` is None if the node runs inside another program."""
 
     def __init__(self, context: NodeContext, state: NodeState, process: GatewayProcess | None) -> None:
-        self._context, self._state, self._process = context, state, process
+        self._context = context
+        self._state = state
+        self._process = process
         self._gateways: dict[str, _Gateway] = {}
         self._saved: list[_SavedGateway] = []
         self._saving = asyncio.Lock()
@@ -173,8 +194,9 @@ class GatewayWatch:
 
     def _wanted(self) -> list[_Gateway]:
         """Return the gateways, without those that the node's settings no longer ask for."""
-        own = self._process.services if self._process else ()
-        return [each for each in self._gateways.values() if not each.report.by_node or each.report.service in own]
+        services = self._process.services if self._process else ()
+        gateways = self._gateways.values()
+        return [gateway for gateway in gateways if not gateway.report.by_node or gateway.report.service in services]
 
     @answers(ReportGateway)
     async def _report(self, exchange: Exchange, report: ReportGateway) -> None:
@@ -194,13 +216,14 @@ class GatewayWatch:
             wall = self._context.clock_trust.trusted_wall()
             for gateway in self._gateways.values():
                 gateway.count_time(CHECK_INTERVAL_S, wall)  # however long the machine has slept
-            kept = (each for each in self._wanted() if each.report.by_node or not each.has_ended(wall))
-            self._gateways = {_key(each.report): each for each in kept}
+            remaining = [gateway for gateway in self._wanted() if not gateway.has_ended(wall)]
+            self._gateways = {_key(gateway.report): gateway for gateway in remaining}
             await self._save()
 
     async def _save(self) -> None:
         async with self._saving:
-            saved = [found for each in self._gateways.values() if (found := each.saved())]
+            states = [gateway.to_save() for gateway in self._gateways.values()]
+            saved = [state for state in states if state is not None]
             if saved != self._saved:
                 with suppress(StoreError):  # the disk is full; the next check tries again
                     await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(saved))
