@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 Check = Callable[[], Iterable[Problem]]
 
+# The kinds that are an alarm on every node, and those that are one only on the nodes that they name.
 _ALARMS_OF_ALL = {cluster_kinds.LOG_FULL.name, cluster_kinds.FILES_ABANDONED.name, cluster_kinds.GC_PAUSED.name}
 _ALARMS_OF_ONE = {cluster_kinds.NODE_FULL.name, cluster_kinds.DISK_CROWDED.name}
 
@@ -98,29 +99,32 @@ class ProblemList:
             await refresh()
 
     def _alarms(self, own: Sequence[Problem], of_cluster: Sequence[Problem]) -> list[str]:
-        errors = [each for each in own if each.severity == ERROR and each.kind != node_kinds.DAMAGED_COPIES.name]
-        here = self._context.node.short
-        shared = [
-            each
-            for each in of_cluster
-            if each.kind in _ALARMS_OF_ALL or (each.kind in _ALARMS_OF_ONE and here in each.nodes)
-        ]
-        return [each.text for each in (*errors, *shared)]
+        alarms = []
+        for problem in own:
+            if problem.severity == ERROR and problem.kind != node_kinds.DAMAGED_COPIES.name:
+                alarms.append(problem.text)
+        for problem in of_cluster:
+            names_this_node = self._context.node.short in problem.nodes
+            if problem.kind in _ALARMS_OF_ALL or (problem.kind in _ALARMS_OF_ONE and names_this_node):
+                alarms.append(problem.text)
+        return alarms
 
     def _health(self, own: Sequence[Problem], of_cluster: Sequence[Problem], *, for_alerts: bool) -> HealthFound:
-        found = self._board.current()
+        health = self._board.current()  # its problems are only the reasons for its state
         dismissed = self.dismissed()
-        reasons = [each for each in found.problems if each.severity != SUGGESTION or each.kind not in dismissed]
+        reasons = [reason for reason in health.problems if not _is_dismissed(reason, dismissed)]
         problems = gravest_first(self._collect(reasons, own, of_cluster))
-        is_practice_cluster = self.is_practice_cluster()
-        problems = [each for each in problems if _is_wanted(each, dismissed, is_practice_cluster=is_practice_cluster)]
+        problems = [problem for problem in problems if not _is_dismissed(problem, dismissed)]
+        if self.is_practice_cluster():
+            problems = [problem for problem in problems if not _is_advice_on_setup(problem)]
         if isinstance(self._context, FullContext):  # a vault reads its list too seldom to know when a problem started
             problems = self.starts.dated(problems)
-        lasting = [each for each in problems if self.starts.is_lasting(each)]
+        lasting = [problem for problem in problems if self.starts.is_lasting(problem)]
+        shown_reasons = [without_names(reason) for reason in reasons] if for_alerts else reasons
         return replace(
-            found,
-            reasons=[each.text for each in reasons],
-            findings=[_dated_finding(without_names(each) if for_alerts else each, problems) for each in reasons],
+            health,
+            reasons=[reason.text for reason in reasons],
+            findings=[_dated_finding(reason, problems) for reason in shown_reasons],
             problems=problems if for_alerts else lasting,
         )
 
@@ -131,13 +135,14 @@ class ProblemList:
 
     def is_practice_cluster(self) -> bool:
         context = self._context
-        nodes = [each for each in context.members.layout.members if each.is_node]
-        addresses = (address for each in nodes for address in context.addresses_of(each.node))
-        return is_practice(str(self._info.config.data_dir), [each.role for each in nodes], addresses)
+        members = [member for member in context.members.layout.members if member.is_node]
+        addresses = (address for member in members for address in context.addresses_of(member.node))
+        return is_practice(str(self._info.config.data_dir), [member.role for member in members], addresses)
 
     def _collect(
         self, reasons: Sequence[Problem], own: Sequence[Problem], of_cluster: Sequence[Problem]
     ) -> Iterator[Problem]:
+        """Yield the problems of all three sources. `in_health` marks those that the `reasons` mention."""
         context = self._context
         is_outdated = any(reason.kind == health_kinds.EARLIER.name for reason in reasons)
         earlier = self._board.last_counted() if is_outdated else []
@@ -149,31 +154,34 @@ class ProblemList:
         for problem in of_cluster:
             is_cited = any((problem.kind, node) in cited for node in problem.nodes)
             yield replace(problem, in_health=is_cited).map(context.events.name_nodes)
-        here = [attributed(each, context.node) for each in own]
-        for problem in (*here, *reported_by_peers(context)):
+        of_this_node = [attributed(problem, context.node) for problem in own]
+        for problem in (*of_this_node, *reported_by_peers(context)):
             yield problem.map(context.events.name_nodes)
 
     def _of_cluster(self) -> list[Problem]:
-        has_majority = isinstance(self._context, FullContext) and self._context.has_majority()
-        checks = [*self._cluster_checks, *(self._catalog_checks if has_majority else ())]
-        found = [problem for check in checks for problem in check()]
+        """Run the checks of the cluster. While the clock is in doubt, no problem starts or ends because of a date."""
+        checks = list(self._cluster_checks)
+        if isinstance(self._context, FullContext) and self._context.has_majority():
+            checks += self._catalog_checks
+        problems = [problem for check in checks for problem in check()]
         if self._context.clock_trust.is_trusted():
-            self._by_date = [each for each in found if kind_of(each).by_date]
-            return found
-        return [*(each for each in found if not kind_of(each).by_date), *self._by_date]
+            self._by_date = [problem for problem in problems if kind_of(problem).by_date]
+            return problems
+        not_by_date = [problem for problem in problems if not kind_of(problem).by_date]
+        return not_by_date + self._by_date
 
 
-def _is_wanted(problem: Problem, dismissed: Collection[str], *, is_practice_cluster: bool) -> bool:
-    """Return whether `problem` is listed. A practice cluster needs no advice on its setup, but its links are real."""
-    if problem.severity != SUGGESTION:
-        return True
-    if problem.kind in dismissed:
-        return False
-    return not is_practice_cluster or problem.kind == SHARED_LINK_PAUSED.name
+def _is_dismissed(problem: Problem, dismissed_kinds: Collection[str]) -> bool:
+    return problem.severity == SUGGESTION and problem.kind in dismissed_kinds
+
+
+def _is_advice_on_setup(problem: Problem) -> bool:
+    """Return whether `problem` is of no use in a practice cluster. The links of such a cluster are real."""
+    return problem.severity == SUGGESTION and problem.kind != SHARED_LINK_PAUSED.name
 
 
 def _dated_finding(reason: Problem, problems: Iterable[Problem]) -> HealthFinding:
     """Return a reason for the health state, with the start of the listed `problems` that it stands for."""
-    alike = (each for each in problems if each.in_health and each.kind == reason.kind)
-    cited = (each for each in alike if set(each.nodes) <= set(reason.nodes))
-    return replace(as_finding(reason), since_ms=earliest_start(cited))
+    of_same_kind = [problem for problem in problems if problem.in_health and problem.kind == reason.kind]
+    about_its_nodes = [problem for problem in of_same_kind if set(problem.nodes) <= set(reason.nodes)]
+    return replace(as_finding(reason), since_ms=earliest_start(about_its_nodes))
