@@ -1,5 +1,8 @@
 """Store the receivers of alerts, and share them among the full nodes.
 
+The *book* (`AlertBook`) has the receivers, and the list of sent alerts that nodes of 0.14.0 read. A removed receiver
+stays in it as a record with `removed`, so that a merge does not bring it back.
+
 A receiver can be a shell command. Such a command is never copied to other nodes, because that would let anyone who can
 add a receiver run anything on them. Heartbeats are records of their own, which nodes of 0.14.0 never get: those would
 take any unknown kind for ntfy.
@@ -25,22 +28,31 @@ from dfs_core.server.records.shared_state import MERGE_TIMEOUT_S, SharedState, c
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
-BOOK, COMMANDS = "alerts", "alert commands"  # documents in `NodeState`
-RECEIVERS_MAX, SENT_MAX = 20, 50
-MAIL, HEARTBEAT = "mail", "heartbeat"
+# Documents in `NodeState`.
+BOOK = "alerts"
+COMMANDS = "alert commands"
+
+RECEIVERS_MAX = 20
+SENT_MAX = 50
+
+# The kinds of receiver that need special treatment.
+MAIL = "mail"
+HEARTBEAT = "heartbeat"
 
 
 def merged(one: AlertBook, other: AlertBook) -> AlertBook:
     """Merge two books exactly as nodes of 0.14.0 do, because they compare checksums."""
-    receivers = latest(
+    records = latest(
         [*other.receivers, *one.receivers],
-        key=lambda each: (each.id, each.node),
-        order=lambda each: (each.changed, each.removed),
+        key=lambda record: (record.id, record.node),
+        order=lambda record: (record.changed, record.removed),
     )
-    receivers.sort(key=lambda each: (each.removed, -each.changed, each.id, each.node))
-    removed_from = sum(not each.removed for each in receivers)
-    sent = {(each.number, each.node): each for each in (*one.sent, *other.sent)}
-    return AlertBook(receivers[: removed_from + RECEIVERS_MAX], [sent[key] for key in sorted(sent)][-SENT_MAX:])
+    records.sort(key=lambda record: (-record.changed, record.id, record.node))  # newest first
+    current = [record for record in records if not record.removed]
+    removed = [record for record in records if record.removed]
+    sent_by_number = {(alert.number, alert.node): alert for alert in (*one.sent, *other.sent)}
+    sent = [sent_by_number[number] for number in sorted(sent_by_number)]
+    return AlertBook(current + removed[:RECEIVERS_MAX], sent[-SENT_MAX:])
 
 
 class SharedBook(SharedState[AlertBook]):
@@ -88,7 +100,8 @@ class Receivers:
 
     def records(self) -> list[Receiver]:
         """Return the receivers. A mail receiver has one record for each machine on which it was added."""
-        return [*(each for each in self.book.value.receivers if not each.removed), *self._heartbeats.all().values()]
+        in_book = [record for record in self.book.value.receivers if not record.removed]
+        return [*in_book, *self._heartbeats.all().values()]
 
     def by_id(self) -> dict[str, Receiver]:
         return {each.id: each for each in self.records()}
@@ -105,27 +118,29 @@ class Receivers:
         """Return the address or command of `receiver`, or "" if this node does not have it."""
         if receiver.kind != MAIL:
             return receiver.address
-        return self._commands.get(receiver.id, "") if self._context.node in self.machines(receiver) else ""
+        if self._context.node not in self.machines(receiver):
+            return ""
+        return self._commands.get(receiver.id, "")
 
     def find(self, text: str) -> Receiver:
         """Return the receiver whose id starts with `text`. Raises NotFound unless exactly one does."""
-        found = [each for each in self.by_id().values() if text and each.id.startswith(text.lower())]
-        if len(found) != 1:
+        matches = [receiver for receiver in self.by_id().values() if text and receiver.id.startswith(text.lower())]
+        if len(matches) != 1:
             raise NotFound(f"{text!r} does not match exactly one receiver's id: 'dfs-core alerts list' shows them")
-        return found[0]
+        return matches[0]
 
     async def add(self, kind: str, address: str) -> Receiver:
         """Add a receiver, and return it. Raises InvalidInput if the address is not usable, or at the limit."""
         address = checked_address(kind, address)
-        digest = blake3(f"{kind} {address}".encode()).hexdigest(4)
-        if len(self.by_id().keys() | {digest}) > RECEIVERS_MAX:
+        receiver_id = blake3(f"{kind} {address}".encode()).hexdigest(4)
+        if len(self.by_id().keys() | {receiver_id}) > RECEIVERS_MAX:
             raise InvalidInput(f"the limit of {RECEIVERS_MAX} alert receivers is reached: remove one first")
-        receiver = Receiver(digest, kind, without_secrets(kind, address), address, changed=self._next_change())
+        receiver = Receiver(receiver_id, kind, without_secrets(kind, address), address, changed=self._next_change())
         if kind == MAIL:
-            await self._save_commands(self._commands | {digest: address})
+            await self._save_commands(self._commands | {receiver_id: address})
             receiver = replace(receiver, address="", node=self._context.node.digest)
         if kind == HEARTBEAT:
-            await self._heartbeats.change({digest: receiver})
+            await self._heartbeats.change({receiver_id: receiver})
         else:
             await self.book.change(AlertBook([receiver]))
         return receiver
@@ -136,15 +151,18 @@ class Receivers:
             return
         records = [each for each in self.records() if each.id == receiver.id]
         changed = self._next_change()
-        await self.book.change(
-            AlertBook([replace(each, address="", removed=True, changed=changed) for each in records])
-        )
+        removals = [replace(record, address="", removed=True, changed=changed) for record in records]
+        await self.book.change(AlertBook(removals))
         if receiver.id in self._commands:
-            await self._save_commands({name: each for name, each in self._commands.items() if name != receiver.id})
+            commands = dict(self._commands)
+            del commands[receiver.id]
+            await self._save_commands(commands)
 
     def _next_change(self) -> int:
-        known = (each.changed + 1 for each in self.book.value.receivers)
-        return max(int(self._context.clock.wall() * 1000), *known, 0)
+        """Return the time of a new change. It follows all changes in the book, even if this node's clock is behind."""
+        now_ms = int(self._context.clock.wall() * 1000)
+        last_change = max((record.changed for record in self.book.value.receivers), default=-1)
+        return max(now_ms, last_change + 1, 0)
 
     async def _save_commands(self, commands: dict[str, str]) -> None:
         await asyncio.to_thread(self._state.put, COMMANDS, msgspec.msgpack.encode(commands))
