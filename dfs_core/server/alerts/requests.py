@@ -23,7 +23,7 @@ from dfs_core.encoding.alert_messages import (
 )
 from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.model import alerts as rules
-from dfs_core.model.audit.health import AT_RISK, STATES
+from dfs_core.model.audit.health import AT_RISK, LOST
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incidents import ERROR_LEVEL
 from dfs_core.problems.cluster_kinds import ALERT_UNDELIVERED
@@ -37,12 +37,13 @@ from dfs_core.server.alerts.receivers import MAIL, SENT_MAX, Receivers
 from dfs_core.server.alerts.records import AlertRecords, Delivery
 from dfs_core.server.dispatch import answers
 from dfs_core.server.problems.alert_conditions import level_of
-from dfs_core.server.problems.alert_names import HEALTH_NAMES, MAJORITY, condition_names
+from dfs_core.server.problems.alert_names import MAJORITY, condition_names, health_conditions
 from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.format import format_wall
 
 TEST = "this is a test of the alerts"
+_QUOTED_LENGTH_MAX = 100  # of a kind that an error repeats
 
 
 class AlertRequests:
@@ -66,8 +67,8 @@ class AlertRequests:
 
     def deliveries(self) -> list[Delivery]:
         """Return the most recent alerts, oldest first."""
-        known = [*map(Delivery, self._older.sent()), *self._records.sent()]
-        return sorted(known, key=lambda each: each.alert.at_ms)[-SENT_MAX:]
+        deliveries = [*map(Delivery, self._older.sent()), *self._records.sent()]
+        return sorted(deliveries, key=lambda delivery: delivery.alert.at_ms)[-SENT_MAX:]
 
     @answers(AddAlert)
     async def _add(self, exchange: Exchange, request: AddAlert) -> None:
@@ -83,12 +84,13 @@ class AlertRequests:
 
     @answers(ListAlerts)
     async def _list(self, exchange: Exchange, _: ListAlerts) -> None:
-        receivers = [replace(each, address="") for each in self._receivers.records()]
-        mutes = [AlertMute(kind, each.until_ms) for kind, each in sorted(self._records.mutes.all().items())]
-        muted = [each for each in mutes if each.until_ms > self._now_ms()]
+        receivers = [replace(record, address="") for record in self._receivers.records()]
+        mutes = [AlertMute(kind, mute.until_ms) for kind, mute in sorted(self._records.mutes.all().items())]
+        current_mutes = [mute for mute in mutes if mute.until_ms > self._now_ms()]
         deliveries = self.deliveries()
-        sent = [each.alert for each in deliveries]
-        await exchange.respond(AlertsListed(receivers, sent, muted, [each.receivers for each in deliveries]))
+        sent = [delivery.alert for delivery in deliveries]
+        sent_to = [delivery.receivers for delivery in deliveries]
+        await exchange.respond(AlertsListed(receivers, sent, current_mutes, sent_to))
 
     @answers(TryAlerts)
     async def _try(self, exchange: Exchange, request: TryAlerts) -> None:
@@ -102,20 +104,23 @@ class AlertRequests:
         """Send a test alert from each node that could deliver to `receiver`."""
         routes = self._courier.routes(receiver)
         errors = await asyncio.gather(*(self._try_from(node, receiver) for node in routes))
-        results = dict(zip(routes, errors, strict=True))
+        error_by_node = dict(zip(routes, errors, strict=True))  # "" for a success
         if receiver.kind == MAIL:
-            for node in sorted(self._receivers.machines(receiver) - results.keys()):
-                results[node] = f"this receiver's command runs only on {self._label(node)}: test it there"
-        error = next(iter(results.values())) if all(results.values()) else ""
-        by_name = {self._label(node): each for node, each in results.items()}
-        return AlertTried(receiver.id, receiver.kind, receiver.shown, error, by_name)
+            for node in sorted(self._receivers.machines(receiver) - error_by_node.keys()):
+                error_by_node[node] = f"this receiver's command runs only on {self._label(node)}: test it there"
+        overall_error = ""
+        if all(error_by_node.values()):  # one node that can deliver would be enough
+            overall_error = next(iter(error_by_node.values()))
+        error_by_name = {self._label(node): error for node, error in error_by_node.items()}
+        return AlertTried(receiver.id, receiver.kind, receiver.shown, overall_error, error_by_name)
 
     async def _try_from(self, node: NodeId, receiver: Receiver) -> str:
-        incidents = self._records.incidents.all().values()
-        wrong = [each.summary for each in incidents if each.needs_alert and each.kind != ALERT_UNDELIVERED.name]
-        lines = [TEST, *(f"{rules.STILL_WRONG}{each}" for each in wrong[: rules.LINES_MAX])]
+        """Send a test alert, which also names the open problems. Return the error, or "" if it was delivered."""
+        due = [incident for incident in self._records.incidents.all().values() if incident.needs_alert]
+        summaries = [incident.summary for incident in due if incident.kind != ALERT_UNDELIVERED.name]
+        lines = [TEST, *(f"{rules.STILL_WRONG}{summary}" for summary in summaries[: rules.LINES_MAX])]
         text = rules.signed(lines, self._label(node), self._now_ms(), TEXT_BYTES_MAX)
-        return await self._courier.deliver(node, receiver, text, is_good=not wrong)
+        return await self._courier.deliver(node, receiver, text, is_good=not summaries)
 
     @answers(MuteAlerts)
     async def _mute(self, exchange: Exchange, request: MuteAlerts) -> None:
@@ -130,25 +135,38 @@ class AlertRequests:
         await exchange.respond(AlertMute(kind, until_ms))
 
     async def _current_levels(self, kind: str) -> dict[str, int]:
-        """Return the conditions of the current problems of `kind`, including the health state that they explain."""
+        """Return the level of each condition that a mute of `kind` covers, including the health state that it causes.
+
+        Raises NotFound if there is no problem of this kind.
+        """
         health = await self._problems.health(for_alerts=True)
-        listed = [each for each in health.problems if each.severity != SUGGESTION]
-        problems = [each for each in listed if each.kind == kind]
-        if not problems:
-            others = ", ".join(sorted({each.kind for each in listed}.difference(NEVER_MUTED)))
+        listed = [problem for problem in health.problems if problem.severity != SUGGESTION]
+        of_kind = [problem for problem in listed if problem.kind == kind]
+        if not of_kind:
+            others = ", ".join(sorted({problem.kind for problem in listed}.difference(NEVER_MUTED)))
             hint = f"these can be muted: {others}" if others else "only a current problem can be muted"
-            raise NotFound(f"there is no problem of the kind {kind[:100]!r}; {hint}")
-        levels = {name: level_of(each) for each in problems for name in condition_names(self._context, each)}
-        if any(each.in_health for each in problems):
-            states = HEALTH_NAMES[: min(STATES.index(health.state), STATES.index(AT_RISK))]
-            levels |= dict.fromkeys(states if self._context.has_majority() else [MAJORITY], ERROR_LEVEL)
+            raise NotFound(f"there is no problem of the kind {kind[:_QUOTED_LENGTH_MAX]!r}; {hint}")
+        levels = {}
+        for problem in of_kind:
+            for name in condition_names(self._context, problem):
+                levels[name] = level_of(problem)
+        if any(problem.in_health for problem in of_kind):
+            levels |= dict.fromkeys(self._muted_health_conditions(health.state), ERROR_LEVEL)
         return levels
+
+    def _muted_health_conditions(self, state: str) -> list[str]:
+        """Return the conditions that stand for the health `state` on this node. LOST is never muted."""
+        if not self._context.has_majority():
+            return [MAJORITY]
+        return list(health_conditions(AT_RISK if state == LOST else state))
 
     @answers(UnmuteAlerts)
     async def _unmute(self, exchange: Exchange, request: UnmuteAlerts) -> None:
         await self._records.store.synchronize()
         if request.kind not in self._records.mutes.all():
-            raise NotFound(f"{request.kind[:100]!r} is not muted: 'dfs-core alerts list' shows the kinds that are")
+            raise NotFound(
+                f"{request.kind[:_QUOTED_LENGTH_MAX]!r} is not muted: 'dfs-core alerts list' shows the kinds that are"
+            )
         await self._records.mutes.change({request.kind: None})
 
     def _label(self, node: NodeId) -> str:
