@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -21,7 +21,7 @@ from dfs_core.encoding.peer_messages import NodeReport, Silence
 from dfs_core.encoding.space_messages import HeldHere
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
 from dfs_core.model.copies.layout import FEATURE_LEVEL
-from dfs_core.model.disk_report import DISKS_MAX, are_all_lost
+from dfs_core.model.disk_report import DISKS_MAX, DiskReport, are_all_lost
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.liveness import BrokenLink
 from dfs_core.model.members.machine_zones import ZoneChange
@@ -51,6 +51,23 @@ if TYPE_CHECKING:
 _NO_AUTOLOCK = AutolockSetup()
 
 
+@dataclass(frozen=True, kw_only=True)
+class _Figures:
+    """The figures that a node knows about itself. The defaults stand for a peer that has not reported yet."""
+
+    chunks: int = -1
+    stored_bytes: int = -1
+    free_bytes: int = -1
+    capacity_bytes: int = 0
+    disks: list[DiskReport] = field(default_factory=list)
+    applied_index: int = 0
+    version: str = ""
+    up_s: float = 0.0
+    gateways: list[str] = field(default_factory=list)
+    drives: list[RunningDrive] = field(default_factory=list)
+    load: Load = field(default_factory=Load)
+
+
 class StatusSource:
     """Builds the NodeStatus that clients request and the NodeReport that is sent to peers."""
 
@@ -66,11 +83,17 @@ class StatusSource:
         full: FullNodeFacts | None,
     ) -> None:
         """`facts()` asks the parts of the node for their records. `full` is None on a node without a catalog."""
-        self._context, self._info = context, info
-        self._mesh, self._members, self._clock = context.peers, context.members, context.clock
-        self._chunk_service, self._agreed = chunk_service, chunk_service.agreed
-        self._transfers, self._problems = transfers, problems
-        self._facts, self._full = facts, full
+        self._context = context
+        self._info = info
+        self._mesh = context.peers
+        self._members = context.members
+        self._clock = context.clock
+        self._chunk_service = chunk_service
+        self._agreed = chunk_service.agreed
+        self._transfers = transfers
+        self._problems = problems
+        self._facts = facts
+        self._full = full
         self._data_dir_meter = DataDirMeter(
             context,
             info.config.data_dir,
@@ -178,7 +201,8 @@ class StatusSource:
 
     async def status(self) -> NodeStatus:
         """Return the current status of this node, and of the cluster as this node sees it."""
-        info, layout = self._info, self._members.layout
+        info = self._info
+        layout = self._members.layout
         usage, _ = await self._space.get()
         catalog = await self._full.of_catalog() if self._full else CatalogFacts()
         reports = info.all_reports()  # read once, so that the free space and the node list are consistent
@@ -191,8 +215,14 @@ class StatusSource:
         full = self._full.for_status() if self._full else StatusFacts()
         if full.refuses_files:
             room = msgspec.structs.replace(room, free_bytes=0, beyond_vaults_bytes=0)
-        missing = find_broken_links(self._context)
-        named = info.names.in_text
+        broken_links = find_broken_links(self._context)
+        peers = []
+        for member in layout.members:
+            if member.is_node:
+                node = member.node
+                report = reports.get(node)
+                peer = self._peer(member, facts, usage, report, broken_links, locked.get(node), crowded=node in crowded)
+                peers.append(_with_proposal(peer, proposed.get(node)))
         return NodeStatus(
             node=str(info.node),
             cluster=str(info.cluster),
@@ -225,23 +255,8 @@ class StatusSource:
             free=usage.free_bytes,
             durability=info.config.durability,
             recovery_confirmed=full.recovery_confirmed,
-            peers=[
-                _with_proposal(
-                    self._peer(
-                        member,
-                        facts,
-                        usage,
-                        reports.get(member.node),
-                        missing,
-                        locked.get(member.node),
-                        crowded=member.node in crowded,
-                    ),
-                    proposed.get(member.node),
-                )
-                for member in layout.members
-                if member.is_node
-            ],
-            gaps=[named(str(gap)) for gap in missing],
+            peers=peers,
+            gaps=[info.names.in_text(str(link)) for link in broken_links],
             transfers=self._transfers.listing(),
             stored_bytes=facts.chunks.stored_bytes,
             served_bytes=facts.chunks.served_bytes,
@@ -260,7 +275,7 @@ class StatusSource:
             most_copies=health.report.most_copies,
             vaults=health.report.vaults,
             health_age_s=health.age_s,
-            alarms=[named(text) for text in alarms],
+            alarms=[info.names.in_text(text) for text in alarms],
             repair_bytes_s=self._agreed.repair_bytes_s,
             folders=facts.clients.folders,
             held=HeldHere(facts.hold.hold_s, usage.held_chunks, usage.held_bytes),
@@ -281,76 +296,94 @@ class StatusSource:
         facts: NodeFacts,
         usage: Usage,
         report: NodeReport | None,
-        missing: list[BrokenLink],
+        broken_links: list[BrokenLink],
         locked: UnlockRefusal | None,
         *,
         crowded: bool,
     ) -> PeerStatus:
         info = self._info
-        own = member.node == info.node
-        link, storage = self._mesh.status(member.node), self._context.storage_of(member.node)
-        if not own and storage.state != FAILED and member.node not in self._mesh.alive():
+        is_own = member.node == info.node
+        link = self._mesh.status(member.node)
+        if is_own:
+            figures = self._own_figures(facts, usage)
+            link = replace(link, state="self", seen_s=0.0, rtt_s=0.0, error="", banned_s=0.0)  # it needs no link
+        elif report is not None:
+            figures = _reported_figures(report)
+        else:
+            figures = _Figures()
+        storage = self._context.storage_of(member.node)
+        is_offline = not is_own and member.node not in self._mesh.alive()
+        if is_offline and storage.state != FAILED:  # any other state may have changed since its last report
             storage = Storage()
-        free = usage.free_bytes if own else report.free if report else -1
-        capacity = usage.capacity_bytes if own else report.capacity if report else 0
-        disks = info.added_disks() if own else report.disks[:DISKS_MAX] if report else []
-        has_no_room = member.stores_chunks and free >= 0 and is_full(free, capacity, self._agreed.chunk_bytes)
         return PeerStatus(
             node=str(member.node),
             role=member.role,
             zone=member.zone,
             member_state=member.state,
-            liveness="self" if own else link.state,
+            liveness=link.state,
             addresses=list(self._context.addresses_of(member.node)),
             voter=member.node.digest in facts.log.voters,
             leader=facts.log.leader == member.node,
-            seen_s=0.0 if own else link.seen_s,
-            rtt_ms=0.0 if own else link.rtt_s * 1000 if link.rtt_s >= 0 else -1.0,
-            chunks=usage.chunks if own else report.chunks if report else -1,
-            bytes=usage.stored_bytes if own else report.bytes if report else -1,
+            seen_s=link.seen_s,
+            rtt_ms=link.rtt_s * 1000 if link.rtt_s >= 0 else -1.0,
+            chunks=figures.chunks,
+            bytes=figures.stored_bytes,
             capacity=member.capacity,
-            free=free,
-            full=has_no_room and not are_all_lost(disks),
+            free=figures.free_bytes,
+            full=self._is_full(member, figures),
             crowded=crowded,
             storage=storage.state,
             storage_reason=storage.reason,
-            applied=self._applied_index(facts) if own else report.applied if report else 0,
-            version=__version__ if own else report.version if report else "",
-            up_s=self._clock.now() - facts.process.ready_at if own else report.started_s if report else 0.0,
+            applied=figures.applied_index,
+            version=figures.version,
+            up_s=figures.up_s,
             sent_bytes=link.sent_bytes,
             received_bytes=link.received_bytes,
-            error="" if own else info.names.in_text(link.error),
-            banned_s=0.0 if own else link.banned_s,
-            gateways=facts.clients.gateways if own else report.gateways if report else [],
-            drives=self._drives_of(member, facts, report),
-            unheard_by=[
-                str(receiver)
-                for gap in missing
-                for receiver, sender in ((gap.receiver, gap.sender), (gap.sender, gap.receiver))
-                if sender == member.node and (gap.mutual or receiver == gap.receiver)
-            ],
+            error=info.names.in_text(link.error),
+            banned_s=link.banned_s,
+            gateways=figures.gateways,
+            # People send their secrets to these addresses, and a vault is not trusted.
+            drives=figures.drives if member.role == "full" else [],
+            unheard_by=_unheard_by(member.node, broken_links),
             name=info.names.label(member.node),
             invited_by=str(member.invited_by or ""),
             via=str(link.via or ""),
-            load=facts.process.load if own else report.load if report else Load(),
-            disks=disks,
+            load=figures.load,
+            disks=figures.disks,
             autolock=self._autolock_of(member.node, facts, report),
             joining=info.names.is_joining(member.node),
             locked=locked,
             address_state=self._address_state_of(member, facts, report),
         )
 
-    def _drives_of(self, member: Member, facts: NodeFacts, report: NodeReport | None) -> list[RunningDrive]:
-        if member.role != "full":  # people send their secrets to these addresses, and a vault is not trusted
-            return []
-        if member.node == self._info.node:
-            return facts.clients.drives
-        return report.drives if report else []
+    def _own_figures(self, facts: NodeFacts, usage: Usage) -> _Figures:
+        return _Figures(
+            chunks=usage.chunks,
+            stored_bytes=usage.stored_bytes,
+            free_bytes=usage.free_bytes,
+            capacity_bytes=usage.capacity_bytes,
+            disks=self._info.added_disks(),
+            applied_index=self._applied_index(facts),
+            version=__version__,
+            up_s=self._clock.now() - facts.process.ready_at,
+            gateways=facts.clients.gateways,
+            drives=facts.clients.drives,
+            load=facts.process.load,
+        )
+
+    def _is_full(self, member: Member, figures: _Figures) -> bool:
+        if not member.stores_chunks or figures.free_bytes < 0:
+            return False
+        if are_all_lost(figures.disks):  # it has no free space either, but needs a disk and not more room
+            return False
+        return is_full(figures.free_bytes, figures.capacity_bytes, self._agreed.chunk_bytes)
 
     def _address_state_of(self, member: Member, facts: NodeFacts, report: NodeReport | None) -> str:
         if member.node == self._info.node:
             return facts.process.address_state
-        return report.address_state if report and member.role == "full" and member.node in self._mesh.alive() else ""
+        if report is None or member.role != "full" or member.node not in self._mesh.alive():
+            return ""
+        return report.address_state
 
     def _autolock_of(self, node: NodeId, facts: NodeFacts, report: NodeReport | None) -> AutolockSetup | None:
         """Return a node's setup, or None if it is unknown. It may have changed since an earlier start of the node."""
@@ -364,6 +397,33 @@ class StatusSource:
         return report.autolock or _NO_AUTOLOCK
 
 
+def _reported_figures(report: NodeReport) -> _Figures:
+    return _Figures(
+        chunks=report.chunks,
+        stored_bytes=report.bytes,
+        free_bytes=report.free,
+        capacity_bytes=report.capacity,
+        disks=report.disks[:DISKS_MAX],
+        applied_index=report.applied,
+        version=report.version,
+        up_s=report.started_s,
+        gateways=report.gateways,
+        drives=report.drives,
+        load=report.load,
+    )
+
+
+def _unheard_by(node: NodeId, broken_links: list[BrokenLink]) -> list[str]:
+    """Return the ids of the nodes that receive nothing from `node`."""
+    receivers = []
+    for link in broken_links:
+        if link.sender == node:
+            receivers.append(str(link.receiver))
+        elif link.mutual and link.receiver == node:
+            receivers.append(str(link.sender))
+    return receivers
+
+
 def _with_proposal(peer: PeerStatus, change: ZoneChange | None) -> PeerStatus:
     if change is None:
         return peer
@@ -372,9 +432,11 @@ def _with_proposal(peer: PeerStatus, change: ZoneChange | None) -> PeerStatus:
 
 def _file_counts(counts: Counts | None) -> dict[str, Any]:
     """Return the fields of NodeStatus that count files. `counts` is None on a node without a catalog."""
+    if counts is None:
+        return {"keys": 0, "versions": 0, "logical_bytes": 0, "versions_lost": []}
     return {
-        "keys": counts.files if counts else 0,
-        "versions": counts.versions - counts.hidden if counts else 0,
-        "logical_bytes": counts.logical_bytes - counts.hidden_bytes if counts else 0,
-        "versions_lost": list(counts.lost) if counts else [],
+        "keys": counts.files,
+        "versions": counts.versions - counts.hidden,
+        "logical_bytes": counts.logical_bytes - counts.hidden_bytes,
+        "versions_lost": list(counts.lost),
     }
