@@ -29,7 +29,8 @@ THEFT_ACCESS_KEY = Kind(
     ERROR,
     THEFT,
     "An access key is older than the new secret, so a thief may know it. Revoke it, which locks out its programs,"
-    " devices and links, and give them a new one.",
+    " devices and links. Give a new key only to those that you recognise, with the same permissions and folders, which"
+    " the command prints.",
     command="access revoke --by id -- {}",
     alert=Delay.DAY,
 )

@@ -25,7 +25,7 @@ from dfs_tui.follow_up.page import StepsPage
 from dfs_tui.follow_up.plans import RECOVERY, THEFT, Plan, Progress, next_step, plan_of, progress_of
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.state import RESPONDING, node_rows
-from dfs_tui.sharing.actions import revoke_access
+from dfs_tui.sharing.actions import name_and_limits, revoke_access
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
@@ -212,8 +212,11 @@ class FollowUpActions(Controller):
         text = [
             effect,
             "",
-            f"It cannot be undone. In Sharing ({KEY_OF['view_gateways']}), {KEY_OF['add_access']} makes a new"
-            f" access key, and {KEY_OF['share_folders']} one for a device.",
+            *map(name_and_limits, keys),
+            "",
+            "It cannot be undone, so note these limits. Give a new key only to a device or program that you recognise,"
+            f" with the same name, permissions and folders. In Sharing ({KEY_OF['view_gateways']}),"
+            f" {KEY_OF['add_access']} makes the key, and {KEY_OF['share_folders']} then shows its code for a phone.",
         ]
         revoke = Answer("Revoke", lambda: self._run_step(_revoke_all(bridge, keys), "revoke"))
         self.confirm(f"Revoke {fmt.plural(len(keys), 'access key')}?", text, revoke, danger=True)

@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus, Refused
+from dfs_core.client.texts.key_replacement import limits_of
 from dfs_core.client.texts.link_preview import resume_preview
 from dfs_core.util.format import shell_line
 from dfs_tui.cluster.controller_base import Controller
@@ -157,6 +158,11 @@ class AccessActions(Controller):
         self.bridge.note(Level.INFO, f"Stopped the gateway at {address}; its links no longer work")
 
 
+def name_and_limits(key: AccessEntry) -> str:
+    """Return the name of an access key with its limits, which the owner must repeat for a key that replaces it."""
+    return printable(f"{key.name} ({limits_of(key)})")
+
+
 def _effect_of_revoking(key: AccessEntry, links: Sequence[LinkEntry]) -> list[str]:
     from dfs_core.gateway.s3.key_mapping import SIGNER  # imported here for a faster start
 
@@ -168,6 +174,7 @@ def _effect_of_revoking(key: AccessEntry, links: Sequence[LinkEntry]) -> list[st
     if key.name == SIGNER:
         who = "The owner's links and direct downloads stop working"
     effect = [f"{who} within a second. This cannot be undone."]
+    effect.append(name_and_limits(key))
     ending = sum(link.issuer_id == key.access_key_id for link in links)
     if ending:
         effect.append(f"This ends {plural(ending, 'link')} of the list.")
@@ -242,7 +249,7 @@ async def revoke_access(bridge: Bridge, key: AccessEntry) -> None:
     with bridge.track_action(line, f"The access key {key.name} was not revoked") as action:
         await bridge.source.call(lambda client: client.revoke_access(key.access_key_id, by="id"))
         grants = await _grants(bridge, lambda client: remaining_grants(client, key))
-        _report(action, f"Revoked the access key {key.name}", grants)
+        _report(action, f"Revoked the access key {name_and_limits(key)}", grants)
     await list_access(bridge)
 
 

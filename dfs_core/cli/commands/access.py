@@ -21,13 +21,14 @@ from dfs_core.cli.secret_input import read_secret
 from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.texts.change_preview_text import describe_access
+from dfs_core.client.texts.key_replacement import replacement_advice
 from dfs_core.client.texts.link_preview import resume_preview
 from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound, Refused
 from dfs_core.model.s3.access_key_names import key_to_revoke
 from dfs_core.model.s3.access_rules import BucketScope, parse_bucket
 from dfs_core.model.s3.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys
 from dfs_core.model.shared_links import is_link_id
-from dfs_core.util.format import format_wall, shell_word
+from dfs_core.util.format import command_line, format_wall, shell_word, suggest
 from dfs_core.util.sudo import with_sudo
 
 if TYPE_CHECKING:
@@ -76,10 +77,8 @@ async def _warn_about(client: Client, scope: BucketScope, *, restricted: bool, a
     bucket, prefix = scope.bucket, scope.prefix
     with suppress(DfsError):  # the secret must be printed even if this lookup fails
         if (restricted or prefix) and not await is_folder(client, bucket):
-            say(
-                f"the bucket {bucket} does not exist, and this access key cannot create it: create it with an"
-                f" unrestricted access key, or store a file in {bucket}/"
-            )
+            advice = suggest(command_line(["mkdir"], bucket), "creates it")
+            say(f"the bucket {bucket} does not exist, and this access key cannot create it; {advice}")
     if prefix and not prefix.endswith("/"):
         option = _scope_option(bucket, f"{prefix}/", as_option=as_option)
         say(
@@ -394,9 +393,11 @@ async def resume(client: Client, link_id: str, yes: bool) -> int:
 async def revoke(client: Client, key: str, by: str | None) -> None:
     """Revoke an access key, given by its name or id. All nodes reject it within a second.
 
-    The command names what stays in force: the policies that name the key, and the public access, grants to other keys
-    and expiry rules of the buckets in which the key could set them. The links that the key has shared in the drive end
-    with it. To end only one link, give its id from 'access list --links'.
+    The command prints the key's permissions and folders, and the command for a new key with the same ones.
+
+    It also names what stays in force: the policies that name the key, and the public access, grants to other keys and
+    expiry rules of the buckets in which the key could set them. The links that the key has shared in the drive end with
+    it. To end only one link, give its id from 'access list --links'.
     """
     from dfs_core.gateway.s3.standing_grants import remaining_grants  # imported here for a faster start
 
@@ -408,5 +409,7 @@ async def revoke(client: Client, key: str, by: str | None) -> None:
         found = key_to_revoke(await with_wait_notice(client, client.list_access()), key, by or "")
     await with_wait_notice(client, client.revoke_access(found.access_key_id, by="id"))
     out(f"{key} is revoked")
+    for line in replacement_advice(found):
+        say(line)
     for grant in await remaining_grants(client, found):
         say(str(grant))

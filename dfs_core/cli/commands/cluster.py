@@ -46,6 +46,7 @@ from dfs_core.client.texts.change_preview_text import (
     effects_of,
     effects_of_groups,
 )
+from dfs_core.client.texts.key_replacement import limits_of
 from dfs_core.client.texts.problem_list import dismissal_hint, problems_of
 from dfs_core.client.texts.shared_address_text import holder_text
 from dfs_core.client.texts.space_text import data_size_text
@@ -821,7 +822,7 @@ async def _report_revocations(client: Client, node: str) -> None:
             say(f"this also removes the operator {one.name}, whom the removed operator invited")
     for key in await client.list_access():
         if key.made_by in removed:
-            say(f"this also revokes the access key {key.access_key_id} ({key.name})")
+            say(f"this also revokes the access key {key.access_key_id} ({key.name}); {limits_of(key)}")
     for peer in await client.peers():
         if peer.invited_by in removed:
             say(

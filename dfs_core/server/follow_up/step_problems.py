@@ -55,7 +55,10 @@ def _after_rotation(steps: Sequence[Step], facts: Facts) -> Iterator[Problem]:
         yield SHEET_UNCONFIRMED(summary, advice.KEEP_SHEET(), details=details, subject=kinds.THEFT)
     for key in facts.keys_until(max((each.epoch for each in _of(kinds.THEFT_ACCESS_KEY, steps)), default=-1)):
         summary = f"a thief may know the access key {escaped(key.name)}: revoke it"
-        effect = "This locks out its programs and devices until they get a new key, and ends their links"
+        effect = (
+            "This locks out its programs and devices, and ends their links. If you recognise them, give them a new key"
+            " with the same permissions and folders"
+        )
         if key.name in (SIGNER, issuer_name(key.made_by.hex())):
             effect = "dfs signs links with it, so this ends those that were shared so far"
         revoke = advice.REVOKE_KEY(id=shell_word(key.access_key_id))

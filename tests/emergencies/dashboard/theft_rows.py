@@ -19,7 +19,8 @@ from tests.support.emergencies import invitation_in
 @row("If a machine is stolen or taken over")
 def a_stolen_full_node(site, dashboard):
     desk, attic, cellar = cluster(site, "full", "full", copies=2)
-    desk.run("dfs-core access create phone && dfs-core access create restic")
+    desk.run("dfs-core access create phone --objects-only --bucket home/one/ --bucket family")
+    desk.run("dfs-core access create restic --no-delete --bucket restic")
     desk.run("dfs-core shared-address set 192.0.2.100 && dfs-core shared-address unset")  # its authority stays
     attic.crash()
     screen = dashboard(desk)
@@ -37,6 +38,7 @@ def a_stolen_full_node(site, dashboard):
     desk.run("dfs-core access create tablet")
     screen.step("Theft, step 4 of 5", "Revoke the older")
     screen.choose("Revoke all 2", "locks out the programs and devices that use phone, restic,")
+    screen.sees("phone .permissions: objects only; folders: home/one/, family. .*restic .permissions: read, add;")
     screen.press("y", "Revoked the access key restic")
     screen.leave_page()
     finished(screen, "may know the access key")

@@ -282,6 +282,7 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
         await drive.sees("objects only")
         await drive.press("delete")
         assert "Revoke nas?" in drive.text
+        assert "nas (permissions: objects only; folders: backups)" in drive.text
         await drive.enter("nas")
         await drive.sees("1 access key")
         assert [key.name for key in await client.list_access()] == ["links"]

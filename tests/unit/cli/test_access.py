@@ -1,5 +1,6 @@
 """`dfs-core share`: presigned URLs for people without an access key."""
 
+import shlex
 import time
 from urllib.parse import parse_qsl, urlsplit
 
@@ -9,6 +10,7 @@ from msgspec.structs import replace
 from dfs_core.encoding.control_messages import GetStatus
 from dfs_core.gateway.s3.signing import SignedRequest, read_claim
 from dfs_core.model.ids import FOLDER_PART
+from dfs_core.model.s3.access_rules import KeyStatement, expiry
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import ACL, LIFECYCLE, POLICY
 from tests.unit.gateway.conftest import policy
@@ -73,19 +75,60 @@ async def test_grants_that_outlive_or_precede_a_key_are_named(own_at, own_world)
     for name, *options in (("admin", "--bucket", "box"), ("app", "--objects-only"), ("guest", "--bucket", "site")):
         assert "policy" not in (await own_at("access", "create", name, *options)).err
     rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>7</Days></Expiration></Rule>"
-    expiry = f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>"
-    for what, value in ((ACL, "public-read"), (LIFECYCLE, expiry), (POLICY, policy({}).decode())):
+    lifecycle = f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>"
+    for what, value in ((ACL, "public-read"), (LIFECYCLE, lifecycle), (POLICY, policy({}).decode())):
         await LocalBucket(own_world.client, "box", managed=True).set(what, value, final=True)
 
-    assert not (await own_at("access", "revoke", "app")).err
-    (named,) = (await own_at("access", "revoke", "guest")).err.splitlines()
+    async def grants_left_by(name):
+        _limits, _replacement, *grants = (await own_at("access", "revoke", name)).err.splitlines()
+        return grants
+
+    assert not await grants_left_by("app")
+    (named,) = await grants_left_by("guest")
     assert "the policy of box still names 'guest', and allows it s3:GetObject on box/*" in named
-    public, others, expires = (await own_at("access", "revoke", "admin")).err.splitlines()
+    public, others, expires = await grants_left_by("admin")
     assert "'guest'" in others and "expiry rules of box" in expires
     assert (await own_at(*public.split("'")[-2].split()[1:])).code == 0
     assert not await own_world.client.list_access()
     created = await own_at("access", "create", "guest", "--read-only", "--json")
     assert created.code == 0 and "the policy of box already names 'guest'" in created.err
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "phone --objects-only --bucket home/one/ --bucket family",
+        "laptop --no-delete --bucket restic --prefix laptop/",
+        "viewer --read-only --no-delete --bucket photos/2024",
+        "scanner --write-only",
+        "admin",
+        """--objects-only --bucket "-a b/it's $HOME/" -- "-anna's phone" """,
+    ],
+)
+async def test_revoking_prints_the_command_for_a_key_with_the_same_limits(own_at, own_world, options):
+    await own_at("access", "create", *shlex.split(options))
+    (old,) = await own_world.client.list_access()
+
+    ended = await own_at("access", "revoke", old.access_key_id)
+    assert (ended.code, ended.out) == (0, f"{old.access_key_id} is revoked\n")
+    assert not await own_world.client.list_access()
+
+    await own_at(*shlex.split(ended.err.partition("replace it with: dfs-core ")[2]))
+    (new,) = await own_world.client.list_access()
+    assert new.access_key_id != old.access_key_id
+    assert replace(new, access_key_id=old.access_key_id, created_ms=old.created_ms) == old
+
+
+async def test_no_command_is_suggested_for_imported_policies_or_the_key_of_links(own_at, own_world, share):
+    reads_photos = KeyStatement(True, ("getobject",), ("photos/*",))
+    await own_world.client.create_access("anna", policies=(reads_photos, expiry("2099-01-01T00:00:00Z")))
+    advice = (await own_at("access", "revoke", "anna")).err
+    assert "within photos/*" in advice and "cannot copy these limits" in advice and "the old secret" in advice
+    assert "dfs-core access create" not in advice
+
+    await share([], "photos/a", "--endpoint", "https://s3.example.org")
+    ended = await own_at("access", "revoke", "links")
+    assert (ended.code, ended.err) == (0, "")
 
 
 async def test_a_list_of_buckets_is_not_taken_for_one_name(own_at, own_world):
