@@ -20,7 +20,10 @@ _CADDY_OPTIONS = "admin off\nlocal_certs\nskip_install_trust\nauto_https disable
 
 
 def printed(program: str, drive_url: str) -> str:
-    return blocks("drive.md", f"run with {program}").replace("http://127.0.0.1:7443", drive_url)
+    site = blocks("drive.md", f"run with {program}").replace("https://127.0.0.1:7443", drive_url)
+    if drive_url.startswith("http://"):  # the guide says to leave this block out for such a drive
+        site = re.sub(r"transport http \{.*?\}", "", site, flags=re.DOTALL)
+    return site
 
 
 def _nginx(site: str, address: str, folder: Path) -> list[str | Path]:

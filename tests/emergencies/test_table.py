@@ -7,6 +7,7 @@ import time
 from tests.emergencies.dashboard.table import cluster
 from tests.support.autolock import also_with_autolock
 from tests.support.emergencies import FILM, await_connected, follows, invitation_in
+from tests.support.manual import blocks_under
 from tests.support.waiting import eventually_sync
 
 RANSOMWARE = "Ransomware or a mass deletion"
@@ -40,9 +41,11 @@ def test_a_dead_machine_is_replaced(site):
     desk, attic, cellar, shed = site.cluster()
     attic.crash()
     desk.await_health("DEGRADED")
-    (new := site.machine("new")).join(invitation_in(desk.follow("invite")))
+    (invite,), _ = blocks_under("machines.md", "Adding a machine")
+    ((peers, remove, _),) = blocks_under("machines.md", "Replacing a machine")
+    (new := site.machine("new")).join(invitation_in(desk.run(invite)))
     await_connected(desk, cellar, shed, new)
-    desk.follow("remove", NAME="attic")
+    desk.run(f"{peers} && {remove}", OLD="attic")
     eventually_sync(lambda: "attic" not in desk.await_health())  # the last report may be from before the removal
     assert new.reads() and "attic" not in desk.run("dfs-core peers")
 

@@ -9,6 +9,24 @@ from tests.support.waiting import eventually_sync
 
 THEFT = "If a machine is stolen or taken over"
 LOCKED_OUT = "If the thief has locked you out of a vault"
+PHONE = "--objects-only --bucket home/one/ --bucket family"
+BACKUP = "--no-delete --bucket restic/laptop/"
+
+
+def limits_by_name(machine) -> dict[str, list[object]]:
+    keys = map(json.loads, machine.run("dfs-core access list --json").splitlines())
+    return {key["name"]: [key[field] for field in ("can", "read_only", "bucket", "prefix", "buckets")] for key in keys}
+
+
+def replace_the_keys_of_a_phone_and_a_backup(desk) -> None:
+    """Revoke all keys, and run the printed commands for the two that the owner recognises."""
+    before = limits_by_name(desk)
+    outputs = {name: desk.follow_block("New secrets", 1, NAME=name) for name in before}
+    assert limits_by_name(desk) == {}
+    for name in ("phone", "backup"):
+        desk.run(outputs[name].partition("replace it with: ")[2].splitlines()[0])
+    del before["backdoor"]
+    assert limits_by_name(desk) == before
 
 
 def purge_after_a_snapshot(owner, thief, vault) -> str:
@@ -32,11 +50,13 @@ def purge_after_a_snapshot(owner, thief, vault) -> str:
 @follows("Files were purged by mistake")
 @follows("Somebody else has seen the recovery sheet")
 @follows(THEFT, blocks=4)
-@follows("New secrets", blocks=1)
+@follows("New secrets", blocks=2)
 @follows("Invitations after a theft")
 @also_with_autolock
 def test_the_files_that_a_thief_has_purged_are_recovered(site):
     desk, attic, _, vault = site.cluster("vault")
+    desk.run(f"dfs-core access create phone {PHONE}")
+    desk.run(f"dfs-core access create backup {BACKUP}")
     attic.run("dfs-core access create backdoor")
     before = purge_after_a_snapshot(desk, attic, vault)
     unused = invitation_in(desk.run("dfs-core invite"))
@@ -51,8 +71,7 @@ def test_the_files_that_a_thief_has_purged_are_recovered(site):
     desk.follow("dismiss")
     assert "'dfs-core rotate'" in desk.attempt("dfs-core health")[1]
     (desk.home / "new-sheet.txt").write_text(desk.follow_block("New secrets"))
-    desk.follow("access revoke", NAME="backdoor")
-    desk.follow("access create", NAME="backup")
+    replace_the_keys_of_a_phone_and_a_backup(desk)
     assert "thief" not in desk.attempt("dfs-core health")[1]
     desk.store("secret")
     desk.run("dfs-core recovery snapshot")

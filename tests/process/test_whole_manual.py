@@ -80,7 +80,7 @@ def sync_documents(laptop: Machine, desk: Machine) -> None:
 def start_drive(machine: Machine) -> str:
     """Return the address of the drive."""
     address = machine.site.free_address()
-    lines = [settings(section(DOCS / "drive.md", title)) for title in ("With commands", "Links")]
+    lines = [settings(section(DOCS / "drive.md", title)) for title in ("With commands", "Links from outside")]
     restart_with(machine, "".join(lines).replace("0.0.0.0:7443", address))
     machine.await_output(f"{CURL} --write-out '%{{http_code}}' --output /dev/null {address}", "^200")
     return address
@@ -120,7 +120,8 @@ def use_s3(nas: Machine) -> None:
     start_gateway("HTTP")
     nas.run(f"{use_key}\n{script('run with restic')}", **key)
     start_gateway("HTTPS")
-    fingerprint = nas.run(script("run to get the authority")).rpartition("=")[2].strip()
+    get_authority = with_own_addresses(documented("certificates.md", "run to get the authority"))
+    fingerprint = nas.run(get_authority).rpartition("=")[2].strip()
     assert fingerprint in (nas.home / "log.dfs.service").read_text()
     nas.run(f"{use_key}\n{script('run with restic over HTTPS')}", **key)
 

@@ -22,7 +22,7 @@ from .machines import ADMIN, PATIENCE_S, Machine
 
 MIB = 1 << 20
 MOUNT = "/mnt/drive"
-AUTHORITY = f"/home/{ADMIN}/dfs.crt"  # where the guide's commands leave it
+AUTHORITY = f"/home/{ADMIN}/gateway.crt"  # where the guide's commands leave it
 
 
 def longest_gap(times: Iterable[float]) -> float:

@@ -59,7 +59,7 @@ RENEW_UNIT = command_after("installed the service, run", section(ROOT / "docs/re
 _SERVICES = ROOT / "docs/services.md"
 (ADD_TO_GROUP,) = scripts(section(_SERVICES, "Who may use the node"))
 (RESTART_SYSTEM_NODE,) = scripts(section(_SERVICES, "Changing the node's settings"))
-(MOVE_TO_DISK,) = scripts(section(_SERVICES, "Keeping the data on another disk"))
+(MOVE_TO_DISK,) = scripts(section(ROOT / "docs/troubleshooting.md", "Moving a node to another disk"))
 
 _GATEWAYS = ROOT / "docs/gateways.md"
 _HTTP, _HTTPS = section(_GATEWAYS, "Starting the gateway"), section(_GATEWAYS, "HTTPS for other machines")
@@ -89,6 +89,7 @@ PREPARE_MACHINE = documented(_FAILOVER, "run to prepare each machine")
 SET_ADDRESS = documented(_FAILOVER, "run on one machine")
 TAKE_PART = documented(_FAILOVER, "run to take part")
 SHOW_HOLDER = documented(_FAILOVER, "run to see the holder")
-TRUST_AUTHORITY = documented(_FAILOVER, "run on a Debian device")
+_GET_AUTHORITY = documented("certificates.md", "run to get the authority").replace("nas:7480", f"{SHARED_ADDRESS}:7443")
+TRUST_AUTHORITY = _GET_AUTHORITY + "\n" + documented("certificates.md", "run on a Debian device")
 DAVFS_SETTINGS = blocks(_FAILOVER, "davfs2.conf")
 LEAVE = documented(_FAILOVER, "run to undo it")

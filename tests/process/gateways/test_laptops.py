@@ -2,7 +2,9 @@
 
 import json
 import os
+import plistlib
 import ssl
+import subprocess
 import unicodedata
 import urllib.request
 from contextlib import contextmanager
@@ -12,6 +14,7 @@ import pytest
 
 from tests.support.manual import blocks, documented
 from tests.support.programs import ended_well, found
+from tests.support.waiting import eventually_sync
 
 from .conftest import create_access
 from .test_rclone_edits import DATE, write
@@ -20,15 +23,16 @@ NODES = 1
 PAGE = "laptops.md"
 SYNC = documented(PAGE, "run to sync")
 SET_UP = documented(PAGE, "run to set up")
+FILTER = '--filters-file "$HOME/litter.txt"'
 LITTER = (".DS_Store", "._a.jpg", ".Spotlight-V100/a/b", ".Trashes/501/a", "Thumbs.db", "desktop.ini")
 LITTER += ("$RECYCLE.BIN/S-1/a", "~$letter.docx")
 NO_LITTER = ("letter.docx", ".profile", "a._b", "~draft", "$5.txt", "my desktop.ini", "Trashes/a", "RECYCLE.BIN/a")
 
 
 @contextmanager
-def serving(cli, gateway, authority):
+def serving(cli, gateway, authority, *options):
     """Run a gateway with a generated certificate, save its authority in the file `authority`, and yield its URL."""
-    process = cli.start("serve", gateway, "--listen", "127.0.0.1:0", "--name", "127.0.0.1")
+    process = cli.start("serve", gateway, "--listen", "127.0.0.1:0", "--name", "127.0.0.1", *options)
     try:
         url = json.loads(process.stdout.readline())["url"].rstrip("/")
         with urllib.request.urlopen(f"{url}/.authority.crt", context=ssl._create_unverified_context()) as response:
@@ -50,18 +54,35 @@ class Household:
     def __init__(self, cli, home, folder, url, secret):
         self._cli, self._folder = cli, folder
         self.home, self.documents, self.linux = home, home / "Documents", home / "linux"
-        self._filled_in = {"https://nas:7443": url, "SECRET": secret, "drive:docs": f"drive:{folder}"}
+        self._filled_in = {"https://nas:7443": url, "pass=SECRET": f"pass={secret}", "drive:docs": f"drive:{folder}"}
         self.documents.mkdir()
         self.linux.mkdir()
-        (home / "rclone").symlink_to(found("rclone-new"))
+        (home / "bin").mkdir()
+        (home / "bin/rclone").symlink_to(found("rclone-new"))
 
-    def on_laptop(self, script, bisync_option=""):
+    def filled_in(self, script):
         for printed, actual in self._filled_in.items():
             script = script.replace(printed, actual)
-        script = script.replace("bisync", f"bisync {bisync_option}")
+        return script
+
+    def on_laptop(self, script, bisync_option=""):
+        script = self.filled_in(script).replace("bisync", f"bisync {bisync_option}")
+        return ended_well(["sh", "-ec", script], self._environment(f"{self.home}/bin:{os.defpath}"), self.home)
+
+    def scheduled_job_succeeds(self):
+        """Run the page's job as launchd does: in the root directory, and without the user's variables."""
+        job = plistlib.loads(blocks(PAGE, "dfs-laptop.plist").encode(), fmt=plistlib.FMT_XML)
+        logs = self.home / "Library/Logs"
+        logs.mkdir(parents=True, exist_ok=True)
+        environment = self._environment("/usr/bin:/bin:/usr/sbin:/sbin")
+        ended = subprocess.run(job["ProgramArguments"], env=environment, cwd="/", timeout=100, check=False)
+        print((logs / "dfs-laptop.log").read_text())
+        return ended.returncode == 0
+
+    def _environment(self, path):
         # SSL_CERT_FILE stands for the system's store, in which the page has installed the authority.
-        environment = {"HOME": str(self.home), "PATH": f"{self.home}:{os.defpath}", "SSL_CERT_FILE": "authority.crt"}
-        return ended_well(["sh", "-ec", script], environment, self.home)
+        authority = str(self.home / "authority.crt")
+        return {"HOME": str(self.home), "PATH": path, "SSL_CERT_FILE": authority, "AWS_EC2_METADATA_DISABLED": "true"}
 
     def sync_linux(self):
         self._cli.ok("sync", self.linux, self._folder, "--both", "--delete")
@@ -72,9 +93,11 @@ class Household:
 
 @pytest.fixture
 def household(cluster, cli, bucket, tmp_path):
-    _, secret = create_access(cli, "laptop", "--objects-only", "--bucket", bucket)
-    with serving(cli, "drive", tmp_path / "authority.crt") as url:
-        yield Household(cli, tmp_path, bucket, url, secret)
+    _, secret = create_access(cli, "laptop", "--objects-only", "--bucket", bucket, "--bucket", "last-run")
+    home = tmp_path / "anna smith"
+    home.mkdir()
+    with serving(cli, "drive", home / "authority.crt") as url:
+        yield Household(cli, home, bucket, url, secret)
     cli.ok("access", "revoke", "laptop")
 
 
@@ -122,25 +145,74 @@ def test_the_filter_and_the_dfsignore_exclude_the_same_litter(household):
 
     (household.home / "litter.txt").write_text(blocks(PAGE, "litter.txt"))
     from_laptop = write_all(household.documents, "from laptop")
-    household.on_laptop(SET_UP, "--filters-file litter.txt")
+    household.on_laptop(SET_UP, FILTER)
     assert household.stored() == from_laptop
 
     (household.linux / ".dfsignore").write_text(blocks(PAGE, ".dfsignore"))
     from_linux = write_all(household.linux, "from linux")
     household.sync_linux()
-    household.on_laptop(SYNC, "--filters-file litter.txt")
+    household.on_laptop(SYNC, FILTER)
     assert household.stored() == from_laptop | from_linux | {".dfsignore"}
 
 
-@pytest.mark.needs("restic")
-def test_restic_restores_its_backup(cluster, cli, tmp_path):
-    key_id, secret = create_access(cli, "backup", "--objects-only", "--bucket", "restic")
-    write(tmp_path / "Documents/budget.txt", "rent 100", DATE)
-    (tmp_path / "restic").symlink_to(found("restic"))
-    environment = {"HOME": str(tmp_path), "PATH": f"{tmp_path}:{os.defpath}", "AWS_EC2_METADATA_DISABLED": "true"}
-    script = documented(PAGE, "run with restic").replace("=ID", f"={key_id}").replace("=SECRET", f"={secret}")
+@pytest.fixture
+def restic_setup(household, cli):
+    """Create the repository and save the script, as the page says. Yields the commands that set restic's variables."""
+    for folder in ("restic", "last-run"):
+        cli.ok("mkdir", folder)
+    key_id, secret = create_access(cli, "backup", "--no-delete", "--bucket", "restic")
+    (household.home / "bin/restic").symlink_to(found("restic"))
+    with serving(cli, "s3", household.home / "gateway.crt") as url:
 
-    with serving(cli, "s3", tmp_path / "gateway.crt") as url:
-        ended_well(["sh", "-ec", script.replace("https://nas:7480", url)], environment, tmp_path)
+        def with_key(text):
+            return text.replace("=ID", f"={key_id}").replace("=SECRET", f"={secret}").replace("https://nas:7480", url)
 
-    assert texts(tmp_path / "restored") == {"Documents/budget.txt": "rent 100"}
+        repository, init, _ = with_key(documented("gateways.md", "run with restic over HTTPS")).splitlines()
+        variables = f"{with_key(documented('gateways.md', 'run to use a key'))}\n{repository}"
+        household.on_laptop(f"{variables}\n{init}")
+        script = household.home / "dfs-laptop.sh"
+        script.write_text(household.filled_in(with_key(blocks(PAGE, "dfs-laptop.sh"))))
+        protect, _ = documented(PAGE, "run to schedule").splitlines()
+        household.on_laptop(protect)
+        assert script.stat().st_mode & 0o077 == 0
+        yield variables
+
+
+@pytest.mark.needs("rclone-new", "restic")
+def test_the_scheduled_script_stores_a_date_only_after_a_success(household, restic_setup, cli):
+    def watched():
+        return json.loads(cli.ok("expect", "--json"))
+
+    def backed_up():
+        dump = 'restic --cacert gateway.crt --quiet dump latest "$HOME/Documents/budget.txt"'
+        return household.on_laptop(f"{restic_setup}\n{dump}")
+
+    assert SYNC in blocks(PAGE, "dfs-laptop.sh")
+    _, expect, date_file, days = documented(PAGE, "run to expect the script").split()
+    cli.ok(expect, date_file, days)
+    for name in ("budget.txt", "untouched"):
+        write(household.documents / name, "rent 100", DATE)
+
+    # The sync fails, because it is not set up. The backup is made anyway.
+    assert not household.scheduled_job_succeeds()
+    assert backed_up() == "rent 100"
+    assert not watched()["stored_ms"]
+
+    household.on_laptop(SET_UP)
+    write(household.documents / "budget.txt", "rent 200", DATE + 10)
+    assert household.scheduled_job_succeeds()
+    household.sync_linux()
+    assert backed_up() == texts(household.linux)["budget.txt"] == "rent 200"
+    first_success = watched()["stored_ms"]
+    assert first_success
+
+    assert household.scheduled_job_succeeds()  # although no file has changed
+    last_success = watched()["stored_ms"]
+    assert last_success > first_success
+
+    (household.home / "gateway.crt").unlink()  # now only the backup fails
+    assert not household.scheduled_job_succeeds()
+    assert watched()["stored_ms"] == last_success
+
+    cli.ok(expect, date_file, "1s")  # in place of waiting for days
+    eventually_sync(lambda: b"backup_overdue" in cli.run("status", "--json").stdout)
