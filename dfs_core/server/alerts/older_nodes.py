@@ -31,6 +31,7 @@ from dfs_core.server.alerts.records import OLDER_NODES, AlertRecords
 from dfs_core.server.problems.alert_names import HEALTH_NAMES, MAJORITY, node_of
 from dfs_core.server.records.record_store import Topic
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 
 HEAD_START_S = 45.0
 QUEUE = "alerts owed"  # the document in `NodeState` in which 0.14.0 kept the texts that it could not deliver
@@ -58,8 +59,7 @@ class OlderNodes:
         self._receivers = receivers
         self._records = records
         self._progress = Topic(records.store, "older alerts", _Progress)
-        queue = state.get(QUEUE)
-        texts_by_receiver = msgspec.msgpack.decode(queue, type=dict[str, msgspec.Raw]) if queue else {}
+        texts_by_receiver = SavedDocument(state, QUEUE, dict[str, msgspec.Raw]).load() or {}
         self._receivers_in_queue = list(texts_by_receiver)
 
     async def discard_queue(self) -> None:

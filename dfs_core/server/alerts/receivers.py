@@ -10,9 +10,6 @@ take any unknown kind for ntfy.
 
 from __future__ import annotations
 
-import asyncio
-
-import msgspec
 from blake3 import blake3
 from msgspec.structs import replace
 
@@ -26,6 +23,7 @@ from dfs_core.server.dispatch import answers
 from dfs_core.server.records.record_store import RecordStore, Topic
 from dfs_core.server.records.shared_state import MERGE_TIMEOUT_S, SharedState, checksum, latest
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.transport.exchange import Exchange
 
 # Documents in `NodeState`.
@@ -60,16 +58,15 @@ class SharedBook(SharedState[AlertBook]):
 
     def __init__(self, context: FullContext, state: NodeState) -> None:
         """Load the saved book. Does blocking I/O."""
-        self._state = state
-        saved = state.get(BOOK)
-        book = msgspec.msgpack.decode(saved, type=AlertBook) if saved else AlertBook()
+        self._document = SavedDocument(state, BOOK, AlertBook)
+        book = self._document.load() or AlertBook()
         super().__init__(context, "alerts", "save and share the list of alert receivers", book)
 
     def _merged(self, one: AlertBook, other: AlertBook) -> AlertBook:
         return merged(one, other)
 
     def _write(self, value: AlertBook) -> None:
-        self._state.put(BOOK, msgspec.msgpack.encode(value))
+        self._document.save(value)
 
     def _changed(self) -> None:
         self.checksum = checksum(self.value)
@@ -92,11 +89,10 @@ class Receivers:
     def __init__(self, context: FullContext, state: NodeState, records: RecordStore) -> None:
         """Load the saved receivers. Does blocking I/O."""
         self._context = context
-        self._state = state
         self.book = SharedBook(context, state)
         self._heartbeats = Topic(records, "heartbeats", Receiver)
-        commands = state.get(COMMANDS)
-        self._commands = msgspec.msgpack.decode(commands, type=dict[str, str]) if commands else {}
+        self._commands_document = SavedDocument(state, COMMANDS, dict[str, str])
+        self._commands = self._commands_document.load() or {}
 
     def records(self) -> list[Receiver]:
         """Return the receivers. A mail receiver has one record for each machine on which it was added."""
@@ -165,5 +161,5 @@ class Receivers:
         return max(now_ms, last_change + 1, 0)
 
     async def _save_commands(self, commands: dict[str, str]) -> None:
-        await asyncio.to_thread(self._state.put, COMMANDS, msgspec.msgpack.encode(commands))
+        await self._commands_document.save_in_thread(commands)
         self._commands = commands

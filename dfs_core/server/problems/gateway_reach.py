@@ -14,8 +14,6 @@ from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-import msgspec
-
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import StoreError
 from dfs_core.model.address_holding import HOLDER
@@ -31,6 +29,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.s3_process import TITLES
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.util.format import escaped
 from dfs_core.util.host_names import is_loopback
 
@@ -55,14 +54,15 @@ class GatewayReach:
         self._context = context
         self._shared = shared
         self._info = info
-        self._state = state
+        self._document = SavedDocument(state, DOCUMENT, list[_Gateway])
         self._remembered: set[_Gateway] = set()
         self._missing_since: dict[_Gateway, float] = {}
 
     async def run(self) -> None:
         """Remember the gateways until cancelled."""
-        if document := await asyncio.to_thread(self._state.get, DOCUMENT):
-            self._remembered = set(msgspec.msgpack.decode(document, type=list[_Gateway]))
+        gateways = await asyncio.to_thread(self._document.load)
+        if gateways is not None:
+            self._remembered = set(gateways)
         saved = self._remembered
         watch = self._context.watch(_CHECK_INTERVAL_S)
         while True:
@@ -70,7 +70,7 @@ class GatewayReach:
             self._update()
             if self._remembered != saved:
                 with suppress(StoreError):  # the disk is full; the next check tries again
-                    await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(sorted(self._remembered)))
+                    await self._document.save_in_thread(sorted(self._remembered))
                     saved = self._remembered
 
     def _update(self) -> None:

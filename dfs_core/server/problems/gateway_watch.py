@@ -26,6 +26,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.dispatch import answers
 from dfs_core.server.s3_process import TITLES, GatewayProcess
 from dfs_core.store.node_state import NodeState
+from dfs_core.store.saved_document import SavedDocument
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.link import Link
 from dfs_core.util.shield import shield
@@ -163,7 +164,7 @@ class GatewayWatch:
 
     def __init__(self, context: NodeContext, state: NodeState, process: GatewayProcess | None) -> None:
         self._context = context
-        self._state = state
+        self._document = SavedDocument(state, DOCUMENT, list[_SavedGateway])
         self._process = process
         self._gateways: dict[str, _Gateway] = {}
         self._saved: list[_SavedGateway] = []
@@ -172,8 +173,9 @@ class GatewayWatch:
 
     async def load(self) -> None:
         """Read the gateways that had problems when the node stopped."""
-        if document := await asyncio.to_thread(self._state.get, DOCUMENT):
-            self._saved = msgspec.msgpack.decode(document, type=list[_SavedGateway])
+        saved = await asyncio.to_thread(self._document.load)
+        if saved is not None:
+            self._saved = saved
             self._gateways = {_key(each.report): _Gateway.restored(each) for each in self._saved}
             self._has_gateways.set()
 
@@ -226,5 +228,5 @@ class GatewayWatch:
             saved = [state for state in states if state is not None]
             if saved != self._saved:
                 with suppress(StoreError):  # the disk is full; the next check tries again
-                    await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(saved))
+                    await self._document.save_in_thread(saved)
                     self._saved = saved
