@@ -1,8 +1,10 @@
 """A replaced file is whole, and as durable as its writer has chosen."""
 
 import os
+import shutil
 import stat
 from pathlib import Path
+from subprocess import CompletedProcess
 
 import pytest
 
@@ -74,6 +76,9 @@ def test_the_record_of_the_machines_node_survives_a_power_cut(tmp_path, steps):
     assert steps == DURABLE
 
 
-def test_the_files_for_keepalived_survive_a_power_cut(tmp_path, steps):
-    keepalived._write(tmp_path / "keepalived.conf", "text")
-    assert steps == DURABLE
+def test_the_files_for_keepalived_survive_a_power_cut(tmp_path, steps, monkeypatch):
+    monkeypatch.setenv("DFS_SYSTEM_ROOT", str(tmp_path))
+    monkeypatch.setattr(shutil, "which", lambda name, path: f"/usr/bin/{name}")
+    monkeypatch.setattr(keepalived, "run_program", lambda command: CompletedProcess(command, 0))
+    keepalived.install(keepalived.AddressPlan("5e" * 16, "192.0.2.100", "eth0"))
+    assert steps == DURABLE + DURABLE  # the configuration and the unit

@@ -15,7 +15,7 @@ from dfs_core.crypto.recovery import RecoverySheet, SnapshotPointer
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.admin_messages import HealthFound, HealthReport
 from dfs_core.encoding.commands import DropSnapshot, SetMember
-from dfs_core.encoding.control_messages import Drilled
+from dfs_core.encoding.control_messages import Drilled, VaultCover
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, PeerUnreachable, StoreError
 from dfs_core.limits import SNAPSHOTS_KEPT
@@ -551,17 +551,6 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
     await cluster.vault.hold.find_problems()
     await advance_until(lambda: "older snapshots back to" in cluster.vault.health.report.vaults.text)
     monkeypatch.setattr(restore_drill, "PERIOD_S", 0.0)
-    with monkeypatch.context() as patch:
-        promised = cluster.full.health.report.vaults
-
-        async def fail_after_new_uploads(vaults):
-            patch.setattr(worker, "_vault_cover", lambda: msgspec.structs.replace(promised, restorable=False))
-            return Drilled(1, False, "a chunk is missing")
-
-        patch.setattr(restore_drill, "RETRY_AFTER_S", 0.0)
-        patch.setattr(worker, "_drill", fail_after_new_uploads)
-        assert not await worker.step()
-    assert worker.last.ok and worker.stats.obstacle == "the vaults did not have everything yet"
     intact = dict(cluster.vault_chunks)
     cluster.vault_chunks.clear()
     assert await worker.step()
@@ -573,3 +562,24 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
     await advance_until(lambda: "could restore all 1 files" in cluster.vault.health.report.vaults.text)
     worker.last = msgspec.structs.replace(worker.last, at_ms=worker.last.at_ms + 10**9)
     assert await worker.step(), "a result from the future delays nothing"
+
+
+async def test_a_drill_does_not_count_if_the_vaults_fall_behind_meanwhile(cluster, state, tmp_path, monkeypatch):
+    monkeypatch.setattr(restore_drill, "STARTUP_DELAY_S", 0.0)
+    covers = [VaultCover(restorable=True)]
+
+    def fall_behind(vault):
+        covers.append(VaultCover(restorable=False))
+        return []
+
+    worker = restore_drill.DrillWorker(
+        cluster.full.context,
+        data_dir=tmp_path,
+        keyring=MagicMock(),
+        addresses=fall_behind,
+        state=state,
+        vault_cover=lambda: covers[-1],
+    )
+    assert not await worker.step()
+    assert worker.last == Drilled()
+    assert worker.stats.obstacle == "the vaults did not have everything yet"
