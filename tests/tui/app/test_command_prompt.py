@@ -1,5 +1,7 @@
 """The command line as a dialog."""
 
+import pytest
+
 from dfs_tui.app.command_parser import CompletionSources, completions
 from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.widgets.cells import UNICODE
@@ -44,3 +46,15 @@ async def test_a_click_runs_its_row_even_if_the_list_has_changed_since():
         table.post_message(click)
         await dialog.press("z")
         assert dialog.app.answers == ["!kill"]
+
+
+@pytest.mark.parametrize(
+    ("typed", "keys", "line"),
+    [("node st", ["down", "down", "tab"], "node stop "), ("node s", ["tab"], "node st"), ("kil", ["tab"], "kil")],
+    ids=["the selected command", "the common prefix", "not an action"],
+)
+async def test_tab_inserts(typed, keys, line):
+    async with shown(dialog_of) as dialog:
+        await dialog.write(typed)
+        await dialog.press(*keys)
+        assert dialog.app.focused.value == line

@@ -41,6 +41,10 @@ async def test_the_first_page_is_the_whole_map_and_shows_that_more_follows():
             assert "Report theft" not in page
             assert drive.app.screen.table.vertical_scrollbar.region.width == 1
             total = re.search(r" 1 of (\d+) ", page)[1]
+            await drive.press("pagedown")
+            assert f" 1 of {total} " not in drive.text
+            await drive.press("pageup", "pageup")
+            assert f" 1 of {total} " in drive.text
             await drive.press("G")
             assert f" {total} of {total} " in drive.text
             await drive.press("escape")

@@ -30,6 +30,7 @@ from dfs_tui.cluster.live_source import DRAIN_POLL_S, DrainMonitor, LiveSource
 from dfs_tui.cluster.shared_value_types import DrainReport
 from dfs_tui.cluster.source import SourceError, SystemClock
 from dfs_tui.cluster.state import drains_after
+from dfs_tui.files.state import KeyIndex, PastListing
 from dfs_tui.transfers.upload_plan import Conflict
 from tests.support.virtual_time import advance, advance_until, settle
 from tests.tui.cluster.watched import hearing
@@ -137,6 +138,28 @@ async def test_a_removal_reports_the_files_that_another_client_has_changed(world
         world.meanwhile[RemoveKeys] = lambda: world.client.remove(keys[0])
         await bridge.files.remove(keys)
         assert notes(bridge)[-1] == "Removed 2 of 3 files, as the rest was already gone; z undoes that"
+
+
+async def test_a_number_of_copies_is_reported_with_the_size_on_disk(world):
+    async with watched(world) as (source, _, clock):
+        bridge = Bridge(source, clock)
+        await world.put("a", data=os.urandom(10_000))
+        await bridge.files.set_copies(world.key("a"), 1)
+        assert notes(bridge)[-1].startswith(f"{world.key('a')} is now set to 1 copy: ")
+        assert " on disk, target " in notes(bridge)[-1]
+
+
+async def test_the_restore_of_a_folder_names_the_journal_that_it_leaves_out(world):
+    async with watched(world) as (source, _, clock):
+        bridge = Bridge(source, clock)
+        await world.put("db", data=b"SQLite format 3\0".ljust(1024, b"\0"))
+        await world.put("db-journal", "letter")
+        for name in ("db-journal", "letter"):
+            await world.client.remove(world.key(name))
+        past = PastListing(bridge.wall(), KeyIndex(), deleted=True)
+        for result in (f"Restored {world.key('letter')}", "Nothing was restored"):
+            await bridge.files.restore_from([], [world.key()], past)
+            assert notes(bridge)[-1].startswith(f"{result}. Left out {world.key('db-journal')}: ")
 
 
 async def test_changes_to_many_files_continue_after_a_lost_link(world):

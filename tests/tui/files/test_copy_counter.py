@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from itertools import pairwise
 
-from dfs_core.client import Client
+from dfs_core.client import Client, NoMajority
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.encoding.control_messages import ListKeys, SmallFile
 from dfs_core.limits import INLINE_BYTES_MAX
@@ -15,6 +15,7 @@ from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files import copy_counter
+from dfs_tui.files.state import Order
 from tests.support.virtual_time import advance_until
 
 
@@ -68,3 +69,29 @@ async def test_the_sweep_leaves_a_busy_cluster_most_of_its_time(own_world, monke
     async with watching(own_world) as (_, copies):
         await advance_until(copies, lambda counted: counted == {1: 10})
     assert min(later - earlier for earlier, later in pairwise(began)) > 3
+
+
+async def test_a_failed_count_is_repeated_and_sorting_by_copies_counts_again(own_world, monkeypatch):
+    monkeypatch.setattr(copy_counter, "RETRY_S", 0.01)
+    await own_world.client.store("a", os.urandom(INLINE_BYTES_MAX + 1))
+    await own_world.client.set_copies("a", 1)
+    await own_world.client.store("b", os.urandom(INLINE_BYTES_MAX + 1))
+    await advance_until(own_world.client.status, lambda status: status.health != "HEALTHY")
+    with_copies = KeyDescriber.with_copies
+    failures = [NoMajority("no leader")]
+
+    async def fail_once(*arguments):
+        if failures:
+            raise failures.pop()
+        return await with_copies(*arguments)
+
+    def counts_from_the_start():
+        bridge.pump()
+        return sum(request.copies and not request.after for request in own_world.asked(ListKeys))
+
+    monkeypatch.setattr(KeyDescriber, "with_copies", fail_once)
+    async with watching(own_world) as (bridge, copies):
+        await advance_until(copies, lambda counted: counted == {1: 2})
+        before = counts_from_the_start()
+        bridge.keys.set_order(Order("copies"), bridge.wall())
+        await advance_until(counts_from_the_start, lambda counts: counts > before)

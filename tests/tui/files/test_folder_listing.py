@@ -132,6 +132,7 @@ def test_a_folder_too_large_for_natural_order_has_the_same_rows(order, monkeypat
     monkeypatch.setattr(folder_listing, "NATURAL_ROWS_MAX", 10)
     assert list(lazy := rows()) == expected
     assert [lazy.index(row) for row in expected] == list(range(1001))
+    assert (lazy[0], lazy[-1], lazy[:3]) == (expected[0], expected[-1], expected[:3])
     assert not any(row in lazy for row in ("a", "top/0007", "top/0007/inner"))
     matching = [row for row in expected if "07" in row]
     assert list(lazy := rows("07")) == matching

@@ -256,3 +256,16 @@ async def test_a_long_name_is_shown_whole_with_its_size_and_copies(size, cells, 
         await drive.press("4")
         await drive.until(lambda: any(name in line and "2.93 KiB" in line for line in screen_lines(drive.app)))
         assert "COPIES" in drive.text
+
+
+async def test_the_size_of_the_marks_counts_each_existing_file_once():
+    async with dashboard(keys=0, folders=True) as drive:
+        for key, size in {"a/b/c": 1, "a/d": 20, "e": 300}.items():
+            drive.app.bridge.receive(KeyStored(entry_of(key, 1, size, WALL_S, 3)))
+        await drive.press("4")
+        await drive.sees("3 files")
+        drive.app.bridge.marks.marked = frozenset({"a/", "a/b/", "a/d", "e", "gone"})
+        drive.app.draw_soon()
+        await drive.sees("4 marked · 321 B")
+        table = drive.app.keys.pane.table
+        assert (table.step_to_file(1), table.step_to_file(-1), table.cursor_id) == ("e", "", "e")

@@ -313,3 +313,16 @@ def test_a_name_is_found_in_either_spelling_of_its_accents(typed):
     for form in ("NFC", "NFD"):
         index.set_filter(parse(unicodedata.normalize(form, typed)), WALL_S)
         assert sorted(index.visible) == sorted(names)
+
+
+@pytest.mark.parametrize(
+    ("facts", "words"),
+    [
+        (replace(FACTS, stale=True), "may be out of date"),
+        (facts_of(ENTRY.key, CURRENT, 3), "no reachable node has any"),
+    ],
+)
+def test_the_preview_warns_of_old_figures_and_of_a_file_without_holders(facts, words):
+    preview = None if facts.stale else "cannot be read"
+    picture = replace(picture_of(healthy()), key_detail=facts, preview=preview)
+    assert words in "\n".join(map(text_of, key_preview(KeyRow.of(ENTRY), picture, 48, 30)))

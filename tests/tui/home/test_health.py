@@ -14,7 +14,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.problems import wordings
 from dfs_core.problems.advice import START, with_advice
-from dfs_core.problems.cluster_kinds import UNREACHABLE
+from dfs_core.problems.cluster_kinds import NODE_FULL, UNREACHABLE
 from dfs_core.problems.health_kinds import FEW_COPIES, NO_MAJORITY
 from dfs_core.problems.node_kinds import GATEWAY_DOWN
 from dfs_core.problems.suggestion_kinds import NO_VAULT
@@ -279,3 +279,8 @@ def test_too_few_nodes_are_mentioned_once():
     picture.timeline.incidents.append(Incident("n3 is down", 1.0, 1.0))
     lines = health_lines(picture, 120, 9, UnderReplicatedKeys())
     assert sum("Too few nodes" in text_of(line) for line in lines) == 1
+
+
+def test_full_nodes_share_one_line():
+    view = reporting(problems=[NODE_FULL(f"{name} is full", nodes=[IDS[name][:12]]) for name in ("n2", "n3")])
+    assert [line.partition(" →")[0] for line in health(view)[1:]] == ["! no room for more files on 2 nodes"]

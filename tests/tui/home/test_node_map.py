@@ -10,7 +10,7 @@ from dfs_tui.cluster.state import reduce
 from dfs_tui.home.cards import card
 from dfs_tui.home.diagram import WireStyle, diagram
 from dfs_tui.home.layouts import CARDS_MAX, lay_out
-from dfs_tui.home.node_map import connection_strip
+from dfs_tui.home.node_map import connection_count, connection_strip
 from dfs_tui.nodes.metrics_history import Traffic
 from dfs_tui.nodes.state import NodeRow, NodeState, node_rows
 from dfs_tui.peers.pairs import Pairs, PairState
@@ -104,6 +104,9 @@ def test_a_connection_is_busy_only_while_its_counters_grow():
     assert rates(0.0, 5_000_000) == [0, 0, 0]
     assert rates(2.0, 7_000_000) == [-1_000_000, 0, 0]
     assert not any(pair.bytes_s for pair in states(view, traffic, 60.0)), "an old report"
+    n1, n2, _ = rows = sorted(node_rows(view), key=lambda row: row.address)
+    pairs = Pairs(view, traffic, 2.0)
+    assert [text_of(connection_strip(row, rows, pairs, 5, ASCII)) for row in (n1, n2)] == ["  < +", ">   +"]
     assert rates(4.0, 7_004_000) == [0, 0, 0], "heartbeats"
 
 
@@ -170,3 +173,10 @@ def test_a_narrow_card_shortens_its_figures_and_keeps_its_state_and_uptime(width
     _, state, _, uptime, _ = map(text_of, card(row, (width, 5), UNICODE, selected=False, focused=False).lines)
     assert state.strip("│ ").split(maxsplit=2) == ["●", "up", size]
     assert uptime.strip("│ ").endswith(" 17 min")
+
+
+@pytest.mark.parametrize(("dead", "expected"), [(2, ("2 of 4", "")), (3, ("2 of 5", "bad"))])
+def test_a_node_that_reaches_less_than_half_of_the_others_stands_out(dead, expected):
+    view = healthy()
+    rows = [*node_rows(view), *(NodeRow(f"dead{n}", "dead", NodeState.KILLED) for n in range(dead))]
+    assert connection_count(rows[0], rows, Pairs(view, Traffic(), 1.0)) == (expected,)

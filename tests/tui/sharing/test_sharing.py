@@ -3,6 +3,7 @@
 import asyncio
 import re
 from contextlib import asynccontextmanager
+from functools import partial
 from types import SimpleNamespace
 from unittest import mock
 
@@ -13,6 +14,7 @@ from yarl import URL
 from dfs_core.client import RunningDrive
 from dfs_core.gateway.drive.login_token import LINK, is_valid
 from dfs_core.gateway.http.listener import running
+from dfs_core.gateway.s3.key_mapping import SIGNER
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import POLICY
 from dfs_tui.app.terminal_commands import TerminalCommands
@@ -20,12 +22,15 @@ from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.local_pane.tasks import FolderPair, SyncRequest, synchronise
 from dfs_tui.sharing import device_actions, drive_setup, shared_address_actions
+from dfs_tui.sharing.address_fields import BAD_PORT
+from dfs_tui.sharing.device_dialog import DeviceDialog
 from dfs_tui.sharing.render import terms
-from dfs_tui.sharing.state import LOOPBACK, Gateway, Route
-from dfs_tui.widgets.cells import text_of
+from dfs_tui.sharing.state import LOOPBACK, CreatedKey, DeviceLogin, DriveRoute, Gateway, Route
+from dfs_tui.widgets.cells import UNICODE, text_of
 from tests.support.shared_address import ADDRESS, OWN_URL, SHARED_URL, give_address
 from tests.support.virtual_time import advance
 from tests.tui.app_driver import dashboard
+from tests.tui.dialog_host import shown
 from tests.tui.qr_scanner import scanned
 from tests.unit.gateway.conftest import policy
 
@@ -404,3 +409,35 @@ async def test_the_form_does_not_propose_a_key_to_all_files(own_world):
         await drive.press("L")
         await drive.sees("(*) read, write, delete")
         assert drive.app.focused.value == ""
+
+
+async def test_the_form_for_a_device_names_each_mistake_and_its_login_has_a_certificate_and_a_secret(own_world):
+    created = await own_world.client.create_access("phone", bucket="family")
+    login = DeviceLogin(CreatedKey(created, ()), RunningDrive("https://nas:7443", fingerprint="AB:CD"), is_new=True)
+    doubts = mock.AsyncMock(side_effect=["no node answers", []])
+    route = DriveRoute("nas", "link", "127.0.0.1", 7443)
+    dialog = partial(DeviceDialog, lambda _: route, doubts, mock.AsyncMock(return_value=login), lambda: 0.0, UNICODE)
+    async with shown(dialog, (120, 40)) as form:
+        for field, value, message in (
+            ("name", "", "Type a name."),
+            ("name", SIGNER, "is reserved."),
+            ("name", "phone", "Type the folders"),
+            ("port", "x", "Type the folders"),
+            ("folders", "family", BAD_PORT[:20]),
+            ("port", "", "no node answers"),
+            ("port", "", "first needs the certificate"),
+        ):
+            form.app.screen.query_one(f"#{field}").value = value
+            await form.press("enter")
+            await form.sees(message)
+        await form.press("c")
+        assert form.app.clipboard == created.secret_access_key
+        form.app.screen.hide_secrets()
+        await form.sees("hidden for a screenshot")
+        assert "▀" not in form.text, "the QR code signs in too"
+        await form.press("tab")
+        assert "AB CD" in form.text and "▀" in form.text
+        await form.press("tab", "s")
+        assert created.secret_access_key[:20] in form.text
+        await form.pilot.resize_terminal(50, 40)
+        await form.sees("Enlarge the window")

@@ -18,6 +18,7 @@ from dfs_core.client.sync_service.config import (
 )
 from dfs_core.client.sync_service.state import FolderState, PendingFile, Question, write_state
 from dfs_core.local import folder_service
+from dfs_core.problems.cluster_kinds import FOLDER_WAITING
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import SourceError, SystemClock
@@ -242,3 +243,28 @@ async def test_a_folder_is_mixed_with_files_of_the_new_cluster_only_after_a_ques
         await drive.press("y")
         await drive.until(lambda: load_folders()[1].cluster == cluster)
     assert load_folders()[1].reach == NodeTarget(control=str(own_world.control))
+
+
+async def test_a_waiting_folder_is_this_users_unless_another_machine_reports_it(drive):
+    keep("/srv/letters", state="waits", questions=(ASKED,))
+    await drive.press("3")
+    await drive.sees("/srv/letters: is empty")
+    assert drive.app.synced.has_stopped_folder(FOLDER_WAITING("it waits"))
+    assert not drive.app.synced.has_stopped_folder(FOLDER_WAITING("it waits", nodes=["f" * 12]))
+
+
+async def test_a_conflict_is_not_resolved_with_read_only(home):
+    copy = home / "letters/tea.conflict-20261224-180000-laptop.txt"
+    copy.parent.mkdir()
+    copy.write_text("mine")
+    (home / "letters/tea.txt").write_text("theirs")
+    keep(home / "letters", state="same", conflicts=(str(copy),))
+    async with dashboard() as drive:
+        drive.app.read_only = True
+        await drive.press("3")
+        await drive.sees("1 conflict")
+        await drive.press("enter", "enter")
+        await drive.sees("Keep right")
+        await drive.press("left", "y")
+        await drive.sees("Cannot resolve conflicts with --read-only")
+    assert copy.exists()
