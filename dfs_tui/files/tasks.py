@@ -15,7 +15,7 @@ from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage, VersionPa
 from dfs_core.client.connections.paged_listing import pages_after, pages_before
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.operations.execution import Outcome
-from dfs_core.client.operations.removal import plan_removal
+from dfs_core.client.operations.removal import RemovalPlan, plan_removal
 from dfs_core.client.operations.restore_plan import RestorePlan, plan_return_to, plan_undeletion, plan_versions
 from dfs_core.client.operations.warning_types import LeftOut, of_type
 from dfs_core.client.texts.change_preview_text import (
@@ -33,7 +33,7 @@ from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.move_task import MovePlan, MoveTask
 from dfs_tui.files.plan_execution import add_warnings, execute_plan
 from dfs_tui.files.state import PastListing, describe_rows
-from dfs_tui.files.undo import made
+from dfs_tui.files.undo import Group, made
 from dfs_tui.files.version_list_and_diff import TEXT_BYTES_MAX, Comparison, compare
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
@@ -41,7 +41,7 @@ from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_tui.app.event_bridge import Bridge
+    from dfs_tui.app.event_bridge import Bridge, RunningAction
     from dfs_tui.files.preview import FilePreview, PieceMissing
 
 MAPPED_CHUNKS_MAX = 4096  # the copies of each chunk are fetched only up to this many chunks; more do not fit the map
@@ -49,6 +49,8 @@ PREVIEW_BYTES_MAX = 64 << 20  # the most that a preview reads of an image or arc
 PART_BYTES = 1 << 20  # nodes report a larger read, or the read of a whole file, as a transfer
 VERIFY_TIMEOUT_S = 86400.0  # timeout for verifying a key, which reads every byte of every copy
 PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; an older node sends all deleted files as one page
+_SHOWN_KEYS_MAX = 3  # in the command line that is shown for an action; a comment counts the others
+_LEVEL_OF_SEVERITY = {"bad": Level.ERROR, "warn": Level.WARNING}
 
 
 def _how_to_repeat(template: str) -> str:
@@ -61,10 +63,12 @@ async def _read_unlisted(client: Client, key: str, version: KeyEntry | KeyRow, s
 
     No single request covers the whole file, even a small one, because older nodes would list that request.
     """
-    most = min(PART_BYTES, max(version.size - 1, 1))
-    starts = range(start, end, most)
-    parts = [client.retrieve(key, version=version.version, start=at, end=min(at + most, end)) for at in starts]
-    return b"".join(await asyncio.gather(*parts))
+    part_bytes = min(PART_BYTES, max(version.size - 1, 1))
+    requests = [
+        client.retrieve(key, version=version.version, start=offset, end=min(offset + part_bytes, end))
+        for offset in range(start, end, part_bytes)
+    ]
+    return b"".join(await asyncio.gather(*requests))
 
 
 async def load_preview(
@@ -110,13 +114,13 @@ class FileOperations:
         return await self.bridge.result_or_error(self._inspect(key, version))
 
     async def _inspect(self, key: str, version: int) -> KeyDetail:
-        found = await self.bridge.source.call(lambda client: client.stat(key, version))
-        if 0 < found.entry.chunks <= MAPPED_CHUNKS_MAX:
-            found = await self.bridge.source.call(lambda client: client.stat(key, version, chunk_list=True))
-        if any(one.renamed_from for one in found.history):  # the earlier versions are under the file's former names
+        detail = await self.bridge.source.call(lambda client: client.stat(key, version))
+        if 0 < detail.entry.chunks <= MAPPED_CHUNKS_MAX:
+            detail = await self.bridge.source.call(lambda client: client.stat(key, version, chunk_list=True))
+        if any(entry.renamed_from for entry in detail.history):  # the earlier versions are under its former names
             page = await self.bridge.source.call(lambda client: client.page_history(key, follow=True))
-            found = replace(found, history=page.entries)
-        return found
+            detail = replace(detail, history=page.entries)
+        return detail
 
     async def load_past(self, past: PastListing) -> str:
         """Load the listing of past or deleted files into `past.keys`. Return an error message, or "" on success."""
@@ -124,15 +128,19 @@ class FileOperations:
             async for entries, is_last in self._deleted_pages() if past.deleted else self._pages_at(past.at_s):
                 past.keys.apply([KeysListed(tuple(entries), complete=is_last)], self.bridge.wall())
                 past.keys.refresh(self.bridge.wall())
-            if past.deleted:
-                return ""
-            if (since := (await self.bridge.source.call(lambda client: client.kept_since())).timestamp()) > past.at_s:
-                self.bridge.note(
-                    Level.WARNING, f"Files from before {fmt.when(since)} may be missing: their versions have expired"
-                )
+            if not past.deleted:
+                await self._warn_if_expired(past.at_s)
         except SourceError as error:
             return str(error)
         return ""
+
+    async def _warn_if_expired(self, at_s: float) -> None:
+        """Warn the user if the history no longer reaches back to the Unix time `at_s`."""
+        kept_since = await self.bridge.source.call(lambda client: client.kept_since())
+        since_s = kept_since.timestamp()
+        if since_s > at_s:
+            warning = f"Files from before {fmt.when(since_s)} may be missing: their versions have expired"
+            self.bridge.note(Level.WARNING, warning)
 
     async def _pages_at(self, at_s: float) -> AsyncIterator[tuple[Sequence[KeyEntry], bool]]:
         """Yield the pages of the keys at the Unix time `at_s`, each with whether it is the last."""
@@ -186,10 +194,10 @@ class FileOperations:
     async def compare(self, key: str, old: KeyEntry, new: KeyEntry) -> Comparison | str:
         """Compare two versions of `key`. Returns an error message if one of them cannot be read."""
         try:
-            one, other = await asyncio.gather(self._content(key, old), self._content(key, new))
+            old_with_content, new_with_content = await asyncio.gather(self._content(key, old), self._content(key, new))
         except SourceError as error:
             return str(error)
-        return compare(key, *one, *other)
+        return compare(key, *old_with_content, *new_with_content)
 
     async def _content(self, key: str, version: KeyEntry) -> tuple[KeyEntry, bytes | None]:
         """Return the entry of a version, with its hash, and its content.
@@ -218,76 +226,96 @@ class FileOperations:
     async def set_copies(self, path: str, copies: int) -> None:
         """Set the number of copies of a folder or key. If `copies` is 0, inherit the number from the parent folder."""
         arguments = operands(path, str(copies)) if copies else operands(path, options="--default")
-        line, again = f"dfs-core copies {arguments}", f":copies {shell_word(path)} {copies or '--default'}"
+        line = f"dfs-core copies {arguments}"
+        again = f":copies {shell_word(path)} {copies or '--default'}"
         with self.bridge.track_action(line, f"The number of copies of {path} was not changed", again) as action:
             await self.bridge.source.call(lambda client: client.set_copies(path, copies))
             self.bridge.receive(CopiesChosen(await self.bridge.source.call(fetch_folder_copies)))
             target = counted(copies, "copy") if copies else "as many copies as its parent folder"
-            action.message = f"{path} is now set to {target}; copies are added or removed in the background"
-            found = await self.bridge.source.call(lambda client: client.copies(path))
-            if copies and (note := no_files_note(found.folders[0])):
-                action.message = f"{path} is now set to {target}, but {note}"
-            elif (folder := found.folders[0]).files and folder.actual_bytes >= 0:
+            is_now_set = f"{path} is now set to {target}"
+            in_background = "copies are added or removed in the background"
+            action.message = f"{is_now_set}; {in_background}"
+
+            usage = await self.bridge.source.call(lambda client: client.copies(path))
+            folder = usage.folders[0]
+            no_files = no_files_note(folder) if copies else ""
+            if no_files:
+                action.message = f"{is_now_set}, but {no_files}"
+            elif folder.files and folder.actual_bytes >= 0:
                 sizes = f"{format_size(folder.actual_bytes)} on disk, target {format_size(folder.disk_bytes)}"
-                notes = disk_usage_notes(found) or ["copies are added or removed in the background"]
-                action.message = "; ".join([f"{path} is now set to {target}: {sizes}", *notes])
-            if note := await self.bridge.source.call(lambda client: few_nodes_note(client, copies)):
-                action.message += f"; {note}"
+                notes = disk_usage_notes(usage) or [in_background]
+                action.message = "; ".join([f"{is_now_set}: {sizes}", *notes])
+
+            few_nodes = await self.bridge.source.call(lambda client: few_nodes_note(client, copies))
+            if few_nodes:
+                action.message += f"; {few_nodes}"
                 action.level = Level.WARNING
 
     async def verify(self, keys: Sequence[str]) -> None:
         """Verify `keys` one at a time by reading all their copies, and report each result."""
         for key in keys:
             self.bridge.announce(f"Verifying {key} ...")
-            line, again = f"dfs-core verify {operands(key)}", f":verify {shell_word(key)}"
+            line = f"dfs-core verify {operands(key)}"
+            again = f":verify {shell_word(key)}"
             with self.bridge.track_action(line, f"{key} was not verified", again) as action:
-                found = await self.bridge.source.call(methodcaller("verify", key), wait_s=VERIFY_TIMEOUT_S)
-                action.outcome, severity = verification_summary(found)
-                action.message, action.failed = f"{key}: {action.outcome}", bool(severity)
-                action.level = {"bad": Level.ERROR, "warn": Level.WARNING}.get(severity, Level.INFO)
+                result = await self.bridge.source.call(methodcaller("verify", key), wait_s=VERIFY_TIMEOUT_S)
+                action.outcome, severity = verification_summary(result)
+                action.message = f"{key}: {action.outcome}"
+                action.failed = bool(severity)
+                action.level = _LEVEL_OF_SEVERITY.get(severity, Level.INFO)
 
     async def remove(self, keys: Sequence[str], folders: Sequence[str] = ()) -> None:
         """Delete `keys` as one undoable step, together with the keys that record the metadata of `folders`."""
-        named = keys or folders  # empty folders have no keys
-        names, one = describe_rows(named), len(named) == 1
-        line = f"dfs-core rm {_quoted(keys)}" if keys else f"dfs-core rm -r {_quoted([row[:-1] for row in folders])}"
-        again = (
-            f":rm {shell_word(named[0])}"
-            if one
-            else f"To repeat it, mark the files in Files ({KEY_OF['view_keys']}), then press {KEY_OF['remove']}."
-        )
-        error_prefix = f"{names} {'was' if one else 'were'} not removed"
+        rows = keys or folders  # empty folders have no keys
+        names = describe_rows(rows)
+        if len(rows) == 1:
+            were, them = "was", "it"
+            again = f":rm {shell_word(rows[0])}"
+        else:
+            were, them = "were", "them"
+            again = f"To repeat it, mark the files in Files ({KEY_OF['view_keys']}), then press {KEY_OF['remove']}."
         with (
             self.bridge.steps.record_changes(f"deletion of {names}") as changes,
-            self.bridge.track_action(line, error_prefix, again) as action,
+            self.bridge.track_action(_remove_command(keys, folders), f"{names} {were} not removed", again) as action,
         ):
-            count, inside, shown = action.start_counting(len(keys), "removed"), tuple(folders), set(keys)
-            files = [key for key in keys if not key.startswith(inside)]
-            plan = await self.bridge.source.call(partial(plan_removal, files=files, folders=folders), wait_s=None)
-            # A file that has arrived since the user was asked stays.
-            plan.entries = {key: one for key, one in plan.entries.items() if key in shown or is_folder_key(key)}
+            count_file = action.start_counting(len(keys), "removed")
+            plan = await self._plan_confirmed_removal(keys, folders)
+            outcome = Outcome()
             try:
-                await execute_plan(self.bridge, action, plan, outcome := Outcome(), changes, len(keys), count)
+                await execute_plan(self.bridge, action, plan, outcome, changes, len(keys), count_file)
             except NoResponse:
                 action.error_prefix = (
-                    f"It is not known whether {names} {'was' if one else 'were'} removed;"
-                    f" {KEY_OF['undo']} undoes any removal"
+                    f"It is not known whether {names} {were} removed; {KEY_OF['undo']} undoes any removal"
                 )
                 raise
             except SourceError:
-                if done := sum(not is_folder_key(key) for group in changes for key in group):
-                    action.error_prefix = f"Only {done:,} of {names} were removed; {KEY_OF['undo']} restores them"
+                if removed := len(_changed_files(changes)):
+                    action.error_prefix = f"Only {removed:,} of {names} were removed; {KEY_OF['undo']} restores them"
                 raise
-            gone = [key for group in changes for key in group if not is_folder_key(key)]
-            action.outcome = f"{fmt.plural(len(gone), 'file')} removed"
-            action.message = f"{names} {'was' if one else 'were'} already removed"
-            if 0 < len(gone) < len(keys):
-                action.message = f"Removed {len(gone):,} of {names}, as the rest was already gone"
+
+            removed = len(_changed_files(changes))
+            has_removed_empty_folders = bool(changes) and not keys
+            action.outcome = f"{fmt.plural(removed, 'file')} removed"
+            if 0 < removed < len(keys):
+                action.message = f"Removed {removed:,} of {names}, as the rest was already gone"
                 action.advice = f"{KEY_OF['undo']} undoes that"
-            elif gone or (changes and not keys):
+            elif removed or has_removed_empty_folders:
                 action.message = f"Removed {names}"
-                action.advice = f"{KEY_OF['undo']} restores {'it' if one else 'them'}"
+                action.advice = f"{KEY_OF['undo']} restores {them}"
+            else:
+                action.message = f"{names} {were} already removed"
             add_warnings(action, outcome.warnings)
+
+    async def _plan_confirmed_removal(self, keys: Sequence[str], folders: Sequence[str]) -> RemovalPlan:
+        """Plan the removal of `keys` and `folders`. A file that has arrived since the user was asked stays."""
+        prefixes = tuple(folders)
+        confirmed_keys = set(keys)
+        single_files = [key for key in keys if not key.startswith(prefixes)]
+        plan = await self.bridge.source.call(partial(plan_removal, files=single_files, folders=folders), wait_s=None)
+        plan.entries = {
+            key: entry for key, entry in plan.entries.items() if key in confirmed_keys or is_folder_key(key)
+        }
+        return plan
 
     async def move_or_copy(self, plan: MovePlan, *, moves: bool, replaces: Container[str] = ()) -> None:
         """Move files and folders as one undoable step, or copy them if `moves` is false.
@@ -301,12 +329,11 @@ class FileOperations:
         from dfs_core.client.tree import FOLDER_MODE  # imported here for a faster start
 
         key = folder_key(path)
+        line = f"# create the folder {shell_word(path)}"
         again = _how_to_repeat("To create another folder, press {new_folder} in Files ({view_keys}).")
         with (
             self.bridge.steps.record_changes(f"creation of {path}/") as changes,
-            self.bridge.track_action(
-                f"# create the folder {shell_word(path)}", f"{path}/ was not created", again
-            ) as action,
+            self.bridge.track_action(line, f"{path}/ was not created", again) as action,
         ):
             try:
                 stored = await self.bridge.source.call(
@@ -328,15 +355,17 @@ class FileOperations:
             self.bridge.track_action(line, f"{key} was not restored", again) as action,
         ):
             plan = await self.bridge.source.call(partial(plan_versions, versions={key: version}))
+            outcome = Outcome()
             try:
-                await execute_plan(self.bridge, action, plan, outcome := Outcome(), changes, 1, lambda: None)
+                await execute_plan(self.bridge, action, plan, outcome, changes, total=1, on_file=lambda: None)
             except NoResponse:
                 action.error_prefix = (
                     f"It is not known whether {key} was restored; if it was, {KEY_OF['undo']} cannot undo it"
                 )
                 raise
-            action.outcome = f"version #{max(change.now for change in changes[0].values())}"
-            action.message = f"Restored {f'version #{version} of ' if version else ''}{key}"
+            new_version = max(change.now for change in changes[0].values())
+            action.outcome = f"version #{new_version}"
+            action.message = f"Restored version #{version} of {key}" if version else f"Restored {key}"
             action.advice = f"{KEY_OF['undo']} undoes it"
             add_warnings(action, outcome.warnings)
         return not action.failed
@@ -344,57 +373,77 @@ class FileOperations:
     async def restore_from(self, keys: Sequence[str], folders: Sequence[str], past: PastListing) -> None:
         """Restore `keys`, and everything in `folders`, to their state in the listing `past`, as one undoable step."""
         names = fmt.names_or_count(keys)
-        wanted = {key: past.keys.entries[key].version for key in keys}  # version 0 means undelete
-        line = _restore_commands(wanted, folders, past)
+        versions = {key: past.keys.entries[key].version for key in keys}  # version 0 means undelete
+        line = _restore_commands(versions, folders, past)
         again = _how_to_repeat("To restore more, press {trash} (deleted) in Files ({view_keys}), or type :at TIME.")
         with (
             self.bridge.steps.record_changes(f"restore of {names}") as changes,
             self.bridge.track_action(line, f"The restore of {names} did not complete", again) as action,
         ):
-            planning = partial(_plan_restore, versions=wanted, folders=folders, past=past)
-            plan, outcome = await self.bridge.source.call(planning, wait_s=None), Outcome()
-            files = sum(not is_folder_key(key) for key in plan.keys)
+            planning = partial(_plan_restore, versions=versions, folders=folders, past=past)
+            plan = await self.bridge.source.call(planning, wait_s=None)
+            outcome = Outcome()
+            file_count = sum(not is_folder_key(key) for key in plan.keys)
             try:
-                await execute_plan(
-                    self.bridge, action, plan, outcome, changes, files, action.start_counting(files, "restored")
-                )
+                count_file = action.start_counting(file_count, "restored")
+                await execute_plan(self.bridge, action, plan, outcome, changes, file_count, count_file)
             except NoResponse:
                 action.error_prefix = (
                     f"It is not known whether the restore of {names} completed; press {KEY_OF['restore']} again"
                 )
                 raise
             finally:
-                if past.deleted:
-                    gone = [KeyRemoved(key) for group in changes for key in group]
-                    past.keys.apply(gone, self.bridge.wall())
+                if past.deleted:  # the restored files leave the list of deleted files
+                    no_longer_deleted = [KeyRemoved(key) for group in changes for key in group]
+                    past.keys.apply(no_longer_deleted, self.bridge.wall())
                     past.keys.refresh(self.bridge.wall())
-            restored = [key for group in changes for key in group if not is_folder_key(key)]
-            left_out = [one.key for one in of_type(outcome.warnings, LeftOut) if one.reason != "renamed"]
-            action.outcome = f"{fmt.plural(len(restored), 'file')} restored"
-            action.message = f"Nothing to restore: {names} did not change"
-            if changes:
-                action.message = f"Restored {fmt.names_or_count(restored or folders)}"
-                action.advice = f"{KEY_OF['undo']} undoes it"
-            if left_out:
-                action.outcome += f", {len(left_out):,} left out"
-                action.level = Level.WARNING
-                action.message = (
-                    f"{action.message if changes else 'Nothing was restored'}. Left out {fmt.names_or_count(left_out)}:"
-                    " old journals, lock files and files of a repository can damage what exists; to get one anyway,"
-                    " restore it alone"
-                )
-            add_warnings(action, (one for one in outcome.warnings if not isinstance(one, LeftOut)))
+            _report_restore(action, names, folders, changes, outcome)
+
+
+def _changed_files(changes: Sequence[Group]) -> list[str]:
+    """Return the keys in `changes`, without those that stand for folders."""
+    return [key for group in changes for key in group if not is_folder_key(key)]
+
+
+def _report_restore(
+    action: RunningAction, names: str, folders: Sequence[str], changes: Sequence[Group], outcome: Outcome
+) -> None:
+    """Give `action` the result of a restore from a past listing. `names` describes the files that the user chose."""
+    restored = _changed_files(changes)
+    left_out = [warning.key for warning in of_type(outcome.warnings, LeftOut) if warning.reason != "renamed"]
+    action.outcome = f"{fmt.plural(len(restored), 'file')} restored"
+    if changes:
+        action.message = f"Restored {fmt.names_or_count(restored or folders)}"
+        action.advice = f"{KEY_OF['undo']} undoes it"
+    elif left_out:
+        action.message = "Nothing was restored"
+    else:
+        action.message = f"Nothing to restore: {names} did not change"
+    if left_out:
+        action.outcome += f", {len(left_out):,} left out"
+        action.level = Level.WARNING
+        action.message += (
+            f". Left out {fmt.names_or_count(left_out)}:"
+            " old journals, lock files and files of a repository can damage what exists; to get one anyway,"
+            " restore it alone"
+        )
+    add_warnings(action, (warning for warning in outcome.warnings if not isinstance(warning, LeftOut)))
 
 
 async def _plan_restore(
     client: Client, versions: Mapping[str, int], folders: Sequence[str], past: PastListing
 ) -> RestorePlan:
     """Plan what the commands of `_restore_commands` would do."""
-    inside, at = tuple(folders), datetime.fromtimestamp(past.at_s, UTC)
-    single = {key: version for key, version in versions.items() if not key.startswith(inside)}
-    plan = await plan_versions(client, single, skip_current=True)
-    for name in (folder.removesuffix("/") for folder in folders):
-        plan.include(await (plan_undeletion(client, name) if past.deleted else plan_return_to(client, name, at)))
+    prefixes = tuple(folders)
+    at = datetime.fromtimestamp(past.at_s, UTC)
+    single_files = {key: version for key, version in versions.items() if not key.startswith(prefixes)}
+    plan = await plan_versions(client, single_files, skip_current=True)
+    for folder in folders:
+        name = folder.removesuffix("/")
+        if past.deleted:
+            plan.include(await plan_undeletion(client, name))
+        else:
+            plan.include(await plan_return_to(client, name, at))
     return plan
 
 
@@ -406,9 +455,23 @@ async def _deleted_before(client: Client, before: int) -> DeletedPage:
     return await client.page_deleted(before=before, flat=True)  # the Files view groups the files into folders
 
 
-def _quoted(keys: Sequence[str]) -> str:
-    shown = operands(*keys[:3])
-    return shown if len(keys) <= 3 else f"{shown}  # and {len(keys) - 3:,} more"
+def _remove_command(keys: Sequence[str], folders: Sequence[str]) -> str:
+    """Return the command that removes `keys`, or the empty `folders` if there are no keys."""
+    if keys:
+        return f"dfs-core rm {_first_operands(keys)}"
+    names = [folder[:-1] for folder in folders]  # without the slash
+    return f"dfs-core rm -r {_first_operands(names)}"
+
+
+def _first_operands(keys: Sequence[str]) -> str:
+    return operands(*keys[:_SHOWN_KEYS_MAX]) + _comment_on_rest(len(keys))
+
+
+def _comment_on_rest(total: int) -> str:
+    """Return the shell comment that counts the keys that a command line does not show, or "" if it shows all."""
+    if total <= _SHOWN_KEYS_MAX:
+        return ""
+    return f"  # and {total - _SHOWN_KEYS_MAX:,} more"
 
 
 def _restore_arguments(key: str, version: int) -> str:
@@ -418,13 +481,13 @@ def _restore_arguments(key: str, version: int) -> str:
 def _restore_commands(versions: Mapping[str, int], folders: Sequence[str], past: PastListing) -> str:
     """Return the `dfs-core restore` commands that are equivalent to a restore from the listing `past`.
 
-    There is one for each of `folders`, and one for each key in `versions` that is outside these folders. At most three
-    are shown.
+    The command takes only one key. So there is one for each of `folders`, and one for each key in `versions` that is
+    outside these folders. Only the first few are shown.
     """
-    at = "" if past.deleted else f" --at {datetime.fromtimestamp(past.at_s, UTC).isoformat()}"
-    arguments = [f"-r {operands(folder.rstrip('/'), options=at)}" for folder in folders]
+    at_option = "" if past.deleted else f" --at {datetime.fromtimestamp(past.at_s, UTC).isoformat()}"
+    argument_lists = [f"-r {operands(folder.rstrip('/'), options=at_option)}" for folder in folders]
     for key, version in versions.items():
         if not key.startswith(tuple(folders)):
-            arguments.append(_restore_arguments(key, version))
-    shown = "; ".join(f"dfs-core restore {each}" for each in arguments[:3])  # the command takes only one key
-    return shown if len(arguments) <= 3 else f"{shown}  # and {len(arguments) - 3:,} more"
+            argument_lists.append(_restore_arguments(key, version))
+    commands = [f"dfs-core restore {arguments}" for arguments in argument_lists[:_SHOWN_KEYS_MAX]]
+    return "; ".join(commands) + _comment_on_rest(len(argument_lists))
