@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
 from rich.cells import cell_len
@@ -14,10 +15,11 @@ from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.files.detail import key_detail, key_preview, settings_lines, stacked
 from dfs_tui.files.folder_listing import FOLDER_COLUMNS, PARENT, folder_cells, folder_summary
-from dfs_tui.files.key_index import end_of
+from dfs_tui.files.key_index import KeyEntryTable, end_of
 from dfs_tui.files.render import KEY_COLUMNS, key_cells, keys_empty
 from dfs_tui.files.side_columns import ParentColumn, ShortListingCache, content_lines
 from dfs_tui.files.state import KeyIndex, leaf_of
+from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import GAP, Cell, Column, Row, cell, text_of, widen_column
@@ -35,6 +37,11 @@ if TYPE_CHECKING:
 THREE_COLUMNS_WIDTH = 140
 _MEASURED_ROWS = 500  # the first rows of a list, whose names decide the width of their column
 _NO_SELECTION = (cell("No file is selected.", "dim"),)
+_HIDDEN_LAST = 1  # the priority of the columns that a narrow table hides last
+_SORT_SIGN_WIDTH = 2
+_TITLE_MARGINS = 4  # the cells of a box's upper border that its title cannot use
+_HEADING_FOLDER_WIDTH_MAX = 60
+_SUBTITLE_FILTER_WIDTH_MAX = 40
 
 
 class KeysTable(VirtualTable):
@@ -55,10 +62,15 @@ class KeysTable(VirtualTable):
         Returns the file's row id, or "" if there is no such file.
         """
         rows = self.ids
-        at = rows.index(self.cursor_id) + step if self.cursor_id in rows else -1
-        while 0 <= at < len(rows) and (rows[at].endswith("/") or rows[at] == PARENT):
-            at += step
-        return rows[at] if 0 <= at < len(rows) and self.select(rows[at]) else ""
+        if self.cursor_id not in rows:
+            return ""
+        position = rows.index(self.cursor_id) + step
+        while 0 <= position < len(rows):
+            row = rows[position]
+            if not row.endswith("/") and row != PARENT:
+                return row if self.select(row) else ""
+            position += step
+        return ""
 
     def action_leave_folder(self) -> None:
         self.post_message(ActionRequested("leave"))
@@ -85,8 +97,10 @@ class KeysPane(Pane):
         self.parent_column = ParentColumn()
         self.boxes.insert(0, self.parent_column)
         self._previewed_folder = ShortListingCache()
-        self._measured: tuple[Sequence[str], str] = ((), "")  # a list of rows, and its longest name
-        self._awaited = ("", 0.0)  # a row to select once it is listed, and when the last key was pressed
+        self._measured_rows: Sequence[str] = ()
+        self._longest_name = ""  # in `_measured_rows`
+        self._awaited_row = ""  # to select once it is listed
+        self._awaited_key_at = 0.0  # the time of the user's last key press before the wait began
 
     @property
     def is_expanded(self) -> bool:
@@ -98,7 +112,18 @@ class KeysPane(Pane):
 
     def select_when_listed(self, row: str) -> None:
         """Move the cursor to `row` as soon as the list has it, unless the user presses a key before that."""
-        self._awaited = row, self.app.last_key_at
+        self._awaited_row = row
+        self._awaited_key_at = self.app.last_key_at
+
+    def _select_awaited_row(self, index: KeyIndex) -> None:
+        row = self._awaited_row
+        if not row:
+            return
+        if self.app.last_key_at != self._awaited_key_at:  # the user has gone on, so the cursor must not jump
+            self._awaited_row = ""
+            return
+        if index.has(row) and self.table.select(row):
+            self._awaited_row = ""
 
     def _arrange(self, *, one_folder: bool) -> None:
         """Choose the columns of the view. After a change, lay them out at once, because drawing needs their widths."""
@@ -110,55 +135,50 @@ class KeysPane(Pane):
 
     def main_table(self) -> VirtualTable:
         """Return the table of local files if it is shown and has the focus, otherwise the table of keys."""
-        local_table = self.local_table
-        return (
-            local_table
-            if local_table is not None and local_table.display and self.screen.focused is local_table
-            else self.table
-        )
+        local_table = self._shown_local_table()
+        if local_table is not None and self.screen.focused is local_table:
+            return local_table
+        return self.table
+
+    def _shown_local_table(self) -> LocalTable | None:
+        if self.local_table is not None and self.local_table.display:
+            return self.local_table
+        return None
 
     def shown_files(self) -> Sequence[str]:
         return self.table.ids_on_screen
 
     def show(self, view_model: ViewModel) -> None:
         index, folders = view_model.listed, view_model.folders
-        wanted = folders.target_copies = view_model.wanted
-        stale = view_model.view.connection is not ConnectionState.LIVE
+        folders.target_copies = view_model.wanted
         one_folder = folders.is_shown(index)
         rows = folders.rows(index) if one_folder else folders.flat_rows(index)
         self._arrange(one_folder=one_folder)
         self.table.marked = view_model.marks
+
         order = folders.order_of(index)
-        columns = _keeping(FOLDER_COLUMNS if one_folder else KEY_COLUMNS, order.column)
+        columns = _with_sorted_column_shown(FOLDER_COLUMNS if one_folder else KEY_COLUMNS, order.column)
         columns = self._with_room_for_names(columns, rows, folders.path if one_folder else "")
-        if view_model.past is not None and view_model.past.deleted:
-            columns = [replace(each, title="DELETED") if each.name == "age" else each for each in columns]
-        local_table = self.local_table if self.local_table is not None and self.local_table.display else None
-        self.table.set_columns(local_table.cluster_columns(columns) if local_table is not None else columns)
-        wide = self.table.column_width("key")
+        if _lists_deleted_files(view_model):
+            columns = [replace(column, title="DELETED") if column.name == "age" else column for column in columns]
+        local_table = self._shown_local_table()
+        self.table.set_columns(columns if local_table is None else local_table.cluster_columns(columns))
 
-        def cells(row: str) -> Row:
-            if one_folder:
-                found = folder_cells(row, folders, view_model.wall_s, view_model.glyphs, stale=stale, width=wide)
-            else:
-                entry = index.entries[row]
-                found = key_cells(
-                    entry, wanted.of_file(entry), view_model.wall_s, view_model.glyphs, stale=stale, width=wide
-                )
-            if view_model.past is not None and view_model.past.deleted:  # their copies are not counted
-                found = {**found, "copies": ()}
-            if row in view_model.cut and view_model.past is None:
-                found = {**found, "key": cell(text_of(found["key"]), "dim"), "size": cell("cut", "accent")}
-            return found if local_table is None else {**found, **local_table.cluster_cells(row)}
-
-        self.table.ordering = order.shown
-        self.table.set_title(
-            self._heading(view_model, one_folder=one_folder), self._subtitle(view_model, one_folder=one_folder)
+        cells = partial(
+            _row_cells,
+            view_model=view_model,
+            targets=folders.target_copies,
+            one_folder=one_folder,
+            stale=view_model.view.connection is not ConnectionState.LIVE,
+            name_width=self.table.column_width("key"),
+            local_table=local_table,
         )
+        self.table.ordering = order.shown
+        heading = _heading(view_model, one_folder=one_folder)
+        self.table.set_title(heading, self._subtitle(view_model, one_folder=one_folder))
         self.table.set_rows(rows, cells, empty=keys_empty(view_model))
-        awaited, key_at = self._awaited
-        if awaited and (key_at != self.app.last_key_at or (index.has(awaited) and self.table.select(awaited))):
-            self._awaited = "", 0.0
+        self._select_awaited_row(index)
+
         if self.parent_column.display:
             self.parent_column.show(index, folders.path)
         if local_table is not None:
@@ -167,105 +187,203 @@ class KeysPane(Pane):
 
     def _with_room_for_names(self, columns: Sequence[Column], rows: Sequence[str], folder: str) -> list[Column]:
         """Return `columns`, changed so that long names hide all but the size, the copies and the sorted column."""
-        if self._measured[0] is not rows:  # a list is replaced by a new object after each change
+        if self._measured_rows is not rows:  # a list is replaced by a new object after each change
             names = (row.removeprefix(folder) for row in rows[:_MEASURED_ROWS])
-            self._measured = rows, max(names, key=cell_len, default="")
-        kept = sum(each.width + GAP for each in columns[1:] if each.priority <= 1)
-        return [*widen_column(columns, "key", [self._measured[1]], self.table.columns_width - kept)]
+            self._longest_name = max(names, key=cell_len, default="")
+            self._measured_rows = rows
+        reserved_width = sum(column.width + GAP for column in columns[1:] if column.priority <= _HIDDEN_LAST)
+        return list(widen_column(columns, "key", [self._longest_name], self.table.columns_width - reserved_width))
 
     def show_detail(self, view_model: ViewModel) -> None:
         """Fill the detail box for the row under the cursor, unless the box is hidden."""
         if not self.detail.display or not self.detail.size.width:
             return
-        row, width = self.table.cursor_id, self.detail.size.width
+        row = self.table.cursor_id
+        width, height = self.detail.size
         if row != self.app.inspector.inspected_key:  # the cursor has moved on, and has not come to rest yet
             view_model = replace(view_model, key_detail=None, preview=None, folder_settings=())
-        lines = self._detail(view_model, row, *self.detail.size)
-        name = fmt.printable(leaf_of(row)) + "/" * row.endswith("/") if lines else ""
-        preview = view_model.preview if row in view_model.listed.entries and not self.is_expanded else None
-        self.detail.set_title(
-            "Details" if lines and self.is_expanded else fmt.clip_middle(name, width - 4, view_model.glyphs.ellipsis),
-            "" if preview is None or isinstance(preview, str) else preview.what,
-        )
+        lines = self._detail(view_model, row, width, height)
+        name = _name_of(row) if lines else ""
+        if lines and self.is_expanded:
+            title = "Details"
+        else:
+            title = fmt.clip_middle(name, width - _TITLE_MARGINS, view_model.glyphs.ellipsis)
+        self.detail.set_title(title, self._kind_of_preview(view_model, row))
         self.detail.set_lines(lines or _NO_SELECTION)
 
+    def _kind_of_preview(self, view_model: ViewModel, row: str) -> str:
+        """Return what the preview of the file `row` shows, or "" if the box is not a loaded preview of a file."""
+        if row not in view_model.listed.entries or self.is_expanded:
+            return ""
+        preview = view_model.preview
+        if preview is None or isinstance(preview, str):  # still loading, or an error message
+            return ""
+        return preview.what
+
     def _detail(self, view_model: ViewModel, row: str, width: int, height: int) -> list[Cell]:
+        index = view_model.listed
+        entry = index.entries.get(row)
+        if entry is not None and self.is_expanded:
+            return key_detail(entry, view_model, width, height)
+        if entry is not None:
+            return key_preview(entry, view_model, width, height)
+        if row.endswith("/") and index.has(row):
+            return self._folder_preview(view_model, row, width, height)
+        return []
+
+    def _folder_preview(self, view_model: ViewModel, row: str, width: int, height: int) -> list[Cell]:
         index, glyphs = view_model.listed, view_model.glyphs
-        if (entry := index.entries.get(row)) is not None:
-            return (key_detail if self.is_expanded else key_preview)(entry, view_model, width, height)
-        if not row.endswith("/") or not index.has(row):
-            return []
         stale = view_model.view.connection is not ConnectionState.LIVE
+        free_height = height - 1  # a rule separates the content from the summary
         summary = folder_summary(row, view_model.folders, glyphs, stale=stale, working_key=view_model.working_key)
-        summary[-1:-1] = settings_lines(view_model.folder_settings, width, height - len(summary) - 1, glyphs)
+        settings = settings_lines(view_model.folder_settings, width, free_height - len(summary), glyphs)
+        *figures, key_hints = summary
+        summary = [*figures, *settings, key_hints]
         listing = self._previewed_folder.get(index, row)
-        content = content_lines(listing, index, width, height - len(summary) - 1, glyphs)
+        content = content_lines(listing, index, width, free_height - len(summary), glyphs)
         return stacked(content, summary, width, height, glyphs)
 
-    @staticmethod
-    def _heading(view_model: ViewModel, *, one_folder: bool) -> str:
-        folder = fmt.clip_middle(fmt.printable(view_model.folders.path), 60, view_model.glyphs.ellipsis)
-        past = view_model.past
-        when = "" if past is None else "deleted" if past.deleted else f"as of {fmt.when(past.at_s)}"
-        searched = "all folders" if view_model.listed.filter else ""
-        parts = ["Files", folder if one_folder else searched, when]
-        return f" {view_model.glyphs.crumb} ".join(part for part in parts if part)
-
     def _subtitle(self, view_model: ViewModel, *, one_folder: bool) -> str:
-        index, marks, folders = view_model.listed, view_model.marks, view_model.folders
-        total = fmt.count(len(index.entries))
-        dot = f" {view_model.glyphs.dot} "
-        marked = (
-            f"{dot}{fmt.count(len(marks))} marked{dot}{fmt.size(self._marked_size(index, marks))}" if len(marks) else ""
-        )
-        if view_model.cut:
-            marked += f"{dot}{fmt.count(len(view_model.cut))} cut: {KEY_OF['paste']} pastes"
-        if marks.anchor:
-            marked += f"{dot}marking: {KEY_OF['range']} ends it"
+        """Return the figures of the list, followed by notes on the marked and the cut rows."""
+        index, folders = view_model.listed, view_model.folders
+        notes = self._notes_on_marks(view_model)
         if index.filter:
-            text = fmt.clip(fmt.printable(index.filter.text), 40, view_model.glyphs.ellipsis)
-            if one_folder:
-                found = f"{fmt.count(len(folders.rows(index)))} of {fmt.count(folders.row_count)}"
-                hint = view_model.key_phrase("folders", "searches all folders")
-            else:
-                found = f"{fmt.count(len(index.visible))} of {total}"
-                hint = view_model.key_phrase("reveal", "opens its folder") if index.visible else ""
-            hint = f"{dot}{hint}" if hint else ""
-            undecided = len(index.unlocated) + index.uncounted_for_filter
-            unknown = f"{dot}{fmt.count(undecided)} unknown" if undecided else ""
-            return f"{found}{' so far' * index.loading}{dot}/{text}{unknown}{marked or hint}"
-        if index.loading and index.entries:
-            return f"loading, {total} so far{marked}"
-        if not index.entries:
+            parts = _filter_figures(view_model, one_folder=one_folder)
+            hint = _filter_hint(view_model, one_folder=one_folder)
+            if hint and not notes:
+                parts.append(hint)
+        elif not index.entries:
             return ""
-        count = folders.all.keys if one_folder else len(index.entries)
-        size_bytes = folders.all.size_bytes if one_folder else index.size_bytes
-        return f"{fmt.plural(count, 'file')}{dot}{fmt.size(size_bytes)}{marked}"
+        elif index.loading:
+            parts = [f"loading, {fmt.count(len(index.entries))} so far"]
+        elif one_folder:
+            parts = [fmt.plural(folders.all.keys, "file"), fmt.size(folders.all.size_bytes)]
+        else:
+            parts = [fmt.plural(len(index.entries), "file"), fmt.size(index.size_bytes)]
+        return f" {view_model.glyphs.dot} ".join([*parts, *notes])
 
-    def _marked_size(self, index: KeyIndex, marks: Marks) -> int:
-        """Return the total size of the marked files. The result is cached, because many keys may be marked."""
-        if self._marked_cache_key != (index.key_changes, marks.marked):
-            table, sizes = index.entries, index.entries.sizes(marks.marked)
-            folders = sorted(row for row in marks.marked.difference(sizes) if row.endswith("/") and index.has(row))
-            if len(sizes) + len(folders) < len(marks):
-                marks.marked = frozenset(sizes).union(folders)
-            self._marked_cache_key = index.key_changes, marks.marked
-            files, in_folders, end = list(sizes), 0, 0
-            for folder in folders:
-                if (keys := table.below(folder)) and keys.start >= end:  # otherwise it is inside a marked folder
-                    in_folders += table.aggregate(sum, "size", keys)
-                    end = keys.stop
-                    for key in files[bisect_left(files, folder) : bisect_left(files, end_of(folder))]:
-                        del sizes[key]
-            self._marked_bytes = in_folders + sum(sizes.values())
-        return self._marked_bytes
+    def _notes_on_marks(self, view_model: ViewModel) -> list[str]:
+        marks = view_model.marks
+        notes = []
+        if len(marks):
+            notes.append(f"{fmt.count(len(marks))} marked")
+            self._update_marks(view_model.listed, marks)
+            notes.append(fmt.size(self._marked_bytes))
+        if view_model.cut:
+            notes.append(f"{fmt.count(len(view_model.cut))} cut: {KEY_OF['paste']} pastes")
+        if marks.anchor:
+            notes.append(f"marking: {KEY_OF['range']} ends it")
+        return notes
+
+    def _update_marks(self, index: KeyIndex, marks: Marks) -> None:
+        """Unmark the rows that no longer exist, and compute `_marked_bytes`.
+
+        This happens only after a change, because many keys may be marked.
+        """
+        if self._marked_cache_key == (index.key_changes, marks.marked):
+            return
+        file_sizes = index.entries.sizes(marks.marked)
+        other_rows = marks.marked.difference(file_sizes)
+        folders = sorted(row for row in other_rows if row.endswith("/") and index.has(row))
+        if len(file_sizes) + len(folders) < len(marks):
+            marks.marked = frozenset(file_sizes).union(folders)
+        self._marked_cache_key = index.key_changes, marks.marked
+        self._marked_bytes = _total_size(index.entries, file_sizes, folders)
 
 
-def _keeping(columns: Sequence[Column], name: str) -> list[Column]:
+def _total_size(table: KeyEntryTable, file_sizes: dict[str, int], folders: Sequence[str]) -> int:
+    """Return the size of some files and folders, both in key order. A file that is also in a folder counts once."""
+    files = list(file_sizes)
+    total = sum(file_sizes.values())
+    counted_until = 0  # the position after the last folder that was counted
+    for folder in folders:
+        positions = table.below(folder)
+        if not positions or positions.start < counted_until:  # it is empty, or inside an earlier folder
+            continue
+        counted_until = positions.stop
+        total += table.aggregate(sum, "size", positions)
+        files_inside = files[bisect_left(files, folder) : bisect_left(files, end_of(folder))]
+        total -= sum(file_sizes[key] for key in files_inside)
+    return total
+
+
+def _lists_deleted_files(view_model: ViewModel) -> bool:
+    return view_model.past is not None and view_model.past.deleted
+
+
+def _name_of(row: str) -> str:
+    name = fmt.printable(leaf_of(row))
+    return f"{name}/" if row.endswith("/") else name
+
+
+def _row_cells(
+    row: str,
+    *,
+    view_model: ViewModel,
+    targets: TargetCopiesLookup,
+    one_folder: bool,
+    stale: bool,
+    name_width: int,
+    local_table: LocalTable | None,
+) -> Row:
+    wall_s, glyphs = view_model.wall_s, view_model.glyphs
+    if one_folder:
+        cells = folder_cells(row, view_model.folders, wall_s, glyphs, stale=stale, width=name_width)
+    else:
+        entry = view_model.listed.entries[row]
+        cells = key_cells(entry, targets.of_file(entry), wall_s, glyphs, stale=stale, width=name_width)
+    if _lists_deleted_files(view_model):  # their copies are not counted
+        cells = {**cells, "copies": ()}
+    if row in view_model.cut and view_model.past is None:
+        cells = {**cells, "key": cell(text_of(cells["key"]), "dim"), "size": cell("cut", "accent")}
+    if local_table is not None:
+        cells = {**cells, **local_table.cluster_cells(row)}
+    return cells
+
+
+def _heading(view_model: ViewModel, *, one_folder: bool) -> str:
+    parts = ["Files"]
+    if one_folder:
+        path = fmt.printable(view_model.folders.path)
+        parts.append(fmt.clip_middle(path, _HEADING_FOLDER_WIDTH_MAX, view_model.glyphs.ellipsis))
+    elif view_model.listed.filter:
+        parts.append("all folders")
+    past = view_model.past
+    if past is not None:
+        parts.append("deleted" if past.deleted else f"as of {fmt.when(past.at_s)}")
+    return f" {view_model.glyphs.crumb} ".join(part for part in parts if part)
+
+
+def _filter_figures(view_model: ViewModel, *, one_folder: bool) -> list[str]:
+    """Return the number of matches, the text of the filter, and the number of files that it cannot judge yet."""
+    index, folders = view_model.listed, view_model.folders
+    if one_folder:
+        matches = f"{fmt.count(len(folders.rows(index)))} of {fmt.count(folders.row_count)}"
+    else:
+        matches = f"{fmt.count(len(index.visible))} of {fmt.count(len(index.entries))}"
+    if index.loading:
+        matches += " so far"
+    text = fmt.clip(fmt.printable(index.filter.text), _SUBTITLE_FILTER_WIDTH_MAX, view_model.glyphs.ellipsis)
+    figures = [matches, f"/{text}"]
+    undecided = len(index.unlocated) + index.uncounted_for_filter
+    if undecided:
+        figures.append(f"{fmt.count(undecided)} unknown")
+    return figures
+
+
+def _filter_hint(view_model: ViewModel, *, one_folder: bool) -> str:
+    if one_folder:
+        return view_model.key_phrase("folders", "searches all folders")
+    if view_model.listed.visible:
+        return view_model.key_phrase("reveal", "opens its folder")
+    return ""
+
+
+def _with_sorted_column_shown(columns: Sequence[Column], name: str) -> list[Column]:
     """Return `columns`, changed so that the column `name` is hidden last and has room for the sort sign."""
-    return [
-        replace(each, priority=min(each.priority, 1), width=max(each.width, len(each.title) + 2))
-        if each.name == name
-        else each
-        for each in columns
-    ]
+
+    def as_sorted(column: Column) -> Column:
+        width = max(column.width, len(column.title) + _SORT_SIGN_WIDTH)
+        return replace(column, priority=min(column.priority, _HIDDEN_LAST), width=width)
+
+    return [as_sorted(column) if column.name == name else column for column in columns]
