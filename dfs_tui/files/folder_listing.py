@@ -15,16 +15,17 @@ from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
 from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell
 from dfs_tui.widgets.filter import Filter
 
 FOLDER_SORTS = ("key", "size", "keys", "copies", "age")
 NATURAL_ROWS_MAX = 200_000  # in a list with more rows, names are in byte order: natural order would block the screen
-# For each column: whether it sorts in descending order by default, and how a folder's value follows from its files.
-_VALUES: dict[str, tuple[bool, Callable[[Iterable[int]], int], str]] = {
-    "size": (True, sum, "size"),
-    "copies": (False, min, "copies"),
-    "age": (True, max, "stored_ms"),
+_DESCENDING_COLUMNS = ("size", "keys", "age")  # unless the order is reversed, the largest and the newest come first
+# For each column: how a folder's value follows from those of its files, and the column of the table that has them.
+_AGGREGATES: dict[str, tuple[Callable[[Iterable[int]], int], str]] = {
+    "size": (sum, "size"),
+    "copies": (min, "copies"),
+    "age": (max, "stored_ms"),
 }
 
 
@@ -47,15 +48,19 @@ class FolderList:
         self.target_copies = TargetCopiesLookup()
         self.totals = RowTotals(KeyEntryTable(), self.target_copies)  # by row id
         self.all = Totals()  # totals of the whole open folder
-        self._rows: Sequence[str] = ()
-        self._matching: tuple[object, object, Sequence[str]] = ((), (), ())  # all rows, the matching files, the result
-        self._rows_basis: tuple[object, ...] = ()  # the arguments of the last computation of the rows
+        self._rows: Sequence[str] = ()  # all rows of the open folder, whatever the filter
+        self._filtered_rows: Sequence[str] = ()
+        self._flat_rows: Sequence[str] = ()  # in natural order
+        # A basis holds the inputs from which a result was last computed. It is computed again when they differ.
         self._totals_basis: tuple[object, ...] = ()
-        self._flat: tuple[Sequence[str], Sequence[str]] = ((), ())  # the last flat list, and its natural order
+        self._rows_basis: tuple[object, ...] = ()
+        self._filtered_basis: tuple[object, object] = ((), ())
+        self._flat_basis: Sequence[str] = ()
 
     def is_shown(self, index: KeyIndex) -> bool:
         """Return whether the view shows a single folder. It does not in flat mode or while all are searched."""
-        return not self.flat and not (index.filter and index.filter.folder is None)
+        searches_all_folders = bool(index.filter) and index.filter.folder is None
+        return not self.flat and not searches_all_folders
 
     def order_of(self, index: KeyIndex) -> Order:
         """Return the sort order in effect: usually the folder listing's if it is shown, or else that of `index`."""
@@ -64,78 +69,109 @@ class FolderList:
     def rows(self, index: KeyIndex) -> Sequence[str]:
         """Return the row ids of the files and subfolders in the open folder that match the filter.
 
-        If the folder no longer exists, its nearest existing ancestor is opened instead. A filter ends with its folder.
+        If the folder no longer exists, its nearest existing ancestor is opened instead. A filter that was set in
+        another folder is cleared.
         """
         order = index.order if index.sorts_folders else self.order
         while self.path and not index.loading and not index.has(self.path):
             self.path = parent_of(self.path)
         if index.filter.folder not in (None, self.path):
             index.set_filter(Filter(), 0.0)
-        if self._totals_basis != (basis := (index, index.changes, self.target_copies)):
-            self._totals_basis, self.totals = basis, RowTotals(index.entries, self.target_copies)
-        changes = index.changes if order.column == "copies" else index.key_changes, index.folders.changes
-        if self._rows_basis != (index, changes, self.path, order):
-            self._rows_basis = (index, changes, self.path, order)
-            with index.computing():
-                level = Level(index.entries, self.path)
-                self.all = Totals(len(level.keys), index.entries.aggregate(sum, "size", level.keys))
-                empty = [row for row in index.folders.subfolders(self.path) if not index.entries.below(row)]
-                self._rows = _sorted(level, order, empty)
-        return self._matching_rows(index) if index.filter and index.filter.folder is not None else self._rows
+        self._update_totals(index)
+        self._update_rows(index, order)
+        if index.filter and index.filter.folder is not None:
+            return self._matching_rows(index)
+        return self._rows
+
+    def _update_totals(self, index: KeyIndex) -> None:
+        basis = (index, index.changes, self.target_copies)
+        if basis != self._totals_basis:
+            self.totals = RowTotals(index.entries, self.target_copies)
+            self._totals_basis = basis
+
+    def _update_rows(self, index: KeyIndex, order: Order) -> None:
+        # New counts of copies arrive often, and affect the rows only if they are sorted by copies.
+        file_changes = index.changes if order.column == "copies" else index.key_changes
+        basis = (index, file_changes, index.folders.changes, self.path, order)
+        if basis == self._rows_basis:
+            return
+        self._rows_basis = basis
+        with index.computing():
+            level = Level(index.entries, self.path)
+            self.all = Totals(len(level.keys), index.entries.aggregate(sum, "size", level.keys))
+            empty_folders = [row for row in index.folders.subfolders(self.path) if not index.entries.below(row)]
+            self._rows = _sorted(level, order, empty_folders)
 
     @property
     def row_count(self) -> int:
         """The number of files and subfolders in the open folder, whatever the filter."""
-        return len(self._rows) - bool(self.path)
+        if self.path:
+            return len(self._rows) - 1  # without the link to the parent
+        return len(self._rows)
 
     def _matching_rows(self, index: KeyIndex) -> Sequence[str]:
         """Return the matching files, and the subfolders whose own name matches a filter that tests only names."""
-        if self._matching[0] is not self._rows or self._matching[1] is not index.visible:
-            wanted, table = index.filter, index.entries
+        last_rows, last_visible = self._filtered_basis
+        if last_rows is self._rows and last_visible is index.visible:
+            return self._filtered_rows
+        row_filter = index.filter
 
-            def is_wanted(row: str) -> bool:
-                return row.endswith("/") and not wanted.depends_on_values and wanted.matches_words(leaf_of(row))
+        def is_matching_folder(row: str) -> bool:
+            return row.endswith("/") and not row_filter.depends_on_values and row_filter.matches_words(leaf_of(row))
 
-            rows: Sequence[str]
-            with index.computing():
-                if isinstance(self._rows, LevelRows):
-                    rows = self._rows.only(index.matching, is_wanted)
-                else:
-                    files = set(map(table.name, index.matching))
-                    rows = [row for row in self._rows if row in files or is_wanted(row)]
-            self._matching = self._rows, index.visible, rows
-        return self._matching[2]
+        with index.computing():
+            if isinstance(self._rows, LevelRows):
+                self._filtered_rows = self._rows.only(index.matching, is_matching_folder)
+            else:
+                matching_files = set(map(index.entries.name, index.matching))
+                self._filtered_rows = [row for row in self._rows if row in matching_files or is_matching_folder(row)]
+        self._filtered_basis = self._rows, index.visible
+        return self._filtered_rows
 
     def flat_rows(self, index: KeyIndex) -> Sequence[str]:
         """Return the row ids of the flat list or of the search results."""
         if index.order.column != "key" or len(index.visible) > NATURAL_ROWS_MAX:
             return index.visible
-        if self._flat[0] is not index.visible:  # `visible` is replaced by a new object after each change
+        if self._flat_basis is not index.visible:  # `visible` is replaced by a new object after each change
             with index.computing():
-                self._flat = index.visible, sorted_naturally(index.visible, reverse=index.order.reverse)
-        return self._flat[1]
+                self._flat_rows = sorted_naturally(index.visible, reverse=index.order.reverse)
+                self._flat_basis = index.visible
+        return self._flat_rows
 
 
-def _sorted(level: Level, order: Order, empty: Sequence[str]) -> Sequence[str]:
-    """Return the ids of the rows of `level` and its `empty` folders in `order`. Equal values are sorted by name."""
+def _sorted(level: Level, order: Order, empty_folders: Sequence[str]) -> Sequence[str]:
+    """Return the ids of the rows of `level` and its `empty_folders` in `order`. Equal values are sorted by name."""
     parent = [PARENT] if level.folder else []
-    if order.column == "keys":
-        descending, values = True, [*map(len, level.subfolders), *[1] * sum(map(len, level.files))]
-    elif order.column in _VALUES:
-        descending, values = _VALUES[order.column][0], level.values(*_VALUES[order.column][1:])
-    else:
-        descending, values = False, []
-    reverse = descending != order.reverse
-    if len(level) > NATURAL_ROWS_MAX:
-        positions = level.positions(reverse=order.reverse and not values)
+    values = _sort_values(level, order.column)
+    descending = order.column in _DESCENDING_COLUMNS
+    if order.reverse:
+        descending = not descending
+
+    if len(level) > NATURAL_ROWS_MAX:  # sort only positions, and look up a name when its row is shown
         if values:
-            positions = sorted_by(positions, values, reverse=reverse)
-        return LevelRows(level, positions, [*parent, *empty])
-    names = [*level.names(), *empty]
-    rows = sorted_naturally(names, reverse=order.reverse)
-    if values:
-        rows.sort(key=dict(zip(names, [*values, *[0] * len(empty)], strict=True)).__getitem__, reverse=reverse)
-    return [*parent, *(rows if values else folders_first(rows))]
+            positions = sorted_by(level.positions(), values, reverse=descending)
+            return LevelRows(level, positions, [*parent, *empty_folders])
+        return LevelRows(level, level.positions(reverse=order.reverse), [*parent, *empty_folders])
+
+    names = level.names()
+    rows = sorted_naturally([*names, *empty_folders], reverse=order.reverse)
+    if not values:
+        return [*parent, *folders_first(rows)]
+    value_by_row = dict(zip(names, values, strict=True))
+    value_by_row.update(dict.fromkeys(empty_folders, 0))
+    rows.sort(key=value_by_row.__getitem__, reverse=descending)
+    return [*parent, *rows]
+
+
+def _sort_values(level: Level, column: str) -> list[int]:
+    """Return the value of each row in `column`, in the order of `level.names`. Returns [] for the column of names."""
+    if column == "keys":
+        file_count = sum(len(run) for run in level.files)
+        return [len(subfolder) for subfolder in level.subfolders] + [1] * file_count
+    if column in _AGGREGATES:
+        function, table_column = _AGGREGATES[column]
+        return level.values(function, table_column)
+    return []
 
 
 FOLDER_COLUMNS = (
@@ -152,35 +188,42 @@ def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *
     if row == PARENT:
         return {"key": cell("../", "dim")}
     totals = folders.totals[row]
-    name = fmt.printable(leaf_of(row))
     is_folder = row.endswith("/")
-    shown = fmt.clip_middle(name, width - is_folder, glyphs.ellipsis) if width else name
-    quiet: Tone = "dim" if stale else ""
-    named = {"key": cell(shown + "/" * is_folder, quiet or tone_of(row)), "=key": cell(fmt.printable(row))}
+    slash = "/" if is_folder else ""
+    name = fmt.printable(leaf_of(row))
+    if width:
+        name = fmt.clip_middle(name, width - len(slash), glyphs.ellipsis)
+    name_cells = {"key": cell(name + slash, "dim" if stale else tone_of(row)), "=key": cell(fmt.printable(row))}
     if not totals.keys:
-        return {**named, "size": cell("empty", "dim")}
+        return {**name_cells, "size": cell("empty", "dim")}
     return {
-        **named,
-        "size": cell(fmt.size(totals.size_bytes), quiet),
+        **name_cells,
+        "size": cell(fmt.size(totals.size_bytes), "dim" if stale else ""),
         "keys": cell(fmt.count(totals.keys) if is_folder else "", "dim"),
-        "copies": charts.old_copies(totals.copies) if stale else charts.copies(totals.copies, totals.wanted, glyphs),
+        "copies": _copies_cell(totals, glyphs, stale=stale),
         "age": cell(fmt.age(wall_s - totals.stored_s), "dim"),
     }
+
+
+def _copies_cell(totals: Totals, glyphs: Glyphs, *, stale: bool) -> Cell:
+    if stale:
+        return charts.old_copies(totals.copies)
+    return charts.copies(totals.copies, totals.wanted, glyphs)
 
 
 def folder_summary(
     row: str, folders: FolderList, glyphs: Glyphs, *, stale: bool, working_key: Callable[[str], str]
 ) -> list[Cell]:
     """Return the lines below the preview of the folder `row`: its number of files, size, newest file and copies."""
-    totals, targets = folders.totals[row], folders.target_copies
+    totals = folders.totals[row]
+    targets = folders.target_copies
     share = fmt.percent(totals.size_bytes, folders.all.size_bytes, ended=totals.keys == folders.all.keys)
     where = f"of {fmt.printable(leaf_of(folders.path))}/" if folders.path else "of all"
-    copies = charts.old_copies(totals.copies) if stale else charts.copies(totals.copies, totals.wanted, glyphs)
     figures: list[Cell] = [
         (("files   ", "dim"), (fmt.count(totals.keys), "")),
         (("size    ", "dim"), (fmt.size(totals.size_bytes), ""), (f"  {share} {where}", "dim")),
         (("changed ", "dim"), (fmt.when(totals.stored_s), "")),
-        (("copies  ", "dim"), *copies),
+        (("copies  ", "dim"), *_copies_cell(totals, glyphs, stale=stale)),
     ]
     hints: Cell = (("enter", "accent"), (" open", "dim"))
     for action, label in (("retrieve", "retrieve"), ("file_actions", "actions")):

@@ -1,4 +1,8 @@
-"""The rows of one folder and their totals, computed so that a folder with a million files opens without delay."""
+"""The rows of one folder and their totals, computed so that a folder with a million files opens without delay.
+
+A *position* is the index of a key in the sorted table of all keys, so the keys below a folder are a range of positions.
+A *row id* is the key of a file, or the path of a folder with a trailing slash.
+"""
 
 from __future__ import annotations
 
@@ -32,46 +36,58 @@ class RowTotals:
     """The totals of any file, or folder with a trailing slash, computed on first use. Valid until `table` changes."""
 
     def __init__(self, table: KeyEntryTable, targets: TargetCopiesLookup) -> None:
-        self._table, self._targets, self._borders = table, targets, targets.borders(table)
-        self._known: dict[str, Totals] = {}
+        self._table = table
+        self._targets = targets
+        self._borders = targets.borders(table)
+        self._cache: dict[str, Totals] = {}
 
     def __contains__(self, row: str) -> bool:
         return bool(self[row].keys)
 
     def __getitem__(self, row: str) -> Totals:
-        if row not in self._known:
-            self._known[row] = self._compute(row)
-        return self._known[row]
+        if row not in self._cache:
+            self._cache[row] = self._compute(row)
+        return self._cache[row]
 
     def _compute(self, row: str) -> Totals:
         table = self._table
-        found = table.below(row) if row.endswith("/") else range(table.position(row), table.position_after(row))
-        if not found:
+        positions = table.below(row) if row.endswith("/") else range(table.position(row), table.position_after(row))
+        if not positions:
             return Totals()
-        parts = self._targets.parts(table, found, self._borders)
-        least = (self._targets.weakest(table, part, wanted) for part, wanted in parts)
-        copies, wanted = min(least, key=lambda each: (each[0] >= 0, each[0] - each[1]))
-        size, newest_ms = table.aggregate(sum, "size", found), table.aggregate(max, "stored_ms", found)
-        return Totals(len(found), size, copies, newest_ms / 1000, wanted)
+        parts = self._targets.parts(table, positions, self._borders)  # the keys of a part have the same target
+        weakest_of_parts = (self._targets.weakest(table, part, target) for part, target in parts)
+        copies, wanted = min(weakest_of_parts, key=_weakest_first)
+        size = table.aggregate(sum, "size", positions)
+        newest_ms = table.aggregate(max, "stored_ms", positions)
+        return Totals(len(positions), size, copies, newest_ms / 1000, wanted)
+
+
+def _weakest_first(copies_and_target: tuple[int, int]) -> tuple[bool, int]:
+    """Return a sort key that puts uncounted keys first, and then those that lack the most copies."""
+    copies, target = copies_and_target
+    is_counted = copies >= 0
+    return is_counted, copies - target
 
 
 class Level:
     """The subfolders and files directly in `folder`, as ranges of positions. Valid until a key is added or removed."""
 
     def __init__(self, table: KeyEntryTable, folder: str) -> None:
-        self.table, self.folder = table, folder
+        self.table = table
+        self.folder = folder
         self.subfolders: list[range] = []
         self.files: list[range] = []  # runs of consecutive files
         self.keys = table.below(folder)
-        at = self.keys.start
-        while at < self.keys.stop:
-            deeper = table.first_deeper(range(at, self.keys.stop), folder.count("/"))
-            if deeper > at:
-                self.files.append(range(at, deeper))
-            at = deeper
-            if at < self.keys.stop:
-                self.subfolders.append(range(at, table.position(end_of(self.row_at(at)))))
-                at = self.subfolders[-1].stop
+        start, end = self.keys.start, self.keys.stop
+        while start < end:  # each round takes a run of files, and the subfolder that follows it
+            subfolder_start = table.first_deeper(range(start, end), folder.count("/"))
+            if subfolder_start > start:
+                self.files.append(range(start, subfolder_start))
+            if subfolder_start >= end:
+                break
+            subfolder_end = table.position(end_of(self.row_at(subfolder_start)))
+            self.subfolders.append(range(subfolder_start, subfolder_end))
+            start = subfolder_end
 
     def __len__(self) -> int:
         return len(self.subfolders) + sum(map(len, self.files))
@@ -82,64 +98,81 @@ class Level:
 
     def names(self) -> list[str]:
         """Return the ids of all rows, subfolders first."""
-        return [*(self.row_at(each.start) for each in self.subfolders), *chain(*map(self.table.names, self.files))]
+        names = [self.row_at(subfolder.start) for subfolder in self.subfolders]
+        for run in self.files:
+            names += self.table.names(run)
+        return names
 
     def positions(self, *, reverse: bool = False) -> Sequence[int]:
         """Return the position of the first key of each row, subfolders first. `reverse` reverses both groups."""
         step = -1 if reverse else 1
         if not self.subfolders and len(self.files) == 1:
             return self.files[0][::step]
-        found = array("I", [each.start for each in self.subfolders[::step]])
+        positions = array("I", [subfolder.start for subfolder in self.subfolders[::step]])
         for run in self.files[::step]:
-            found.extend(run[::step])
-        return found
+            positions.extend(run[::step])
+        return positions
 
     def values(self, function: Callable[[Iterable[int]], int], column: str) -> list[int]:
         """Return the `sum`, `min` or `max` of `column` for each row, in the order of `names`."""
-        folders = (self.table.aggregate(function, column, each) for each in self.subfolders)
-        return [*folders, *chain(*(self.table.column(column, run) for run in self.files))]
+        values = [self.table.aggregate(function, column, subfolder) for subfolder in self.subfolders]
+        for run in self.files:
+            values += self.table.column(column, run)
+        return values
 
 
 class LevelRows(Sequence[str]):
     """A lazy sequence of the row ids of `level` at `positions`, after the rows `leading`, which have no keys."""
 
     def __init__(self, level: Level, positions: Sequence[int], leading: Sequence[str]) -> None:
-        self._level, self._positions, self._leading, self._first = level, positions, leading, len(leading)
+        self._level = level
+        self._positions = positions
+        self._leading = leading
 
     def only(self, files: Iterable[int], is_wanted: Callable[[str], bool]) -> LevelRows:
         """Return the rows of the files at the positions `files`, and of the subfolders that are wanted."""
         level = self._level
-        kept = bytearray(len(level.table))
-        for at in chain(files, (each.start for each in level.subfolders if is_wanted(level.row_at(each.start)))):
-            kept[at] = 1
-        return LevelRows(
-            level, array("I", filter(kept.__getitem__, self._positions)), [*filter(is_wanted, self._leading)]
-        )
+        is_shown = bytearray(len(level.table))  # by position; a set of a million positions would be much larger
+        for position in files:
+            is_shown[position] = True
+        for subfolder in level.subfolders:
+            if is_wanted(level.row_at(subfolder.start)):
+                is_shown[subfolder.start] = True
+        positions = array("I", filter(is_shown.__getitem__, self._positions))
+        leading = [row for row in self._leading if is_wanted(row)]
+        return LevelRows(level, positions, leading)
 
     def __len__(self) -> int:
-        return self._first + len(self._positions)
+        return len(self._leading) + len(self._positions)
 
     @overload
     def __getitem__(self, at: int) -> str: ...
     @overload
     def __getitem__(self, at: slice) -> Sequence[str]: ...
     def __getitem__(self, at: int | slice) -> str | Sequence[str]:
+        indexes = range(len(self))  # resolves negative indexes and slices, and raises IndexError, as a list would
         if isinstance(at, slice):
-            return [self[each] for each in range(len(self))[at]]
-        at = range(len(self))[at]
-        return self._level.row_at(self._positions[at - self._first]) if at >= self._first else self._leading[at]
+            return [self[index] for index in indexes[at]]
+        index = indexes[at]
+        if index < len(self._leading):
+            return self._leading[index]
+        return self._level.row_at(self._positions[index - len(self._leading)])
 
     def __iter__(self) -> Iterator[str]:
-        names = dict(zip(self._level.positions(), self._level.names(), strict=True))
-        return chain(self._leading, map(names.__getitem__, self._positions))
+        names_by_position = dict(zip(self._level.positions(), self._level.names(), strict=True))
+        return chain(self._leading, map(names_by_position.__getitem__, self._positions))
 
     def __contains__(self, row: object) -> bool:
         if row in self._leading:
             return True
-        level = self._level
-        if not isinstance(row, str) or (at := level.table.position(row)) not in level.keys or level.row_at(at) != row:
+        if not isinstance(row, str):
             return False
-        return len(self._positions) == len(level) or at in self._positions
+        level = self._level
+        position = level.table.position(row)
+        if position not in level.keys or level.row_at(position) != row:
+            return False
+        has_all_rows = len(self._positions) == len(level)  # saves the search through all positions
+        return has_all_rows or position in self._positions
 
     def index(self, row: str, start: int = 0, stop: int = sys.maxsize) -> int:
         """Return the index of `row`. Raises ValueError if it is not in this sequence."""
@@ -147,4 +180,4 @@ class LevelRows(Sequence[str]):
             raise ValueError(row)
         if row in self._leading:
             return self._leading.index(row)
-        return self._first + self._positions.index(self._level.table.position(row))
+        return len(self._leading) + self._positions.index(self._level.table.position(row))
