@@ -5,7 +5,8 @@ sources:
 
 - A small file is stored in the catalog, and has one copy on each reachable full node. Status reports name these nodes.
 - While the leader's audit finds the cluster healthy, every other file has its target number of copies.
-- Nodes count the rest in batches: first the files on screen, then the folders on screen, then all others.
+- Nodes count the rest in batches: first the files on screen, then the folders on screen, then all others. This last
+  pass through the whole list is called a *sweep*.
 
 When a node comes or goes, all counts are discarded in the same frame. An idle cluster costs no requests.
 """
@@ -14,7 +15,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, takewhile
+from enum import IntEnum
+from itertools import takewhile
 from operator import methodcaller
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -34,7 +36,17 @@ GAP_KEYS = 32  # files on screen that are at most this far apart in the list sha
 SHOWN_S = 1.0  # minimum time between two counts of the same files on screen
 AUDIT_S = 3.0  # after a node comes or goes, the leader's reports may describe the earlier state for this long
 RETRY_S = 2.0
-UNKNOWN, ANY = range(-1, 0), range(-1, 1 << 62)  # numbers of copies
+# Numbers of copies to search the list for. A file whose copies are not counted has -1.
+UNKNOWN = range(-1, 0)
+ANY = range(-1, 1 << 62)
+
+
+class Sweep(IntEnum):
+    """The files that a sweep counts. Each value includes the ones before it."""
+
+    NONE = 0
+    LACKING = 1  # those that are not counted, or had too few copies
+    ALL = 2
 
 
 class Span(NamedTuple):
@@ -52,27 +64,33 @@ def reachable_nodes(report: NodeStatus) -> frozenset[tuple[str, str]]:
 
 
 class CopyCounter:
-    """Decides when counts of copies are out of date, and requests new ones. `Bridge` calls `observe` at every pump."""
+    """Decides when counts of copies are out of date, and requests new ones.
+
+    `Bridge` calls `observe` after each batch of events.
+    """
 
     def __init__(self, bridge: Bridge) -> None:
         self._bridge = bridge
         self._wake = asyncio.Event()
-        self._nodes: object = None  # the reachable nodes
+        # The values of the type `object` are only compared with the next observation.
+        self._nodes: object = None  # the reachable and the silent nodes
+        self._basis: object = None  # the circumstances of the last reset
+        self._activity: object = None  # changes whenever a copy may have been made or deleted
         self._audited_from = float("-inf")  # the leader's reports are trusted if they were received after this time
         self._healthy = False
-        self._basis: object = None  # the circumstances of the last reset
         self._resets = 0
-        self._activity: object = None  # changes whenever a copy may have been made or deleted
         self._under_chunks = 0
+        self._needs_exact_counts = False  # surplus copies matter, because the list is sorted or filtered by copies
+
         self._shown: Sequence[str] = ()
         self._shown_counted: set[tuple[str, int]] = set()  # the versions on screen that were counted
         self._shown_due_at = float("inf")  # when these counts expire
         self._folders_counted: dict[str, str] = {}  # the last key that was requested, by folder on screen
-        self._sweep_after: str | None = None  # the last key that the running sweep has requested
+
+        self._sweep = Sweep.LACKING  # the running or the last one
+        self._sweep_after: str | None = None  # the last key that it has requested, or None if no sweep is running
         self._sweep_due_at = float("-inf")
-        self._sweep_all = False  # the running sweep also counts files that had enough copies
-        self._next_sweep: bool | None = None  # `_sweep_all` of the next sweep, or None if none is needed
-        self._exact = False  # surplus copies matter, because the list is sorted or filtered by copies
+        self._next_sweep = Sweep.NONE
 
     def show(self, rows: Sequence[str]) -> None:
         """Set the keys and folders that are on screen."""
@@ -87,54 +105,82 @@ class CopyCounter:
         if not view.is_up(link):
             return None
         self._wake.set()
-        report, reachable = view.reports[link].report, reachable_nodes(view.reports[link].report)
-        # The dashboard often notices the death of a local node before the other nodes do.
-        silent = {found.report.node for name, found in view.reports.items() if not view.is_up(name)}
-        silent |= {local.node for local in view.local.values() if local.state in NOT_RUNNING}
-        nodes, disputed = (reachable, silent), any(node in silent for node, _ in reachable)
+        report = view.reports[link].report
+        reachable = reachable_nodes(report)
+        silent = self._silent_nodes()
+        nodes = (reachable, silent)
         if nodes != self._nodes:
-            self._audited_from = now + AUDIT_S if self._nodes is not None else float("-inf")
+            if self._nodes is not None:  # at the first observation, no node has come or gone
+                self._audited_from = now + AUDIT_S
             self._nodes = nodes
-        audited = report.health_age_s >= 0 and view.reports[link].at - report.health_age_s >= self._audited_from
-        self._healthy = audited and not disputed and report.health == "HEALTHY" and not report.under_chunks
+
+        # The dashboard often notices the death of a local node before the other nodes do.
+        is_disputed = any(node in silent for node, _ in reachable)
+        audited_at = view.reports[link].at - report.health_age_s
+        is_audited = report.health_age_s >= 0 and audited_at >= self._audited_from
+        self._healthy = is_audited and not is_disputed and report.health == "HEALTHY" and not report.under_chunks
         self._observe_activity(report, now)
-        has_surplus = any(report.copies_found[report.copies + 1 :])
-        basis = (nodes, self._healthy and (report.copies, view.copies_chosen, has_surplus, keys.listings))
+
+        basis: tuple[object, ...] = (nodes,)
+        if self._healthy:  # the files are then assumed to have their targets, so these count too
+            has_surplus = any(report.copies_found[report.copies + 1 :])
+            basis += (report.copies, view.copies_chosen, has_surplus, keys.listings)
         if basis == self._basis:
             return None
         self._basis = basis
         self._start_over()
-        inline = -1 if disputed else sum(role == "full" for _, role in reachable)
-        return CopiesReset(inline, report.copies, dict(view.copies_chosen)) if self._healthy else CopiesReset(inline)
+
+        full_nodes = sum(role == "full" for _, role in reachable)
+        inline_copies = -1 if is_disputed else full_nodes
+        if self._healthy:
+            return CopiesReset(inline_copies, report.copies, dict(view.copies_chosen))
+        return CopiesReset(inline_copies)
+
+    def _silent_nodes(self) -> set[str]:
+        """Return the ids of the nodes that no longer answer the dashboard, or whose local process is not running."""
+        view = self._bridge.view
+        disconnected = {received.report.node for link, received in view.reports.items() if not view.is_up(link)}
+        not_running = {local.node for local in view.local.values() if local.state in NOT_RUNNING}
+        return disconnected | not_running
 
     def _observe_activity(self, report: NodeStatus, now: float) -> None:
+        """Schedule new counts if copies may have been made or deleted, or if the list now needs exact numbers."""
         keys = self._bridge.keys
-        exact = keys.order.column == "copies" or keys.filter.tests_copies
         activity = (report.copies_found, [peer.chunks for peer in report.peers], keys.key_changes)
         if activity != self._activity:
             self._activity = activity
             self._shown_due_at = min(self._shown_due_at, now + SHOWN_S)
             self._folders_counted.clear()
-            self._request_sweep(everything=report.under_chunks > self._under_chunks)
+            has_lost_copies = report.under_chunks > self._under_chunks  # so a file that had enough may now lack some
+            self._request_sweep(Sweep.ALL if has_lost_copies else Sweep.LACKING)
             self._under_chunks = report.under_chunks
-        if exact and not self._exact:
-            self._request_sweep(everything=True)
-        self._exact = exact
+
+        needs_exact_counts = keys.order.column == "copies" or keys.filter.tests_copies
+        if needs_exact_counts and not self._needs_exact_counts:
+            self._request_sweep(Sweep.ALL)
+        self._needs_exact_counts = needs_exact_counts
+
         if now >= self._shown_due_at:
-            self._shown_counted, self._shown_due_at = set(), float("inf")
+            self._shown_counted = set()
+            self._shown_due_at = float("inf")
 
     def _start_over(self) -> None:
         self._resets += 1
-        self._shown_counted, self._folders_counted = set(), {}
-        self._sweep_after, self._next_sweep = None, self._exact
+        self._forget_counts_on_screen()
+        self._sweep_after = None
+        self._next_sweep = Sweep.ALL if self._needs_exact_counts else Sweep.LACKING
 
-    def _request_sweep(self, *, everything: bool) -> None:
-        self._next_sweep = everything or bool(self._next_sweep)
+    def _forget_counts_on_screen(self) -> None:
+        self._shown_counted = set()
+        self._folders_counted = {}
+
+    def _request_sweep(self, sweep: Sweep) -> None:
+        self._next_sweep = max(self._next_sweep, sweep)
 
     # -- counting
 
     async def run(self) -> None:
-        """Request counts until cancelled. There is one round for each pump at most, which bounds the load."""
+        """Request counts until cancelled. There is one round for each `observe` at most, which bounds the load."""
         while True:
             await self._wake.wait()
             resets = self._resets
@@ -142,16 +188,17 @@ class CopyCounter:
                 await self._count_round(self._bridge.view.reference_link)
             except SourceError:  # the connection reports the cause
                 await self._bridge.clock.sleep(RETRY_S)
-                self._shown_counted, self._folders_counted = set(), {}
-                self._request_sweep(everything=self._sweep_all)
-            if resets == self._resets:
+                self._forget_counts_on_screen()
+                self._request_sweep(self._sweep)
+            if resets == self._resets:  # after a reset, the next round starts at once
                 self._wake.clear()
 
     async def _count_round(self, link: str) -> None:
-        await self._count(self._shown_spans(), link)
+        await self._count(self._take_shown_spans(), link)
         if self._bridge.keys.loading and self._healthy:  # the listing ends with a reset
             return
-        if (span := self._folder_span()) is not None:
+        span = self._take_folder_span()
+        if span is not None:
             await self._count([span], link)
         else:
             await self._continue_sweep(link)
@@ -160,7 +207,8 @@ class CopyCounter:
         began = self._bridge.clock.now()
         if began < self._sweep_due_at:
             return
-        if (span := self._sweep_span()) is not None:
+        span = self._take_sweep_span()
+        if span is not None:
             await self._count([span], link)
             ended = self._bridge.clock.now()
             self._sweep_due_at = ended + SWEEP_PAUSE_FACTOR * (ended - began)
@@ -177,56 +225,72 @@ class CopyCounter:
         if counted and resets == self._resets:  # otherwise a node has come or gone during the request
             bridge.receive(CopiesCounted(tuple(counted)))
 
-    def _shown_spans(self) -> list[Span]:
+    # Each of the three `_take` methods records the files that it returns as requested.
+
+    def _take_shown_spans(self) -> list[Span]:
+        """Return the spans of the files on screen that have not been counted, or whose counts have expired."""
         table = self._bridge.keys.entries
-        shown = {(key, entry.version) for key in self._shown if (entry := table.get(key)) is not None and entry.chunks}
-        due = sorted(table.position(key) for key, _ in shown - self._shown_counted)
-        self._shown_counted = shown
+        shown_versions = set()
+        for key in self._shown:
+            entry = table.get(key)
+            if entry is not None and entry.chunks:  # otherwise it is a folder, or a file in the catalog
+                shown_versions.add((key, entry.version))
+        due_positions = sorted(table.position(key) for key, _ in shown_versions - self._shown_counted)
+        self._shown_counted = shown_versions
         runs: list[range] = []
-        for at in due:
-            if runs and at - runs[-1].stop < GAP_KEYS:
-                runs[-1] = range(runs[-1].start, at + 1)
+        for position in due_positions:
+            if runs and position - runs[-1].stop < GAP_KEYS:
+                runs[-1] = range(runs[-1].start, position + 1)
             else:
-                runs.append(range(at, at + 1))
+                runs.append(range(position, position + 1))
         return [self._span(run) for run in runs]
 
-    def _folder_span(self) -> Span | None:
+    def _take_folder_span(self) -> Span | None:
         """Return the next batch of uncounted files in the folders on screen. Small folders come first."""
         table = self._bridge.keys.entries
-        folders = {row: table.below(row) for row in self._shown if row.endswith("/")}
-        for folder in sorted(folders, key=lambda row: len(folders[row])):
-            rest = range(table.position_after(self._folders_counted.get(folder, folder)), folders[folder].stop)
+        positions_by_folder = {row: table.below(row) for row in self._shown if row.endswith("/")}
+        for folder in sorted(positions_by_folder, key=lambda row: len(positions_by_folder[row])):
+            last_requested = self._folders_counted.get(folder, folder)
+            rest = range(table.position_after(last_requested), positions_by_folder[folder].stop)
             span = self._first_batch(table.with_copies(UNKNOWN, rest, skip_inline=True))
-            self._folders_counted[folder] = span.last if span else end_of(folder)
             if span is not None:
+                self._folders_counted[folder] = span.last
                 return span
+            self._folders_counted[folder] = end_of(folder)
         return None
 
-    def _sweep_span(self) -> Span | None:
-        """Return the next batch of the sweep over all files that may have too few copies, or None if there is none."""
+    def _take_sweep_span(self) -> Span | None:
+        """Return the next batch of the running sweep, or start the next sweep. Returns None if no file is left."""
         if self._sweep_after is None:
-            if self._next_sweep is None:
+            if self._next_sweep is Sweep.NONE:
                 return None
-            self._sweep_after, self._sweep_all, self._next_sweep = "", self._next_sweep, None
-        view, table = self._bridge.view, self._bridge.keys.entries
-        targets = TargetCopiesLookup(view.reference.copies if view.reference else 0, view.copies_chosen)
-        rest = range(table.position_after(self._sweep_after), len(table))
-        span = self._first_batch(
-            chain.from_iterable(
-                table.with_copies(ANY if self._sweep_all else range(-1, target), part, skip_inline=True)
-                for part, target in targets.parts(table, rest, targets.borders(table))
-            )
-        )
-        self._sweep_after = span.last if span else None
+            self._sweep = self._next_sweep
+            self._next_sweep = Sweep.NONE
+            self._sweep_after = ""
+        span = self._first_batch(self._positions_to_sweep(self._sweep_after))
+        self._sweep_after = None if span is None else span.last
         return span
 
+    def _positions_to_sweep(self, after: str) -> Iterator[int]:
+        """Yield the positions of the files behind the key `after` that the running sweep must count."""
+        view, table = self._bridge.view, self._bridge.keys.entries
+        targets = TargetCopiesLookup(view.reference.copies if view.reference else 0, view.copies_chosen)
+        rest = range(table.position_after(after), len(table))
+        for part, target in targets.parts(table, rest, targets.borders(table)):
+            copies = ANY if self._sweep is Sweep.ALL else range(UNKNOWN.start, target)
+            yield from table.with_copies(copies, part, skip_inline=True)
+
     def _first_batch(self, positions: Iterator[int]) -> Span | None:
-        if (first := next(positions, None)) is None:
+        """Return the span from the first of `positions` to the last one that fits into the same request."""
+        first = next(positions, None)
+        if first is None:
             return None
-        last = max(takewhile(lambda at: at < first + BATCH_KEYS, positions), default=first)
+        within_batch = takewhile(lambda position: position < first + BATCH_KEYS, positions)
+        last = max(within_batch, default=first)
         return self._span(range(first, last + 1))
 
     def _span(self, positions: range) -> Span:
         """Return the request for the keys at `positions`."""
         table = self._bridge.keys.entries
-        return Span(table.name(positions[0] - 1) if positions[0] else "", table.name(positions[-1]), len(positions))
+        after = table.name(positions[0] - 1) if positions[0] else ""
+        return Span(after, table.name(positions[-1]), len(positions))
