@@ -35,19 +35,27 @@ if TYPE_CHECKING:
 
 # The polling interval while the view is shown, while only its tab is, and on a machine without synced folders.
 SHOWN_S, TAB_S, HIDDEN_S = 1.0, 5.0, 30.0
+_POLL_AT_ONCE = -HIDDEN_S  # as the time of the last poll, it makes the next one due in every view
+_PROBLEM_STATES = ("waits", "trouble", "stopped")
+_TAB_COUNT_MAX = 9  # the tabs fit into 80 columns only if the count has one digit
+
+Listing = Sequence[FolderWithState] | str | None  # the folders, an error message, or None before the first poll
 
 
-def _states(known: Sequence[FolderWithState] | str | None) -> set[tuple[str, str]]:
+def _folders_in(listing: Listing) -> Sequence[FolderWithState]:
+    return () if listing is None or isinstance(listing, str) else listing
+
+
+def _problem_states(listing: Listing) -> set[tuple[str, str]]:
     """Return the path and state of the folders that are a problem of this machine."""
-    folders = () if known is None or isinstance(known, str) else known
-    return {(one.folder.path, one.state.state) for one in folders if one.state.state in ("waits", "trouble", "stopped")}
+    return {(folder.path, status.state) for folder, status in _folders_in(listing) if status.state in _PROBLEM_STATES}
 
 
 class SyncedFolders(Controller):
     """The controller of the Sync view. The list of folders belongs to this machine, whichever cluster is shown."""
 
     def prepare(self) -> None:
-        self._polled_at = -HIDDEN_S
+        self._polled_at = _POLL_AT_ONCE
         self._polling: Worker[None] | None = None
         self._has_folders = False
         self._reported_waiting: frozenset[str] = frozenset()  # folders already reported as waiting for a confirmation
@@ -62,50 +70,70 @@ class SyncedFolders(Controller):
         """Reload the folders' status if the polling interval has passed, which is shorter while the view is shown."""
         if self._polling is not None and not self._polling.is_finished:
             return  # on a slow disk, each read would otherwise cancel the one before it, and none would end
-        hidden_s = TAB_S if self._has_folders else HIDDEN_S
-        now, pause_s = self.bridge.now(), SHOWN_S if self.app.view_name == "folders" else hidden_s
-        if now >= self._polled_at + pause_s:
+        now = self.bridge.now()
+        if now >= self._polled_at + self._polling_interval_s():
             self._polled_at = now
             self._polling = self.run(self._poll(), "folders", "synced")
 
+    def _polling_interval_s(self) -> float:
+        if self.app.view_name == "folders":
+            return SHOWN_S
+        return TAB_S if self._has_folders else HIDDEN_S
+
     async def _poll(self) -> None:
-        known = await self.bridge.result_or_error(tasks.folders())
+        listing = await self.bridge.result_or_error(tasks.folders())
         if not self.app.is_drawn:
             return
-        if known != self.pane.known:
-            if _states(known) != _states(self.pane.known):
+        if listing != self.pane.known:
+            if _problem_states(listing) != _problem_states(self.pane.known):
                 self.app.machine_check.check_soon()
-            self.pane.known = known
+            self.pane.known = listing
             self.app.draw_soon()
-        folders = () if isinstance(known, str) else known
+        folders = _folders_in(listing)
         self._has_folders = bool(folders)
+        self._mark_tab(folders)
+        self._report_waiting(folders)
+
+    def _mark_tab(self, folders: Sequence[FolderWithState]) -> None:
+        """Show on the Sync tab how many conflicts and questions need a decision."""
         undecided = sum(map(attention_count, folders))
-        mark = f"{self.glyphs.attention}{undecided if undecided < 10 else '+'}"  # two cells fit into 80 columns
-        self.app.main_widget(Tabs, "#tabs").set_marks({"folders": mark} if undecided else {})
-        waiting = {one.folder.path for one in folders if one.state.state == "waits"}
+        marks = {}
+        if undecided:
+            count = str(undecided) if undecided <= _TAB_COUNT_MAX else "+"
+            marks["folders"] = f"{self.glyphs.attention}{count}"
+        self.app.main_widget(Tabs, "#tabs").set_marks(marks)
+
+    def _report_waiting(self, folders: Sequence[FolderWithState]) -> None:
+        """Warn about each folder that has begun to wait for a confirmation."""
+        waiting = {folder.path for folder, status in folders if status.state == "waits"}
         for path in sorted(waiting - self._reported_waiting):
             self.bridge.note(
                 Level.WARNING, f"{tilde(path)} needs your confirmation to sync: press {KEY_OF['view_folders']} (Sync)"
             )
         self._reported_waiting = frozenset(waiting)
 
-    def _chosen(self) -> FolderWithState | None:
-        found = self.pane.selected
-        if found is None:
+    def _selected_or_warn(self) -> FolderWithState | None:
+        selected = self.pane.selected
+        if selected is None:
             self.show_message(f"No folder is selected; {KEY_OF['add_folder']} adds one.", Level.WARNING)
-        return found
+        return selected
 
     def has_stopped_folder(self, problem: Problem) -> bool:
         """Return whether the folder that the cluster reports in `problem` is in the list of this user."""
-        known = self.pane.known
-        folders = () if known is None or isinstance(known, str) else known
-        nodes = [row for row in node_rows(self.bridge.view) if short_id(row.node) in problem.nodes]
-        may_be_here = any(map(self.app.terminal.is_here, nodes)) if nodes else self.app.terminal.is_remote
-        if problem.nodes and not may_be_here:
+        folders = _folders_in(self.pane.known)
+        if not self._may_be_on_this_machine(problem):
             return False
         if problem.kind == FOLDER_WAITING.name:
-            return any(one.state.questions for one in folders)
-        return any(one.folder.path == problem.subject and one.state.state != "same" for one in folders)
+            return any(status.questions for _, status in folders)
+        return any(folder.path == problem.subject and status.state != "same" for folder, status in folders)
+
+    def _may_be_on_this_machine(self, problem: Problem) -> bool:
+        if not problem.nodes:
+            return True
+        nodes = [row for row in node_rows(self.bridge.view) if short_id(row.node) in problem.nodes]
+        if not nodes:  # the reporter is not a node, so it may be an operator's machine
+            return self.app.terminal.is_remote
+        return any(self.app.terminal.is_here(node) for node in nodes)
 
     def show_all_machines(self, problem: Problem | None = None) -> None:
         from dfs_tui.sync.all_machines_dialog import AllMachinesDialog
@@ -119,50 +147,51 @@ class SyncedFolders(Controller):
 
     def open(self) -> None:
         """Handle enter on a folder: open its pending confirmation if it has one, or else focus its list of issues."""
-        chosen = self.pane.selected
-        if chosen is not None and chosen.state.questions:
-            self._ask_confirmation(chosen)
-        elif chosen is not None and is_left_behind(chosen.state.problem):
+        selected = self.pane.selected
+        if selected is not None and selected.state.questions:
+            self._ask_confirmation(selected)
+        elif selected is not None and is_left_behind(selected.state.problem):
             self.app.perform("take_along")
         elif self.pane.shown:
             self.pane.issues.focus()
 
     def choose(self, row: str) -> None:
         """Handle enter on an issue: ask the user to confirm a mass deletion, or to choose a version of a conflict."""
-        chosen, issue = self.pane.selected, self.pane.shown.get(row)
-        if chosen is None or issue is None:
+        selected = self.pane.selected
+        issue = self.pane.shown.get(row)
+        if selected is None or issue is None:
             return
         if issue.kind == "question":
-            self._ask_confirmation(chosen)
+            self._ask_confirmation(selected)
         elif issue.kind == "conflict":
-            self.run(self._compare(issue.path, only_downloads=chosen.folder.direction == "down"), "conflict")
-        elif is_left_behind(chosen.state.problem):
+            self.run(self._compare(issue.path, only_downloads=selected.folder.direction == "down"), "conflict")
+        elif is_left_behind(selected.state.problem):
             self.app.perform("take_along")
         else:
             self.show_message("This entry needs no decision.")
 
-    def _ask_confirmation(self, one: FolderWithState) -> None:
+    def _ask_confirmation(self, selected: FolderWithState) -> None:
         if self.app.read_only:
             self.show_message(
                 "Cannot answer a folder's question with --read-only: restart dfs-tui without it.", Level.WARNING
             )
             return
-        prompt = prompt_for(one)
+        prompt = prompt_for(selected)
         text: list[str | Cell] = [
-            f"{question.path}: {decode_sync_text(question.text).problem}." for question in one.state.questions
+            f"{question.path}: {decode_sync_text(question.text).problem}." for question in selected.state.questions
         ]
         for paragraph in prompt.paragraphs:
             text += [(), paragraph]
-        answers = [Answer(label, partial(self._answer, one, request)) for label, request in prompt.choices]
+        answers = [Answer(label, partial(self._answer, selected, request)) for label, request in prompt.choices]
         self.confirm(prompt.title, text, *answers, danger=True)
 
-    def _answer(self, one: FolderWithState, request: str) -> None:
+    def _answer(self, selected: FolderWithState, request: str) -> None:
         if request == "move":
-            self._ask_new_path(one.folder)
+            self._ask_new_path(selected.folder)
         elif request == "restore":
-            self._show_deleted(one.folder)
+            self._show_deleted(selected.folder)
         else:
-            self._run_and_poll(tasks.send_request(self.bridge, one, request))
+            self._run_and_poll(tasks.send_request(self.bridge, selected, request))
 
     def _show_deleted(self, folder: SyncedFolder) -> None:
         report = self.bridge.view.reference
@@ -174,22 +203,23 @@ class SyncedFolders(Controller):
         self.app.enter("keys")
         self.app.folders.show_deleted(parent_of(folder.key), f"{folder.key}/")
 
-    async def _compare(self, copy: str, *, only_downloads: bool) -> None:
+    async def _compare(self, conflict_copy: str, *, only_downloads: bool) -> None:
         from dfs_tui.sync.view import ConflictDialog
 
-        found = await self.bridge.result_or_error(tasks.versions(copy))
-        if isinstance(found, str):
-            self.show_message(found, Level.WARNING)
+        versions = await self.bridge.result_or_error(tasks.versions(conflict_copy))
+        if isinstance(versions, str):
+            self.show_message(versions, Level.WARNING)
             return
-        self.show_dialog(
-            ConflictDialog(*found, self.glyphs, only_downloads=only_downloads), partial(self._resolve, copy)
-        )
+        dialog = ConflictDialog(*versions, self.glyphs, only_downloads=only_downloads)
+        self.show_dialog(dialog, partial(self._resolve, conflict_copy))
 
-    def _resolve(self, copy: str, choice: str | None) -> None:
-        if choice is not None and self.app.read_only:
+    def _resolve(self, conflict_copy: str, choice: str | None) -> None:
+        if choice is None:
+            return
+        if self.app.read_only:
             self.show_message("Cannot resolve conflicts with --read-only: restart dfs-tui without it.", Level.WARNING)
-        elif choice is not None:
-            self._run_and_poll(tasks.resolve(self.bridge, copy, cast("ConflictChoice", choice)))
+            return
+        self._run_and_poll(tasks.resolve(self.bridge, conflict_copy, cast("ConflictChoice", choice)))
 
     # -- key bindings
 
@@ -199,27 +229,32 @@ class SyncedFolders(Controller):
     can_run_folder = can_remove_folder = can_exclude_from_folder = can_move_folder = can_pause_folder
 
     def label_pause_folder(self) -> str:
-        one = self.pane.selected
-        return "Resume" if one is not None and one.state.state == "paused" else ""
+        selected = self.pane.selected
+        return "Resume" if selected is not None and selected.state.state == "paused" else ""
 
     def do_pause_folder(self) -> None:
-        if (one := self._chosen()) is not None:
-            self._run_and_poll(tasks.pause(self.bridge, one))
+        selected = self._selected_or_warn()
+        if selected is not None:
+            self._run_and_poll(tasks.pause(self.bridge, selected))
 
     def do_run_folder(self) -> None:
-        if (one := self._chosen()) is not None:
-            self._run_and_poll(tasks.send_request(self.bridge, one, "run"))
+        selected = self._selected_or_warn()
+        if selected is not None:
+            self._run_and_poll(tasks.send_request(self.bridge, selected, "run"))
 
     def do_remove_folder(self) -> None:
-        if (one := self._chosen()) is None:
+        selected = self._selected_or_warn()
+        if selected is None:
             return
+        title = f"Stop syncing {tilde(selected.folder.path)}?"
         text = ["All its files are kept, here and in the cluster. Changes are no longer synced."]
-        title = f"Stop syncing {tilde(one.folder.path)}?"
-        self.confirm(title, text, Answer("Stop syncing", lambda: self._run_and_poll(tasks.remove(self.bridge, one))))
+        stop = Answer("Stop syncing", lambda: self._run_and_poll(tasks.remove(self.bridge, selected)))
+        self.confirm(title, text, stop)
 
     def do_move_folder(self) -> None:
-        if (one := self._chosen()) is not None:
-            self._ask_new_path(one.folder)
+        selected = self._selected_or_warn()
+        if selected is not None:
+            self._ask_new_path(selected.folder)
 
     def _ask_new_path(self, folder: SyncedFolder) -> None:
         about = "The sync continues there, with the same options. No file is moved."
@@ -229,13 +264,16 @@ class SyncedFolders(Controller):
         self._run_and_poll(tasks.move(self.bridge, folder, path))
 
     def do_exclude_from_folder(self) -> None:
-        if (one := self._chosen()) is None:
+        selected = self._selected_or_warn()
+        if selected is None:
             return
-        folder = one.folder
+        folder = selected.folder
 
         def exclude(typed: str) -> None:
-            if added := tuple(pattern for pattern in split(typed) if pattern not in folder.excludes):
-                self.run(self._add(FolderChoices(folder.path, folder.key, added), lambda: folder.reach), "add folder")
+            new_patterns = tuple(pattern for pattern in split(typed) if pattern not in folder.excludes)
+            if new_patterns:  # adding a folder again extends its patterns
+                choices = FolderChoices(folder.path, folder.key, new_patterns)
+                self.run(self._add(choices, lambda: folder.reach), "add folder")
 
         prompt = "Type patterns, such as *.tmp node_modules/. Excluded files stay where they are, also in the cluster."
         if folder.excludes:
@@ -258,23 +296,25 @@ class SyncedFolders(Controller):
     async def _add(self, choices: FolderChoices, target: Callable[[], NodeTarget]) -> None:
         from dfs_core.client.sync_service.add import describe_move
 
-        found = await self.bridge.result_or_error(tasks.check_folder(choices, target))
-        if isinstance(found, str):
-            self.bridge.note(Level.ERROR, found)
+        checked = await self.bridge.result_or_error(tasks.check_folder(choices, target))
+        if isinstance(checked, str):
+            self.bridge.note(Level.ERROR, checked)
             return
-        add = Answer("Add", lambda: self._run_and_poll(tasks.add(self.bridge, found)))
-        if (moved := found.moved) is not None:
-            keep = Answer("It was moved", partial(self._move, moved, found.folder.path))
-            effects = f'"{add.label}" starts {found.folder.key}/. "{keep.label}" keeps it in sync with {moved.key}/.'
-            self.confirm("Add it anyway?", [f"{describe_move(moved, found.folder.path)}.", "", effects], add, keep)
-        elif found.warning:
-            self.confirm("Add it anyway?", [f"{found.warning[:1].upper()}{found.warning[1:]}."], add)
+        add = Answer("Add", lambda: self._run_and_poll(tasks.add(self.bridge, checked)))
+        new_folder = checked.folder
+        moved = checked.moved  # a synced folder that the user may have moved to the new path
+        if moved is not None:
+            keep = Answer("It was moved", partial(self._move, moved, new_folder.path))
+            effects = f'"{add.label}" starts {new_folder.key}/. "{keep.label}" keeps it in sync with {moved.key}/.'
+            self.confirm("Add it anyway?", [f"{describe_move(moved, new_folder.path)}.", "", effects], add, keep)
+        elif checked.warning:
+            self.confirm("Add it anyway?", [f"{checked.warning[:1].upper()}{checked.warning[1:]}."], add)
         else:
             add.run()
 
     def _run_and_poll(self, task: Coroutine[Any, Any, None]) -> None:
-        async def then() -> None:
+        async def run_then_poll() -> None:
             await task
-            self._polled_at = -HIDDEN_S
+            self._polled_at = _POLL_AT_ONCE
 
-        self.run(then(), "folder")
+        self.run(run_then_poll(), "folder")
