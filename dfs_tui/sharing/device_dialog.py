@@ -26,7 +26,7 @@ from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.form_dialog import FormDialog
 from dfs_tui.widgets.plain_text import TEXT_KEY
-from dfs_tui.widgets.qr_code import QrCode, code_within, size_of
+from dfs_tui.widgets.qr_code import Code, QrCode, code_within, size_of
 from dfs_tui.widgets.text_lines import Lines
 
 _BORDER, _GAP = 2, 1
@@ -38,7 +38,8 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     """A dialog that asks for a device's name and folders, and who may connect to the drive.
 
     `key_named` returns an existing access key, which gets a new code. `route_to(audience)` returns the drive that would
-    be used, `doubts` what needs a second enter, and `add` does the work. The last two return a message on failure.
+    be used. `doubts` returns the warnings that the user must confirm with a second enter, and `add` does the work. The
+    last two return a message on failure.
     """
 
     heading = "Share folders with a device"
@@ -58,7 +59,10 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         # Enter must not replace a drive that the user has limited to its machine.
         is_limited = not is_open and route_to(DriveAudience.MACHINE).running is not None
         super().__init__(choices, DriveAudience.MACHINE if is_limited else DriveAudience.NETWORK, glyphs)
-        self._route_to, self._doubts, self._add, self._now_s = route_to, doubts, add, now_s
+        self._route_to = route_to
+        self._doubts = doubts
+        self._add = add
+        self._now_s = now_s
         self._key_named = key_named
         self._shown_doubts: list[str] = []
         self._shown_route = DriveRoute()
@@ -69,14 +73,23 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
             id="quota", compact=True, placeholder="optional: the most for the first folder, such as 50G"
         )
         self._port = Field(id="port", compact=True)
-        self._rows = self.field("name", self._key_name), self.field("folders", self._folders)
-        self._quota_row = self.field("quota", self._quota)
-        self._port_row = self.field("port", self._port)
         self._address = Field(id="address", compact=True, placeholder=URL_HINT)
-        self._address_row = self.field("URL", self._address)
-        self._code, self._text = QrCode(), Lines("device-text")
-        self._link, self._expires_s = "", 0.0
-        self._shows_authority, self._hidden, self._copied = False, False, ""
+        self._port_row = self.field("port", self._port)
+        self._quota_row = self.field("quota", self._quota)
+        self._form_rows = (
+            self.field("name", self._key_name),
+            self.field("folders", self._folders),
+            self._port_row,
+            self.field("URL", self._address),
+            self._quota_row,
+        )
+        self._code = QrCode()
+        self._text = Lines("device-text")
+        self._link = ""
+        self._expires_s = 0.0
+        self._shows_authority = False  # the login's second page, about the certificate, is shown
+        self._hides_secrets = False
+        self._copied_note = ""
 
     def suggest(self, name: str, address: str) -> None:
         """Fill in the form before it is shown. Typing replaces these texts."""
@@ -84,22 +97,24 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         self._address.value = address
 
     def compose(self) -> ComposeResult:
-        beside = Horizontal(self._code, self._text)
-        beside.styles.height = "auto"
-        self._code.display, self._code.styles.margin = False, (0, _GAP, 0, 0)
+        code_and_text = Horizontal(self._code, self._text)
+        code_and_text.styles.height = "auto"
+        self._code.display = False
+        self._code.styles.margin = (0, _GAP, 0, 0)
         self._text.styles.width = "1fr"
-        self._frame = self.frame(self.heading, *self._rows, self._port_row, self._address_row, self._quota_row, beside)
+        self._frame = self.frame(self.heading, *self._form_rows, code_and_text)
         yield self._frame
 
     def on_unmount(self) -> None:
-        self.outcome, self._link = None, ""
+        self.outcome = None
+        self._link = ""
 
     def hide_secrets(self) -> None:
-        self._hidden = True
+        self._hides_secrets = True
         self.draw()
 
     def draw(self) -> None:
-        for row in (*self._rows, self._port_row, self._address_row, self._quota_row):
+        for row in self._form_rows:
             row.display = self.outcome is None
         if self.outcome is None:
             self._draw_form()
@@ -119,34 +134,40 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         return (("may     ", "dim"), writes, ("  ", ""), reads, ("    ctrl+o", "accent"), (" Switch", ""))
 
     def submit(self) -> Coroutine[Any, Any, DeviceLogin | str] | None:
+        """Check the form, and return the work to do. Returns None if a field is wrong, or the route has a problem."""
         name = self._key_name.value.strip()
+        folders = _folder_prefixes(self._folders.value)
         route = self._shown_route
-        typed = (each.strip().strip("/") for each in self._folders.value.split(","))
-        folders = ",".join(f"{each}/" for each in typed if each)  # without the slash, home/an would cover home/anna
+        is_new_key = not self._key_named(name)
         try:
-            quota_bytes = None if self._key_named(name) else parse_quota(self._quota.value)
+            quota_bytes = parse_quota(self._quota.value) if is_new_key else None
         except InvalidInput as error:
             self.error = fmt.printable(str(error))
             self.set_focus(self._quota)
             return None
-        if not name or name == SIGNER:
-            self.error = f"The name {SIGNER} is reserved." if name else "Type a name."
-        elif not folders and not self._key_named(name):
+        port = port_number(self._port.value, route.port)
+        if not name:
+            self.error = "Type a name."
+        elif name == SIGNER:
+            self.error = f"The name {SIGNER} is reserved."
+        elif is_new_key and not folders:
             self.error = "Type the folders that the device may use."
             self.set_focus(self._folders)
-        elif (port := port_number(self._port.value, route.port)) is None:
+        elif port is None:
             self.error = BAD_PORT
         elif (address := drive_address(self._address.value)) is None:
             self.error = BAD_URL
             self.set_focus(self._address)
         elif not route.problem:
-            new = NewAccessKey(name, Permission.READ if self._read_only else Permission.OBJECTS, folders, quota_bytes)
-            return self._share(new, replace(route, port=port, address=address))
+            permission = Permission.READ if self._read_only else Permission.OBJECTS
+            new_key = NewAccessKey(name, permission, folders, quota_bytes)
+            return self._share(new_key, replace(route, port=port, address=address))
         return None
 
     async def _share(self, new: NewAccessKey, route: DriveRoute) -> DeviceLogin | str:
         """Do the work, unless the user has not yet seen a doubt about it, such as a folder that may be mistyped."""
-        if isinstance(doubts := await self._doubts(new), str):
+        doubts = await self._doubts(new)
+        if isinstance(doubts, str):  # an error message
             return doubts
         if doubts and doubts != self._shown_doubts:
             self._shown_doubts = doubts
@@ -157,12 +178,15 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         if not self.is_working:
             self._shown_route = self._route_to(self.choice)
         route = self._shown_route
-        self._port_row.display, self._port.placeholder = bool(route.host), str(route.port)
-        keys = [("tab", "Next field"), *[("up down", "Who")] * (len(self._choices) > 1), ("esc", "Cancel")]
+        self._port_row.display = bool(route.host)
+        self._port.placeholder = str(route.port)
         existing = self._key_named(self._key_name.value.strip())
         self._quota_row.display = existing is None
         effect = self.paragraphs(_effect(route, existing), self.line_width)
-        buttons = self.buttons([("enter", "Share"), *keys])
+        keys = [("enter", "Share"), ("tab", "Next field")]
+        if len(self._choices) > 1:
+            keys.append(("up down", "Who"))
+        buttons = self.buttons([*keys, ("esc", "Cancel")])
         choices = self.choice_lines("who")
         if not existing:
             choices.insert(0, self._permission_line())
@@ -171,71 +195,110 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     # -- the login
 
     def on_key(self, event: events.Key) -> None:
-        if self.outcome is None or event.key not in ("c", "l", "s", "t", "tab"):
+        login = self.outcome
+        if login is None or event.key not in ("c", "l", "s", "t", "tab"):
             return
         event.stop()
         event.prevent_default()
-        self._copied = ""
+        self._copied_note = ""
+        secret = login.created.key.secret_access_key
         if event.key == "s":
-            self._hidden = False
+            self._hides_secrets = False
         elif event.key == "t":
-            secret = [f"secret\n{self.outcome.created.key.secret_access_key}"] * self.outcome.is_new
-            self.show_as_text(f"link\n{self._link}", *secret)
-        elif event.key == "tab":
-            self._shows_authority = not self._shows_authority and bool(self.outcome.drive.fingerprint)
-        elif event.key == "l" or self.outcome.is_new:
-            self.app.copy_to_clipboard(self._link if event.key == "l" else self.outcome.created.key.secret_access_key)
-            self._copied = "Copied."
+            texts = [f"link\n{self._link}"]
+            if login.is_new:
+                texts.append(f"secret\n{secret}")
+            self.show_as_text(*texts)
+        elif event.key == "tab" and login.drive.fingerprint:
+            self._shows_authority = not self._shows_authority
+        elif event.key == "l":
+            self._copy(self._link)
+        elif event.key == "c" and login.is_new:
+            self._copy(secret)
         self.draw()
 
+    def _copy(self, text: str) -> None:
+        self.app.copy_to_clipboard(text)
+        self._copied_note = "Copied."
+
     def _draw_login(self, login: DeviceLogin) -> None:
+        """Draw the QR code with the text beside it, and fit the frame around them."""
         if not self._link:
-            self._link, self._expires_s = login_link(login.drive.url, login.created.key), self._now_s() + LINK_S
-        columns, lines = self.app.size.width - _BORDER - 2 * _GAP, self.app.size.height
+            self._link = login_link(login.drive.url, login.created.key)
+            self._expires_s = self._now_s() + LINK_S
+        inner_width = self.app.size.width - _BORDER - 2 * _GAP
+        height = self.app.size.height
         url = login.drive.url + AUTHORITY_PATH if self._shows_authority else self._link
-        is_drawn = self.glyphs.box != "ascii" and (self._shows_authority or not self._hidden)
-        room = columns - _GAP - _TEXT_WIDTH_MIN
-        code = (code_within(url, room, lines - _BORDER) or code_within(url, room, lines)) if is_drawn else ()
-        beside = size_of(code)[0] + _GAP if code else 0
-        width = min(columns - beside, _TEXT_WIDTH_MAX if code else self.line_width)
-        text = self._authority_lines(login, width) if self._shows_authority else self._login_lines(login, width)
-        if is_drawn and not code:
+        is_secret_hidden = self._hides_secrets and not self._shows_authority  # the link signs in, so it is a secret
+        wants_code = self.glyphs.box != "ascii" and not is_secret_hidden
+
+        code: Code = ()
+        if wants_code:
+            code_width_max = inner_width - _GAP - _TEXT_WIDTH_MIN
+            # With a long host name, the code needs all 24 lines of a small terminal, and the border gives way.
+            code = code_within(url, code_width_max, height - _BORDER) or code_within(url, code_width_max, height)
+        code_width, code_height = size_of(code)
+        if code:
+            text_left = code_width + _GAP
+            text_width = min(inner_width - text_left, _TEXT_WIDTH_MAX)
+        else:
+            text_left = 0
+            text_width = min(inner_width, self.line_width)
+
+        if self._shows_authority:
+            text = self._authority_lines(login, text_width)
+        else:
+            text = self._login_lines(login, text_width)
+        if wants_code and not code:
             text.insert(0, cell("Enlarge the window to see the QR code.", "warn"))
         self._code.set_code(code)
         self._text.set_lines(text)
+        self._fit_frame(text_left + text_width, has_room_for_border=code_height <= height - _BORDER)
+
+    def _fit_frame(self, content_width: int, *, has_room_for_border: bool) -> None:
         styles = self._frame.styles
-        styles.padding, styles.max_width, styles.max_height = (0, _GAP), "100%", "100%"
-        # With a long host name, the code needs all 24 lines of a small terminal.
-        styles.border_top = styles.border_bottom = ("none", "black") if size_of(code)[1] > lines - _BORDER else None
-        styles.width = beside + width + _BORDER + 2 * _GAP
+        styles.padding = (0, _GAP)
+        styles.max_width = "100%"
+        styles.max_height = "100%"
+        # With None, the border of the style sheet applies.
+        styles.border_top = styles.border_bottom = None if has_room_for_border else ("none", "black")
+        styles.width = content_width + _BORDER + 2 * _GAP
 
     def _login_lines(self, login: DeviceLogin, width: int) -> list[Cell]:
-        key, notes = login.created.key, [cell(f"Note: {grant}.", "warn") for grant in login.created.grants[:1]]
+        notes = [cell(f"Note: {grant}.", "warn") for grant in login.created.grants[:1]]
         if login.drive.fingerprint:
             notes.append(cell("A new device first needs the certificate: press tab.", "warn"))
         if reach_of(login.drive.url) is Reach.THIS_MACHINE:
             notes.append(cell("This works only on the node's machine.", "warn"))
-        until = fmt.when(self._expires_s).rpartition(" ")[2]
+        _, _, time_of_expiry = fmt.when(self._expires_s).rpartition(" ")
         return [
-            *self.paragraphs([f"The code and the link sign in until {until}.", *notes], width),
+            *self.paragraphs([f"The code and the link sign in until {time_of_expiry}.", *notes], width),
             (),
             cell("address", "dim"),
             *unbroken(fmt.printable(login.drive.url), width),
             cell("name", "dim"),
-            *unbroken(fmt.printable(key.name), width),
+            *unbroken(fmt.printable(login.created.key.name), width),
             *self._secret_lines(login, width),
-            cell(self._copied, "dim"),
-            self.buttons([("l", "Copy the link")]),
-            *[self.buttons([("c", "Copy the secret")])] * login.is_new,
-            self.buttons([TEXT_KEY]),
-            self.buttons([*[("tab", "Certificate")] * bool(login.drive.fingerprint), ("esc", "Close")]),
+            cell(self._copied_note, "dim"),
+            *self._login_buttons(login),
         ]
+
+    def _login_buttons(self, login: DeviceLogin) -> list[Cell]:
+        lines: list[Cell] = [self.buttons([("l", "Copy the link")])]
+        if login.is_new:
+            lines.append(self.buttons([("c", "Copy the secret")]))
+        lines.append(self.buttons([TEXT_KEY]))
+        if login.drive.fingerprint:
+            lines.append(self.buttons([("tab", "Certificate"), ("esc", "Close")]))
+        else:
+            lines.append(self.buttons([("esc", "Close")]))
+        return lines
 
     def _secret_lines(self, login: DeviceLogin, width: int) -> list[Cell]:
         if not login.is_new:
             return []
         label = cell("secret, shown only now", "dim")
-        if self._hidden:
+        if self._hides_secrets:
             return [label, cell("hidden for a screenshot: press s", "dim")]
         return [label, *unbroken(login.created.key.secret_access_key, width)]
 
@@ -255,6 +318,12 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
             (),
             self.buttons([("tab", "Access key"), ("esc", "Close")]),
         ]
+
+
+def _folder_prefixes(typed: str) -> str:
+    """Return the folders in `typed`, each with one trailing slash, without which home/an would cover home/anna."""
+    names = (name.strip().strip("/") for name in typed.split(","))
+    return ",".join(f"{name}/" for name in names if name)
 
 
 def _effect(route: DriveRoute, existing: AccessEntry | None) -> list[str | Cell]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
@@ -19,7 +19,7 @@ from dfs_tui.key_names import KEY_OF
 from dfs_tui.sharing.detail import client_section, links_section, selected_section, shared_address_section
 from dfs_tui.sharing.state import Gateway, Grant, drives, gateways, grants, shared_address
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Row, cell
+from dfs_tui.widgets.cells import Cell, Column, Row, Tone, cell
 from dfs_tui.widgets.sections import SectionsBox
 from dfs_tui.widgets.table import VirtualTable
 
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 
+_BORDER_HEIGHT = 2
 GATEWAY_COLUMNS = (
     Column("address", "ADDRESS", 28, flex=1),
     Column("node", "NODE", 14),
@@ -50,25 +51,36 @@ def gateway_cells(gateway: Gateway) -> Row:
     return {
         "address": cell(fmt.printable(gateway.address), "strong"),
         "node": cell("this dashboard" if gateway.own else fmt.printable(gateway.name)),
-        "kind": cell("drive" if gateway.drive else "S3" if gateway.serves_s3 else "links only", "dim"),
+        "kind": cell(_what_it_serves(gateway), "dim"),
         "ends": cell("with this dashboard" if gateway.own else "", "warn"),
     }
+
+
+def _what_it_serves(gateway: Gateway) -> str:
+    if gateway.drive:
+        return "drive"
+    if gateway.serves_s3:
+        return "S3"
+    return "links only"
 
 
 def access_cells(grant: Grant, operators: Iterable[OperatorStatus] = ()) -> Row:
     """Return the cells of one row in the table "Who has access"."""
     if isinstance(grant, LinkEntry):
         return _link_cells(grant, link_name(grant, operators))
-    return _key_cells(grant) if isinstance(grant, AccessEntry) else _operator_cells(grant)
+    if isinstance(grant, AccessEntry):
+        return _key_cells(grant)
+    return _operator_cells(grant)
 
 
 def _link_cells(link: LinkEntry, name: str) -> Row:
+    last_day, _, _ = fmt.when(link.expires_ms / 1000).partition(" ")
     return {
         "name": cell(fmt.printable(name), "strong"),
         "kind": cell("link"),
         "rights": cell("read (paused)", "dim") if link.paused else cell("read"),
         "bucket": cell(fmt.printable(link.path)),
-        "ends": cell(fmt.when(link.expires_ms / 1000).partition(" ")[0]),
+        "ends": cell(last_day),
         "id": cell(fmt.printable(link.id)),
         "created": cell(fmt.when(link.created_ms / 1000), "dim"),
     }
@@ -90,12 +102,28 @@ def _key_cells(key: AccessEntry) -> Row:
         rights = "sign links"
     return {
         "name": cell(fmt.printable(key.name), "strong"),
-        "kind": cell("public" if key.public else "built-in" if is_issuer(key) else "access key"),
+        "kind": cell(_kind_of_key(key)),
         "id": cell(fmt.printable(key.access_key_id)),
-        "rights": cell(rights, "dim" if key.ended else "bad" if key.public else "" if key.read_only else "accent"),
+        "rights": cell(rights, _tone_of_rights(key)),
         "bucket": cell(fmt.printable(scope), "" if key.bucket else "dim"),
         "created": cell(fmt.when(key.created_ms / 1000), "dim"),
     }
+
+
+def _kind_of_key(key: AccessEntry) -> str:
+    if key.public:
+        return "public"
+    if is_issuer(key):
+        return "built-in"
+    return "access key"
+
+
+def _tone_of_rights(key: AccessEntry) -> Tone:
+    if key.ended:
+        return "dim"
+    if key.public:
+        return "bad"
+    return "" if key.read_only else "accent"
 
 
 def gateways_empty(view_model: ViewModel) -> list[Cell]:
@@ -155,7 +183,7 @@ class GatewaysPane(Pane):
         self.screen.set_focus(self.keys, scroll_visible=False)
 
     def _is_on_access(self) -> bool:
-        """Return whether the keys act on the second list: while it has the focus, or the first one is empty."""
+        """Return whether actions apply to the second list: while it has the focus, or the first one is empty."""
         return self.screen.focused is self.keys or not self._gateways
 
     def selected(self) -> Gateway | Grant | None:
@@ -170,31 +198,54 @@ class GatewaysPane(Pane):
         return own + drives(view_model.view) + gateways(view_model.view)
 
     def show(self, view_model: ViewModel) -> None:
-        absent = why_empty(view_model, "Gateways")
-        found = self._gateways = {gateway.id: gateway for gateway in self._listed(view_model)}
+        placeholder = why_empty(view_model, "Gateways")  # no lines while the cluster is connected
+        self._gateways = {gateway.id: gateway for gateway in self._listed(view_model)}
         self.keys.shows_cursor = self._is_on_access()
         self.table.shows_cursor = not self.keys.shows_cursor
-        self.nodes_by_row = {row: (gateway.node,) for row, gateway in found.items() if gateway.node}
-        shared, report = shared_address(view_model.view), view_model.view.reference
-        holder = fmt.printable(holder_text(shared, report.peers)) if report and shared.address else ""
+        self._show_gateways(view_model, placeholder)
+        self._show_access(view_model, has_placeholder=bool(placeholder))
+        self.fit_height(self.table, self.table.full_height + _BORDER_HEIGHT, self.size.height * 2 // 5)
+        self._show_details(view_model)
+
+    def _show_gateways(self, view_model: ViewModel, placeholder: Sequence[Cell]) -> None:
+        by_row = self._gateways
+        self.nodes_by_row = {row: (gateway.node,) for row, gateway in by_row.items() if gateway.node}
+        shared = shared_address(view_model.view)
+        report = view_model.view.reference
+        holder = ""
+        if report and shared.address:
+            holder = fmt.printable(holder_text(shared, report.peers))
         self.table.set_title("Gateways", holder or "tab switches between the lists")
-        empty = absent or gateways_empty(view_model)
-        self.table.set_rows(list(found), lambda row: gateway_cells(found[row]), empty=empty)
-        listed = view_model.view.access
-        keys = self._access = grants(view_model.view)
-        self.keys.set_title("Who has access", _counts(keys.values()))
-        self.keys.set_rows(
-            list(keys),
-            lambda row: access_cells(keys[row], view_model.view.operators),
-            empty=[] if absent else access_empty(listed),
-        )
+        empty = placeholder or gateways_empty(view_model)
+        self.table.set_rows(list(by_row), lambda row: gateway_cells(by_row[row]), empty=empty)
+
+    def _show_access(self, view_model: ViewModel, *, has_placeholder: bool) -> None:
+        by_row = grants(view_model.view)
+        self._access = by_row
+        self.keys.set_title("Who has access", _counts(by_row.values()))
+        empty = [] if has_placeholder else access_empty(view_model.view.access)
+        self.keys.set_rows(list(by_row), lambda row: access_cells(by_row[row], view_model.view.operators), empty=empty)
         if self._awaited and self.keys.select(self._awaited):
             self._awaited = ""
-        self.fit_height(self.table, self.table.full_height + 2, self.size.height * 2 // 5)
+
+    def _show_details(self, view_model: ViewModel) -> None:
         self.detail.set_title("Details")
         selected = self.selected()
-        uses_s3 = selected.serves_s3 if isinstance(selected, Gateway) else isinstance(selected, AccessEntry | None)
-        for_s3 = (partial(client_section, found.values()),) if uses_s3 else ()
-        for_all = (partial(shared_address_section, shared, report.peers),) if report and shared.address else ()
-        further = (*for_s3, *for_all) if selected else (*for_all, *for_s3)  # a small window has room for only one
+        shared = shared_address(view_model.view)
+        report = view_model.view.reference
+        s3_sections = []
+        if _may_use_s3(selected):
+            s3_sections.append(partial(client_section, self._gateways.values()))
+        address_sections = []
+        if report and shared.address:
+            address_sections.append(partial(shared_address_section, shared, report.peers))
+        # A small window has room for only one of them.
+        further = [*s3_sections, *address_sections] if selected else [*address_sections, *s3_sections]
         self.detail.show(partial(selected_section, selected), *further, links_section)
+
+
+def _may_use_s3(selected: Gateway | Grant | None) -> bool:
+    """Return whether the settings of an S3 client belong to the details of the selected row."""
+    if isinstance(selected, Gateway):
+        return selected.serves_s3
+    return selected is None or isinstance(selected, AccessEntry)
