@@ -2,6 +2,12 @@
 
 Tab completes, and up and down select. Enter runs the row with the bar, or else the line as typed. An invalid command
 stays in the field, with the error below it.
+
+Each row of the list is an *offer*, and the offer's `line` is the id of the row. There are three kinds:
+
+- A completion continues the typed text. Its line is a command line, which may still lack arguments.
+- A command that the search has found has `is_result`, and its name as the line.
+- An action that the search has found has `is_result` too. It cannot be typed, so its line is `ACTION_SIGN` and its id.
 """
 
 from __future__ import annotations
@@ -32,22 +38,24 @@ Offers = Callable[[str], Sequence[CommandCompletion]]
 Paths = Callable[[str], Awaitable[Sequence[CommandCompletion]]]
 
 
-def _is_action(offer: CommandCompletion) -> bool:
-    return offer.line.startswith(ACTION_SIGN)
+def _is_action(line: str) -> bool:
+    return line.startswith(ACTION_SIGN)
 
 
 def _is_meant_by(offer: CommandCompletion, text: str) -> bool:
     """Return whether `offer` is a result of the search or the typed command, and not just one way to continue."""
+    if offer.is_result:
+        return True
     command = command_or_none(text)
-    return offer.is_result or (command is not None and command == command_or_none(offer.line))
+    return command is not None and command == command_or_none(offer.line)
 
 
 class PromptDialog(Dialog[str]):
     """The dialog for the command line.
 
-    Its result is a valid command line, or "!" followed by the id of an action. `line` is the initial text. `past` is
-    the command history, newest last, which the up key goes through. `paths` returns completions for local paths.
-    Reading the disk may be slow, so these are dropped if the user has edited the line in the meantime.
+    Its result is a valid command line, or the line of an action. `line` is the initial text. `past` is the command
+    history, newest last, which the up key goes through. `paths` returns completions for local paths. Reading the disk
+    may be slow, so these are dropped if the user has edited the line in the meantime.
     """
 
     takes_text = True
@@ -69,13 +77,14 @@ class PromptDialog(Dialog[str]):
     ) -> None:
         super().__init__(glyphs)
         self.heading = title
-        self._offers = offers
+        self._offers_for = offers
         self._paths = paths
         self._history = list(past)
         self._history_depth = 0  # how many lines back in the history
-        self._rejected = ("", "")  # a rejected line and its error; shown while the field has that line
-        self._shown: dict[str, CommandCompletion] = {}  # by line, which is the id of its row
-        self._offered: str | None = None  # the text that the completions are for
+        self._rejected_line = ""
+        self._rejection = ""  # the error of `_rejected_line`, which is shown while the field has that line
+        self._offers: dict[str, CommandCompletion] = {}  # by row id
+        self._offers_text: str | None = None  # the text that `_offers` are for
         self._field = Field(line, id="prompt", compact=True, select_on_focus=False, placeholder=_PLACEHOLDER)
         self._table = VirtualTable("prompt-offers", _COMMANDS)
         self._below = Lines("prompt-below")
@@ -89,7 +98,7 @@ class PromptDialog(Dialog[str]):
     def on_mount(self) -> None:
         self._table.can_focus = False
         self._field.focus()
-        self._show(self._field.value, self._offers(self._field.value))
+        self._show(self._field.value, self._offers_for(self._field.value))
 
     async def on_key(self, event: events.Key) -> None:
         """Forward keys to the input field if they are pressed before it has the focus."""
@@ -104,10 +113,10 @@ class PromptDialog(Dialog[str]):
 
     def on_input_changed(self, event: Input.Changed) -> None:
         event.stop()
-        if event.value == self._offered:
+        if event.value == self._offers_text:
             return
-        self._show_error(self._rejected[1] if event.value == self._rejected[0] else "")
-        self._show(event.value, self._offers(event.value))
+        self._show_error(self._rejection if event.value == self._rejected_line else "")
+        self._show(event.value, self._offers_for(event.value))
         if self._paths is not None:
             complete_paths: Callable[[], Awaitable[None]] = partial(
                 self._add_path_completions, self._paths, event.value
@@ -115,58 +124,82 @@ class PromptDialog(Dialog[str]):
             self.run_worker(complete_paths, group="look", exclusive=True, exit_on_error=False)
 
     async def _add_path_completions(self, paths: Paths, text: str) -> None:
-        found = await paths(text)
-        if found and self._field.value == text:
-            self._show(text, [*self._offers(text), *found])
+        completions = await paths(text)
+        if completions and self._field.value == text:
+            self._show(text, [*self._offers_for(text), *completions])
 
     def _show(self, text: str, offers: Sequence[CommandCompletion]) -> None:
-        self._offered = text
-        self._shown = {offer.line: offer for offer in offers}
-        self._table.is_selected_elsewhere = bool(offers) and _is_meant_by(offers[0], text)
+        self._offers_text = text
+        self._offers = {offer.line: offer for offer in offers}
+        self._has_bar = bool(offers) and _is_meant_by(offers[0], text)
         empty = "Nothing matches." if command_or_none(text) is None else "enter runs the line as typed"
-        self._table.set_rows(list(self._shown), self._cells, empty=[cell(empty, "dim")])
+        self._table.set_rows(list(self._offers), self._cells, empty=[cell(empty, "dim")])
         self._table.action_edge(0)
 
     @property
-    def _chosen(self) -> bool:
-        """Whether enter takes the selected row instead of the typed text."""
+    def _has_bar(self) -> bool:
+        """Whether the list shows its selection bar, so that enter takes the selected row instead of the typed text."""
         return self._table.is_selected_elsewhere
 
+    @_has_bar.setter
+    def _has_bar(self, has_bar: bool) -> None:
+        self._table.is_selected_elsewhere = has_bar
+
+    @property
+    def _row_with_bar(self) -> str:
+        """The id of the row that has the selection bar, or "" if none has."""
+        return self._table.cursor_id if self._has_bar else ""
+
     def _cells(self, row: str) -> Row:
-        offer = self._shown[row]
-        name, text = cell(fmt.printable(offer.shown or offer.line), "accent"), cell(fmt.printable(offer.text), "dim")
-        is_long = len(offer.shown) > self._table.column_width("line")
-        if not offer.text or (_is_action(offer) and is_long):  # a name or a path matters more than the alignment
-            return {">line": name + cell("  ") + text}
+        offer = self._offers[row]
+        name = cell(fmt.printable(offer.shown or offer.line), "accent")
+        text = cell(fmt.printable(offer.text), "dim")
+        is_long_action = _is_action(offer.line) and len(offer.shown) > self._table.column_width("line")
+        if not offer.text or is_long_action:  # a name or a path matters more than the alignment
+            return {">line": name + cell("  ") + text}  # with ">", the cell extends over the following columns
         return {"line": name, "text": text}
 
     def action_complete(self) -> None:
-        """Insert the common prefix of all completions, or the selected command if that prefix adds nothing."""
-        plain = [offer for offer in self._shown.values() if not offer.is_result]
-        fill = common_prefix(plain)
-        if len(plain) == 1:
-            fill = plain[0].line + ("" if plain[0].line.rstrip("'").endswith("/") else " ")  # a folder may continue
-        elif len(fill) <= len(self._field.value.strip()) and self._chosen and self._table.cursor_id:
-            offer = self._shown[self._table.cursor_id]
-            fill = "" if _is_action(offer) else f"{offer.line} "
-        if fill and fill != self._field.value and len(fill) >= len(self._field.value.rstrip()):
-            self._set_line(fill)
+        """Complete the typed line, but never shorten it."""
+        typed = self._field.value
+        completed = self._completed_line(typed)
+        if completed and completed != typed and len(completed) >= len(typed.rstrip()):
+            self._set_line(completed)
+
+    def _completed_line(self, typed: str) -> str:
+        """Return the common prefix of all completions, or the selected command if that prefix adds nothing.
+
+        Returns "" if there is nothing to insert.
+        """
+        completions = [offer for offer in self._offers.values() if not offer.is_result]
+        if len(completions) == 1:
+            line = completions[0].line
+            ends_with_folder = line.rstrip("'").endswith("/")  # a path may be quoted
+            return line if ends_with_folder else f"{line} "  # the path of a folder may continue
+        prefix = common_prefix(completions)
+        selected = self._row_with_bar
+        if len(prefix) > len(typed.strip()) or not selected:
+            return prefix
+        if _is_action(selected):
+            return ""
+        return f"{selected} "
 
     def action_choose(self, step: int) -> None:
-        """Select the next or previous completion. Moving up from the first one goes back through the command
-        history.
-        """
-        if step < 0 and (not self._chosen or self._table.cursor_id == next(iter(self._shown), "")):
-            self._recall(1)
+        """Select the next offer (`step` 1) or the previous one (-1). Above the first one lies the command history."""
+        first_row = next(iter(self._offers), "")
+        is_at_top = not self._has_bar or self._table.cursor_id == first_row
+        if step < 0 and is_at_top:
+            self._recall(self._history_depth + 1)
         elif step > 0 and self._history_depth:
-            self._recall(-1)
-        elif self._shown:
-            rows = step if self._chosen else 0
-            self._table.is_selected_elsewhere = True
+            self._recall(self._history_depth - 1)
+        elif self._offers:
+            rows = step if self._has_bar else 0  # the first key only makes the bar appear
+            self._has_bar = True
             self._table.action_move(rows)
 
-    def _recall(self, step: int) -> None:
-        self._history_depth = min(max(self._history_depth + step, 0), len(self._history))
+    def _recall(self, depth: int) -> None:
+        """Put the command that is `depth` lines back in the history into the field. A depth of 0 empties the field."""
+        self._history_depth = min(depth, len(self._history))
         self._set_line(self._history[-self._history_depth] if self._history_depth else "")
 
     def _set_line(self, text: str) -> None:
@@ -175,8 +208,8 @@ class PromptDialog(Dialog[str]):
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         event.stop()
-        if self._chosen and self._table.cursor_id:
-            self._submit_row(self._table.cursor_id)
+        if self._row_with_bar:
+            self._submit_row(self._row_with_bar)
         else:
             self._submit(self._field.value)
 
@@ -185,7 +218,7 @@ class PromptDialog(Dialog[str]):
         self._submit_row(message.row)  # the list may have changed since the click
 
     def _submit_row(self, row: str) -> None:
-        if row.startswith(ACTION_SIGN):
+        if _is_action(row):
             self.dismiss(row)
         else:
             self._submit(row)
@@ -194,9 +227,10 @@ class PromptDialog(Dialog[str]):
         try:
             parse_command(line)
         except InvalidCommand as error:
-            if line.strip() != self._field.value.strip():
-                self._rejected = (f"{line} ", str(error))
-                self._set_line(f"{line} ")  # a command from the list that needs arguments
+            if line.strip() != self._field.value.strip():  # a command from the list that needs arguments
+                self._rejected_line = f"{line} "
+                self._rejection = str(error)
+                self._set_line(self._rejected_line)
             self._show_error(str(error))
         else:
             self.dismiss(line)
