@@ -6,7 +6,7 @@ Emergencies come last. Enter runs the selected action, and so does its key. No s
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 _WIDTH = 96  # of the dialog, as in the style sheet
 _MARGINS = 6  # its frame, and the margins and the scrollbar of the list
 _KEY_WIDTH, _LABEL_WIDTH = 8, 15
+_NO_LABEL_WIDTH = 2  # takes the place of the label after a movement key or a symbol
 _OWN, _EMERGENCIES = "In this view", "Emergencies"
 _FIRST_HEADINGS = (_OWN, USER_COMMANDS, "Views", "General")
 _KEYS = "enter runs it, / searches, esc closes"
@@ -76,13 +77,12 @@ def open_help(app: DfsApp) -> None:
 
     table = app.settings.table
     sections = sections_for(app)
-    listed = {entry.action for entries in sections.values() for entry in entries}.union(_IN_MAP)
-    actions_by_key = {
-        key: action.id
-        for action in table.actions
-        if action.id in listed
-        for key in table.working_keys(action, app.key_context)
-    }
+    listed_actions = {entry.action for entries in sections.values() for entry in entries}.union(_IN_MAP)
+    actions_by_key = {}
+    for action in table.actions:
+        if action.id in listed_actions:
+            for key in table.working_keys(action, app.key_context):
+                actions_by_key[key] = action.id
     dialog = HelpDialog(map_line(table), sections, actions_by_key, partial(app.perform, _SEARCH), app.glyphs)
     app.commands.ask(dialog, run)
 
@@ -90,9 +90,9 @@ def open_help(app: DfsApp) -> None:
 def map_line(table: KeyTable) -> Cell:
     """Return the line with the keys that lead everywhere."""
     view_keys = [table.first_key(f"view_{name}") for name, _, _ in VIEWS]
-    views = " ".join(view_keys)
-    if view_keys == [key for _, key, _ in VIEWS]:
-        views = f"{view_keys[0]}-{view_keys[-1]}"
+    default_view_keys = [key for _, key, _ in VIEWS]
+    views = f"{view_keys[0]}-{view_keys[-1]}" if view_keys == default_view_keys else " ".join(view_keys)
+    # Here, a key such as q closes the help instead.
     quit_keys = [key_name(key) for key in table.by_id["quit"].keys if key not in _CLOSING_KEYS]
     choices = [
         (views, "Views"),
@@ -105,39 +105,63 @@ def map_line(table: KeyTable) -> Cell:
 
 
 def sections_for(app: DfsApp) -> Sections:
-    """Return the content of the help: all that works now."""
-    view, table = app.key_context, app.settings.table
-    headings = dict.fromkeys(_own_actions(table, view), _OWN)
-    for action in table.actions:
-        headings.setdefault(action, _EMERGENCIES if action.id in EMERGENCIES else action.group)
+    """Return the content of the help: all that works now. No section is empty."""
+    view = app.key_context
+    # The sections appear in the order in which they are added.
     sections: Sections = {heading: [] for heading in _FIRST_HEADINGS}
-    for action, heading in headings.items():
-        if action.id not in ("help", *_IN_MAP) and in_view(action, view) and app.can_do(action.id):
+    for action, heading in _headings_by_action(app.settings.table, view).items():
+        if _has_row(app, action, view):
             sections.setdefault(heading, []).append(_entry(app, action, view))
-    if app.list_name == "keys" and app.pane.main_table().cursor_id:
+    if app.list_name == "keys" and app.pane.main_table().cursor_id:  # the cursor is on a row of Files
         sections[_OWN].insert(0, _ENTER_IN_FILES)
-    sections["Moving"] = [Entry("", keys, "", sentence(does)) for keys, does in MOVES]
-    sections["Symbols"] = [Entry("", signs, "", sentence(meaning)) for signs, meaning in symbol_legend(app.glyphs)]
-    sections[_EMERGENCIES] = sections.pop(_EMERGENCIES, [])
+    emergencies = sections.pop(_EMERGENCIES, [])
+    sections["Moving"] = [_legend_entry(keys, does) for keys, does in MOVES]
+    sections["Symbols"] = [_legend_entry(signs, meaning) for signs, meaning in symbol_legend(app.glyphs)]
+    sections[_EMERGENCIES] = emergencies
     return {heading: entries for heading, entries in sections.items() if entries}
 
 
+def _headings_by_action(table: KeyTable, view: str) -> dict[Action, str]:
+    """Return every action with the heading of its section, in the order of their rows."""
+    headings = dict.fromkeys(_own_actions(table, view), _OWN)
+    for action in table.actions:
+        if action not in headings:
+            headings[action] = _EMERGENCIES if action.id in EMERGENCIES else action.group
+    return headings
+
+
 def _own_actions(table: KeyTable, view: str) -> list[Action]:
-    """Return the actions of `view`: those of its footer, the others with a key, and those of its menu."""
-    hints = [action for action in table.hints(view) if action.id not in LAST_HINTS]
-    others = [action for action in table.actions if action.views and action.group != LIST_ACTIONS]
-    with_key = [action for action in others if action.keys]
-    in_menu = [action for action in others if not action.keys and action.id not in EMERGENCIES]
+    """Return the actions for the first section: those of the footer, the others with a key, and those of a menu.
+
+    Disruptive actions come last in each of the three groups. The list also has the actions of other views, which
+    `_has_row` leaves out.
+    """
+    in_footer = [action for action in table.hints(view) if action.id not in LAST_HINTS]
+    view_specific = [action for action in table.actions if action.views and action.group != LIST_ACTIONS]
+    with_key = [action for action in view_specific if action.keys]
+    in_menu = [action for action in view_specific if not action.keys and action.id not in EMERGENCIES]
     ordered = []
-    for actions in (hints, with_key, in_menu):
+    for actions in (in_footer, with_key, in_menu):
         ordered += sorted(actions, key=lambda action: action.id in DISRUPTIVE)
     return ordered
 
 
+def _has_row(app: DfsApp, action: Action, view: str) -> bool:
+    if action.id == "help" or action.id in _IN_MAP:
+        return False
+    return in_view(action, view) and app.can_do(action.id)
+
+
 def _entry(app: DfsApp, action: Action, view: str) -> Entry:
     text = printable(action.text) if action.group == USER_COMMANDS else sentence(action.text)
-    key, *others = [key_name(key) for key in app.settings.table.working_keys(action, view)] or [""]
-    return Entry(action.id, key, app.label_of(action.id), text, f"also {', '.join(others)}" if others else "")
+    keys = [key_name(key) for key in app.settings.table.working_keys(action, view)]
+    first_key = keys[0] if keys else ""
+    note = f"also {', '.join(keys[1:])}" if len(keys) > 1 else ""
+    return Entry(action.id, first_key, app.label_of(action.id), text, note)
+
+
+def _legend_entry(keys_or_signs: str, meaning: str) -> Entry:
+    return Entry(action="", key=keys_or_signs, label="", text=sentence(meaning))
 
 
 def symbol_legend(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
@@ -159,7 +183,7 @@ def symbol_legend(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
 def _lines(entry: Entry, width: int) -> list[Cell]:
     """Return the lines of `entry` for a list that is `width` cells wide."""
     key = f"{entry.key} ".ljust(_KEY_WIDTH)
-    indent = _KEY_WIDTH + _LABEL_WIDTH if entry.action else _KEY_WIDTH + 2
+    indent = _KEY_WIDTH + (_LABEL_WIDTH if entry.action else _NO_LABEL_WIDTH)
     label = f"{printable(entry.label)} ".ljust(indent - len(key))
     name: Cell = ((key, "accent"), (label, "strong"))
     text: Cell = cell(entry.text)
@@ -169,13 +193,16 @@ def _lines(entry: Entry, width: int) -> list[Cell]:
     if indent + len(text_of(text)) > width:
         lines = wrap_cell(text, width - indent - 1)  # a wrapped line ends with a space
     indented = [cell(" " * indent) + line for line in lines]
-    if len(key) + len(label) > indent:
+    if len(key) + len(label) > indent:  # the name reaches into the column of the text, so it gets a line of its own
         return [name, *indented]
     return [name + lines[0], *indented[1:]]
 
 
 class EntryList(VirtualTable):
-    """A list of headings and entries, whose cursor stops only on the first line of an entry."""
+    """A list of headings and entries, whose cursor stops only on the first line of an entry.
+
+    Each line is a row of the table, and the row's id is the number of the line.
+    """
 
     def __init__(self) -> None:
         super().__init__("help", (Column("line", "", 20, flex=1),))
@@ -183,9 +210,12 @@ class EntryList(VirtualTable):
         self.entries: dict[int, Entry] = {}  # by their first line
 
     def show(self, sections: Sections, width: int) -> None:
-        self._lines, self.entries = [], {}
+        self._lines = []
+        self.entries = {}
         for heading, entries in sections.items():
-            self._lines += [(), cell(heading, "dim")] if self._lines else [cell(heading, "dim")]
+            if self._lines:
+                self._lines.append(())  # an empty line between the sections
+            self._lines.append(cell(heading, "dim"))
             for entry in entries:
                 self.entries[len(self._lines)] = entry
                 self._lines += _lines(entry, width)
@@ -201,28 +231,37 @@ class EntryList(VirtualTable):
     def _row_cells(self, row: str) -> Row:
         return {"line": self._lines[int(row)]}
 
-    def _settle(self, step: int) -> None:
-        """Move the cursor to the nearest entry in the direction `step`, and scroll all of that entry into view."""
-        row, starts = int(self.cursor_id), list(self.entries)
-        if step > 0:
-            start = next((each for each in starts if each >= row), starts[-1])
+    def _snap_to_entry(self, *, downwards: bool) -> None:
+        """Move the cursor to the nearest first line of an entry, and scroll all of that entry into view."""
+        cursor_line = int(self.cursor_id)
+        first_lines = list(self.entries)
+        last_index = len(first_lines) - 1
+        if downwards:  # to the first entry that begins at or below the cursor
+            index = min(bisect_left(first_lines, cursor_line), last_index)
+        else:  # to the last entry that begins at or above the cursor
+            index = max(bisect_right(first_lines, cursor_line) - 1, 0)
+
+        # The list scrolls to follow the cursor, so the cursor first visits the other line that must be in view.
+        if index == 0:
+            other_line = 0  # the first heading
+        elif index == last_index:
+            other_line = len(self._lines) - 1
         else:
-            start = next((each for each in reversed(starts) if each <= row), starts[0])
-        following = next((each for each in starts if each > start), len(self._lines))
-        for line in (0 if start == starts[0] else following - 1, start):
-            self.select(str(line))
+            other_line = first_lines[index + 1] - 1
+        self.select(str(other_line))
+        self.select(str(first_lines[index]))
 
     def action_move(self, rows: int) -> None:
         super().action_move(rows)
-        self._settle(rows)
+        self._snap_to_entry(downwards=rows > 0)
 
     def action_page(self, pages: float) -> None:
         super().action_page(pages)
-        self._settle(1 if pages > 0 else -1)
+        self._snap_to_entry(downwards=pages > 0)
 
     def action_edge(self, end: int) -> None:
         super().action_edge(end)
-        self._settle(1)
+        self._snap_to_entry(downwards=True)
 
 
 class HelpDialog(ListDialog[str]):
@@ -239,7 +278,8 @@ class HelpDialog(ListDialog[str]):
         open_search: Callable[[], None],
         glyphs: Glyphs,
     ) -> None:
-        self._sections, self._list = sections, EntryList()
+        self._sections = sections
+        self._list = EntryList()
         self._actions_by_key = actions_by_key
         self._open_search = open_search
         self._width = 0  # that the list was filled for
