@@ -2,6 +2,11 @@
 
 Up to four nodes, no two paths cross. Five fully connected nodes need one crossing, which lies below the cards.
 Their ten lines cannot be told apart between narrow cards, so a narrow map shows five nodes as a table.
+
+The cards have these indexes:
+
+    0    0   1    0     1    0   1   2    0   1   2
+                     2           3          3   4
 """
 
 from __future__ import annotations
@@ -14,6 +19,10 @@ WIDTH_MIN, WIDTH_MAX = 12, 30
 HEIGHT_MIN, HEIGHT_MAX = 3, 6
 _CROWDED_WIDTH_MIN = 56  # of a map with `CARDS_MAX` cards
 _GAP_MIN = 3  # cells between two cards of a row
+_COLUMNS_MAX = 3
+_NARROW_WIDTH, _MEDIUM_WIDTH = 16, 20  # a card that is narrower than each of these has one line less
+_SPARE_LINES_MAX = 3  # how far the two rows move apart in a high map
+_WIDTH_PER_MARGIN = 50  # a map has one cell of margin on each side for so many cells of its width
 Point = tuple[int, int]
 
 
@@ -64,7 +73,10 @@ def height_for(count: int, card_height: int) -> int:
     """Return the number of lines that `count` cards of this height and their connections need."""
     if count <= 2:
         return card_height
-    return 2 * card_height + _lines_around(count) + max(card_height - 4, count > 3)
+    lines_between_rows = max(card_height - 4, 0)
+    if count > 3:  # paths lead straight down from the card in the middle
+        lines_between_rows = max(lines_between_rows, 1)
+    return 2 * card_height + lines_between_rows + _lines_around(count)
 
 
 def _lines_around(count: int) -> int:
@@ -82,84 +94,139 @@ def has_cards(count: int, width: int) -> bool:
 @lru_cache(maxsize=8)
 def lay_out(count: int, width: int, height: int) -> Layout | None:
     """Return the layout with the largest cards that fit, centred in the area. Returns None if none fits."""
-    fitting = [each for each in range(HEIGHT_MIN, HEIGHT_MAX + 1) if height_for(count, each) <= height]
-    if not has_cards(count, width) or not fitting:
+    fitting_heights = [
+        card_height for card_height in range(HEIGHT_MIN, HEIGHT_MAX + 1) if height_for(count, card_height) <= height
+    ]
+    if not has_cards(count, width) or not fitting_heights:
         return None
-    wide = _card_width(count, width)
-    tall = min(fitting[-1], 4 if wide < 16 else 5 if wide < 20 else HEIGHT_MAX)  # narrow cards have fewer figures
-    used = min(height, height_for(count, tall) + (3 if count > 2 else 0))
-    top = (height - used) // 2 + (count > 3)
-    span = min(_usable(width), wide * (3 if count == 2 else 4 if count == 3 else 5))
-    left, centre = (width - span) // 2, (width - wide) // 2
-    right = 2 * centre - left
-    lower = top + used - _lines_around(count) - tall
-    places = {
-        1: [(centre, top)],
-        2: [(left, top), (right, top)],
-        3: [(left, top), (right, top), (centre, lower)],
-        4: [(left, top), (centre, top), (right, top), (centre, lower)],
+    card_width = _card_width(count, width)
+    card_height = min(max(fitting_heights), _useful_height(card_width))
+
+    used_height = height_for(count, card_height)
+    if count > 2:
+        used_height = min(used_height + _SPARE_LINES_MAX, height)
+    upper = (height - used_height) // 2
+    if count > 3:
+        upper += 1  # a path leads over the card in the middle
+    lower = upper + used_height - _lines_around(count) - card_height
+
+    width_in_cards = {2: 3, 3: 4}.get(count, 5)  # the cards move no further apart than this
+    used_width = min(_usable(width), card_width * width_in_cards)
+    left = (width - used_width) // 2
+    centre = (width - card_width) // 2
+    right = centre + (centre - left)
+
+    top_left_corners = {
+        1: [(centre, upper)],
+        2: [(left, upper), (right, upper)],
+        3: [(left, upper), (right, upper), (centre, lower)],
+        4: [(left, upper), (centre, upper), (right, upper), (centre, lower)],
         5: [
-            (left, top),
-            (centre, top),
-            (right, top),
+            (left, upper),
+            (centre, upper),
+            (right, upper),
             ((left + centre) // 2, lower),
             ((centre + right + 1) // 2, lower),
         ],
     }[count]
-    boxes = tuple(Box(x, y, wide, tall) for x, y in places)
+    boxes = tuple(Box(x, y, card_width, card_height) for x, y in top_left_corners)
     return Layout(boxes, _paths(boxes))
+
+
+def _useful_height(card_width: int) -> int:
+    """Return the most lines that a card of this width can fill. Narrow cards have fewer figures."""
+    if card_width < _NARROW_WIDTH:
+        return HEIGHT_MAX - 2
+    if card_width < _MEDIUM_WIDTH:
+        return HEIGHT_MAX - 1
+    return HEIGHT_MAX
 
 
 def _usable(width: int) -> int:
     """Return the width without the margins, which a narrow area cannot afford."""
-    return width - 2 * (width // 50)
+    return width - 2 * (width // _WIDTH_PER_MARGIN)
 
 
 def _card_width(count: int, width: int) -> int:
-    """Return the width of a card. Beyond the minimum, the cards share the spare width with the lines between them."""
-    columns = min(count, 3)
-    wanted = {1: width, 2: max(width // 3, 16), 3: max(width * 2 // 7, 16)}.get(count, width // 4)
-    most = (_usable(width) - (columns - 1) * _GAP_MIN) // columns
+    """Return the even width of a card. Beyond the minimum, the cards share the spare width with the lines between."""
+    if count == 1:
+        wanted = width
+    elif count == 2:
+        wanted = max(width // 3, _NARROW_WIDTH)
+    elif count == 3:
+        wanted = max(width * 2 // 7, _NARROW_WIDTH)
+    else:
+        wanted = width // 4
+
     if count == 3:  # the third card has a row of its own
-        most = _usable(width) * 3 // 8
-    return min(max(wanted, WIDTH_MIN), most, WIDTH_MAX) // 2 * 2
+        available = _usable(width) * 3 // 8
+    else:
+        columns = min(count, _COLUMNS_MAX)
+        available = (_usable(width) - (columns - 1) * _GAP_MIN) // columns
+
+    card_width = min(max(wanted, WIDTH_MIN), available, WIDTH_MAX)
+    return card_width - card_width % 2
 
 
 def _paths(boxes: tuple[Box, ...]) -> tuple[Path, ...]:
+    """Return a path for each pair of cards. Each of the five shapes takes the indexes of the two cards first."""
+
     def beside(start: int, end: int) -> Path:
-        one, other = boxes[start], boxes[end]
-        return Path(start, end, ((one.right, one.middle), (other.left, other.middle)))
+        """Lead straight to the right."""
+        source, target = boxes[start], boxes[end]
+        return Path(start, end, ((source.right, source.middle), (target.left, target.middle)))
+
+    def over(start: int, end: int) -> Path:
+        """Lead from top to top, over the card between them."""
+        source, target = boxes[start], boxes[end]
+        x, to_x = source.right - 1, target.left + 1
+        return Path(start, end, ((x, source.top), (x, source.top - 1), (to_x, target.top - 1), (to_x, target.top)))
 
     def elbow(start: int, end: int, x: int) -> Path:
-        one, other = boxes[start], boxes[end]
-        side = other.left if x < other.left else other.right
-        return Path(start, end, ((x, one.bottom), (x, other.middle), (side, other.middle)))
+        """Lead down at `x`, and turn into the nearer side of the lower card."""
+        source, target = boxes[start], boxes[end]
+        side = target.left if x < target.left else target.right
+        return Path(start, end, ((x, source.bottom), (x, target.middle), (side, target.middle)))
 
     def down(start: int, end: int, x: int, to_x: int) -> Path:
-        one, other = boxes[start], boxes[end]
-        y = (one.bottom + other.top) // 2
-        return Path(start, end, ((x, one.bottom), (x, y), (to_x, y), (to_x, other.top)))
+        """Lead down at `x`, and from halfway at `to_x`, into the top of the lower card."""
+        source, target = boxes[start], boxes[end]
+        y = (source.bottom + target.top) // 2
+        return Path(start, end, ((x, source.bottom), (x, y), (to_x, y), (to_x, target.top)))
 
     def under(start: int, end: int, x: int, depth: int) -> Path:
-        one, other = boxes[start], boxes[end]
-        y, to_x = other.bottom + depth, other.left + 2 if x < other.left else other.right - 2
-        return Path(start, end, ((x, one.bottom), (x, y), (to_x, y), (to_x, other.bottom)))
+        """Lead down at `x` to `depth` lines below the lower row, and up into the bottom of the lower card."""
+        source, target = boxes[start], boxes[end]
+        y = target.bottom + depth
+        to_x = target.left + 2 if x < target.left else target.right - 2
+        return Path(start, end, ((x, source.bottom), (x, y), (to_x, y), (to_x, target.bottom)))
 
-    if len(boxes) < 3:
-        return (beside(0, 1),) if len(boxes) == 2 else ()
-    a, b, c = boxes[:3]
+    if len(boxes) < 2:
+        return ()
+    if len(boxes) == 2:
+        return (beside(0, 1),)
     if len(boxes) == 3:
-        return beside(0, 1), elbow(0, 2, a.centre - 1), elbow(1, 2, b.centre)
-    over = Path(0, 2, ((a.right - 1, a.top), (a.right - 1, a.top - 1), (c.left + 1, c.top - 1), (c.left + 1, c.top)))
-    upper = beside(0, 1), beside(1, 2), over
+        left, right, _ = boxes
+        return beside(0, 1), elbow(0, 2, left.centre - 1), elbow(1, 2, right.centre)
+
+    left, middle, right = boxes[:3]
+    in_upper_row = beside(0, 1), beside(1, 2), over(0, 2)
     if len(boxes) == 4:
-        return *upper, elbow(0, 3, a.centre - 1), down(1, 3, b.right - 1, b.right - 1), elbow(2, 3, c.centre)
-    d, e = boxes[3:]
-    inset = a.width // 3
+        return (
+            *in_upper_row,
+            elbow(0, 3, left.centre - 1),
+            down(1, 3, middle.right - 1, middle.right - 1),
+            elbow(2, 3, right.centre),
+        )
+    lower_left, lower_right = boxes[3:]
+    inset = left.width // 3
     return (
-        *upper,
-        *(beside(3, 4), elbow(0, 3, a.left + inset), elbow(2, 4, c.right - inset)),
-        down(1, 3, b.left + 1, min(b.left + 1, d.right - 1)),
-        down(1, 4, b.right - 1, max(b.right - 1, e.left + 1)),
-        *(under(0, 4, a.left + 1, 2), under(2, 3, c.right - 1, 1)),
+        *in_upper_row,
+        beside(3, 4),
+        elbow(0, 3, left.left + inset),
+        elbow(2, 4, right.right - inset),
+        down(1, 3, middle.left + 1, min(middle.left + 1, lower_left.right - 1)),
+        down(1, 4, middle.right - 1, max(middle.right - 1, lower_right.left + 1)),
+        under(0, 4, left.left + 1, depth=2),
+        under(2, 3, right.right - 1, depth=1),
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import groupby
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 _FILL_MIN = 7  # a percentage and three cells of the bar
+_ALL_DETAILS_NODES_MAX = 3  # with more cards, only the connections of the selected one show their details
 FRAME_S = 0.2  # the arrows move with each redraw, but no more often than this
 
 
@@ -35,29 +37,56 @@ def connection_strip(row: NodeRow, rows: Sequence[NodeRow], pairs: Pairs, width:
 
     If the nodes outnumber the `width` cells, a symbol stands for several of them and shows the most notable state.
     """
-    each = -(-len(rows) // max(width, 1))
-    space = " " * (2 * len(rows) - 1 <= width)
-    found = [None if other.id == row.id else pairs.outline(row, other) for other in rows]
-    if each > 1:
-        groups = (filter(None, found[start : start + each]) for start in range(0, len(found), each))
-        found = [max(group, key=attrgetter("state"), default=None) for group in groups]
+    nodes_per_symbol = math.ceil(len(rows) / max(width, 1))
+    separator = " " if _spaced_width(len(rows)) <= width else ""
+    # None stands for the node itself.
+    connections = [None if other.id == row.id else pairs.outline(row, other) for other in rows]
+    if nodes_per_symbol > 1:
+        starts = range(0, len(connections), nodes_per_symbol)
+        connections = [_most_notable(connections[start : start + nodes_per_symbol]) for start in starts]
     spans: list[Span] = []
-    for pair, run in groupby(found):
-        signs = space.join((" " if pair is None else _sign(pair, glyphs)) * len([*run]))
-        spans.append((space * bool(spans) + signs, "" if pair is None else PAIR_TONES[pair.state]))
+    for pair, run in groupby(connections):  # equal neighbours share a span
+        sign, tone = _symbol(pair, glyphs)
+        text = separator.join(sign * len(list(run)))
+        if spans:
+            text = separator + text
+        spans.append((text, tone))
     return tuple(spans)
+
+
+def _spaced_width(symbols: int) -> int:
+    """Return the width of so many symbols with spaces between them."""
+    return 2 * symbols - 1
+
+
+def _most_notable(connections: Sequence[Pair | None]) -> Pair | None:
+    return max(filter(None, connections), key=attrgetter("state"), default=None)
+
+
+def _symbol(pair: Pair | None, glyphs: Glyphs) -> Span:
+    if pair is None:
+        return " ", ""
+    if pair.state is PairState.BUSY:
+        left, right = glyphs.arrows[0], glyphs.arrows[1]
+        sign = right if pair.bytes_s > 0 else left
+    elif pair.state is PairState.IDLE:
+        sign = glyphs.linked
+    elif pair.state is PairState.BROKEN:
+        sign = glyphs.down
+    else:
+        sign = "?"
+    return sign, PAIR_TONES[pair.state]
 
 
 def connection_count(row: NodeRow, rows: Sequence[NodeRow], pairs: Pairs) -> Cell:
     """Return how many of the other nodes `row` is connected to, for a cluster that is too large for the matrix."""
-    reached, others = pairs.count_reached(row, rows), len(rows) - 1
-    return cell(f"{reached} of {others}", "dim" if row.stale else "" if 2 * reached >= others else "bad")
-
-
-def _sign(pair: Pair, glyphs: Glyphs) -> str:
-    if pair.state is PairState.BUSY:
-        return glyphs.arrows[pair.bytes_s > 0]
-    return {PairState.IDLE: glyphs.linked, PairState.BROKEN: glyphs.down}.get(pair.state, "?")
+    reached = pairs.count_reached(row, rows)
+    others = len(rows) - 1
+    text = f"{reached} of {others}"
+    if row.stale:
+        return cell(text, "dim")
+    reaches_half = 2 * reached >= others
+    return cell(text, "" if reaches_half else "bad")
 
 
 class NodeMap(NodeTable):
@@ -73,7 +102,8 @@ class NodeMap(NodeTable):
         self._diagram: Sequence[Cell] = ()
         self._by_id: dict[str, NodeRow] = {}
         self._pairs: Pairs | None = None
-        self._frame, self._frame_at = 0, 0.0
+        self._frame = 0  # the number of steps that the arrows have moved
+        self._frame_at = 0.0
         self._moving = False  # whether the last diagram had arrows
         self._drawn_focused = False
         self._strips: dict[int, tuple[Cell, Strip]] = {}  # the painted lines of the diagram, by position
@@ -82,22 +112,28 @@ class NodeMap(NodeTable):
         """Show the nodes `rows`, and return a text that says how many of their connections work."""
         if self.filter or lay_out(len(rows), *self.size) is None:
             rows = attention_first(rows)
-        nodes = self._by_id = {row.id: row for row in rows}
-        pairs = self._pairs = Pairs(view_model.view, view_model.traffic, view_model.now)
+        nodes = {row.id: row for row in rows}
+        pairs = Pairs(view_model.view, view_model.traffic, view_model.now)
+        self._by_id = nodes
+        self._pairs = pairs
         if self._moving and view_model.now - self._frame_at >= FRAME_S:
-            self._frame, self._frame_at = self._frame + 1, view_model.now
+            self._frame += 1
+            self._frame_at = view_model.now
         self.set_columns(self._columns_for(rows))
-        width, glyphs = self.column_width("links"), view_model.glyphs
+        links_width = self.column_width("links")
+        glyphs = view_model.glyphs
 
-        def cells(name: str) -> Row:
-            trend = view_model.direction(("node", name))
-            row = node_cells(nodes[name], glyphs, changeable=view_model.changeable, trend=trend)
-            if nodes[name].state in (NodeState.STARTING, NodeState.UNMADE) and ">address" in row:
-                return {**row, ">links": cell(fmt.printable(nodes[name].note), "dim")}  # it has no connections yet
-            fill = fill_bar(nodes[name], self.column_width("fill"), glyphs)
+        def cells(row_id: str) -> Row:
+            node = nodes[row_id]
+            trend = view_model.direction(("node", row_id))
+            row = node_cells(node, glyphs, changeable=view_model.changeable, trend=trend)
+            has_note = ">address" in row  # with ">", a cell extends over the following columns
+            if has_note and node.state in (NodeState.STARTING, NodeState.UNMADE):
+                return {**row, ">links": cell(fmt.printable(node.note), "dim")}  # it has no connections yet
+            fill = fill_bar(node, self.column_width("fill"), glyphs)
             if len(rows) > EVERY_PAIR_MAX:
-                return {**row, "fill": fill, "links": connection_count(nodes[name], rows, pairs)}
-            return {**row, "fill": fill, "links": connection_strip(nodes[name], rows, pairs, width, glyphs)}
+                return {**row, "fill": fill, "links": connection_count(node, rows, pairs)}
+            return {**row, "fill": fill, "links": connection_strip(node, rows, pairs, links_width, glyphs)}
 
         self.set_nodes(rows, cells, nodes_empty(view_model))
         return pairs.summary(rows)
@@ -107,36 +143,46 @@ class NodeMap(NodeTable):
 
     def _columns_for(self, rows: Sequence[NodeRow]) -> list[Column]:
         """Return the columns of the table, with as much width for the matrix as it can use and the box can spare."""
-        name, state, fill, links, *_ = columns = fit_names(NODE_COLUMNS, rows, min(NAME_MAX, self.size.width // 4))
+        columns = fit_names(NODE_COLUMNS, rows, min(NAME_MAX, self.size.width // 4))
         if len(rows) > EVERY_PAIR_MAX:
-            return [*columns]
-        spare = self.size.width - self.margin_width - 1 - name.width - state.width - 2 * GAP
-        spaced = 2 * len(rows) - 1
-        wanted = max(spaced if spaced + GAP + fill.width <= spare else len(rows), links.width)
-        width = -(-wanted // -(-wanted // max(spare, 1))) if wanted > links.width else wanted
-        widths = {"links": width, "fill": min(max(spare - width - GAP, _FILL_MIN), fill.width)}
+            return list(columns)
+        name, state, fill, links, *_ = columns
+        spare = self.size.width - self.margin_width - 1 - name.width - state.width - 2 * GAP  # for links and fill
+        spaced_width = _spaced_width(len(rows))
+        has_room_for_spaces = spaced_width + GAP + fill.width <= spare
+        matrix_width = spaced_width if has_room_for_spaces else len(rows)
+        links_width = links.width
+        if matrix_width > links.width:
+            nodes_per_symbol = math.ceil(matrix_width / max(spare, 1))
+            links_width = math.ceil(matrix_width / nodes_per_symbol)
+        fill_width = min(max(spare - links_width - GAP, _FILL_MIN), fill.width)
+        widths = {"links": links_width, "fill": fill_width}
         return [replace(column, width=widths.get(column.name, column.width)) for column in columns]
 
     def refresh_rows(self) -> None:
-        before, self._diagram = self._diagram, self._draw_cards()
-        self.virtual_size = Size(0, 0 if self._diagram else len(self.ids) + 1)
-        if bool(before) != bool(self._diagram) or (before and len(before) != len(self._diagram)):
+        old_diagram = self._diagram
+        self._diagram = self._draw_cards()
+        table_height = len(self.ids) + 1  # with the header
+        self.virtual_size = Size(0, 0 if self._diagram else table_height)
+        if len(old_diagram) != len(self._diagram):  # the diagram has appeared, vanished, or changed its height
             self.scroll_to(y=0, animate=False, immediate=True, force=True)
             self.refresh()
         elif not self._diagram:
             super().refresh_rows()
         else:
-            for y, (old, new) in enumerate(zip(before, self._diagram, strict=True)):
+            for y, (old, new) in enumerate(zip(old_diagram, self._diagram, strict=True)):
                 if old != new:
                     self.refresh_line(y)
 
     def _draw_cards(self) -> Sequence[Cell]:
         """Return the lines of the diagram, or none if the nodes are shown as a table."""
-        size, self._drawn_focused = self.size, self.styled_focused
+        size = self.size
+        self._drawn_focused = self.styled_focused
         self._cards = None if self.filter else lay_out(len(self.ids), size.width, size.height)
         if self._cards is None or self._pairs is None:
             return ()
-        rows, marks = [self._by_id[name] for name in self.ids], self.marked or ()
+        rows = [self._by_id[row_id] for row_id in self.ids]
+        marks = self.marked or ()
         cards = tuple(
             card(
                 row,
@@ -148,13 +194,14 @@ class NodeMap(NodeTable):
             )
             for row, box in zip(rows, self._cards.boxes, strict=True)
         )
-        ends = [(rows[path.start], rows[path.end]) for path in self._cards.paths]
-        wires = tuple(
-            wire(self._pairs.between(one, other), detailed=len(rows) <= 3 or self.cursor_id in (one.id, other.id))
-            for one, other in ends
-        )
-        moving = self._moving = any(each.state is PairState.BUSY for each in wires)
-        return diagram(self._cards, cards, wires, (size.width, size.height), self.glyphs, self._frame * moving)
+        wires = []
+        for path in self._cards.paths:
+            start, end = rows[path.start], rows[path.end]
+            detailed = len(rows) <= _ALL_DETAILS_NODES_MAX or self.cursor_id in (start.id, end.id)
+            wires.append(wire(self._pairs.between(start, end), detailed=detailed))
+        self._moving = any(connection.state is PairState.BUSY for connection in wires)
+        frame = self._frame if self._moving else 0
+        return diagram(self._cards, cards, tuple(wires), (size.width, size.height), self.glyphs, frame)
 
     def _move_cursor_to(self, row: int) -> None:
         before = self.cursor_id
