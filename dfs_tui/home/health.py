@@ -37,10 +37,13 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 HEALTH_TONES: dict[str, Tone] = {"HEALTHY": "good", "DEGRADED": "warn", "AT RISK": "bad", "LOST": "bad"}
-_COUNTS = {health_kinds.FEW_COPIES.name, health_kinds.DATA_UNREACHABLE.name, health_kinds.DATA_LOST.name}
-# A locked node is the cause of what follows. The reminder of the sheet is old news whenever something else happens.
+_FILE_KINDS = {health_kinds.FEW_COPIES.name, health_kinds.DATA_UNREACHABLE.name, health_kinds.DATA_LOST.name}
+# The order of the problems; all others have the rank 0. A locked node is the cause of what follows. The reminder of
+# the sheet is old news whenever something else happens.
 _RANKS = {health_kinds.LOCKED.name: -1, SHEET_UNCONFIRMED.name: 1}
-_OUTDATING = {health_kinds.NO_MAJORITY.name, health_kinds.NO_LEADER.name, health_kinds.COUNT_OUTDATED.name}
+# While one of these problems lasts, the leader's counts of copies are old.
+_OUTDATING_KINDS = {health_kinds.NO_MAJORITY.name, health_kinds.NO_LEADER.name, health_kinds.COUNT_OUTDATED.name}
+_REMARK_GAP = "   "
 
 
 def health_tone(view_model: ViewModel) -> Tone:
@@ -49,7 +52,9 @@ def health_tone(view_model: ViewModel) -> Tone:
     if report is None or view_model.view.connection is not ConnectionState.LIVE:
         return "dim"
     tone = HEALTH_TONES.get(report.health, "warn")
-    return "dim" if tone != "good" and view_model.starting else tone
+    if tone != "good" and view_model.starting:  # poor health is normal until all nodes have started
+        return "dim"
+    return tone
 
 
 def health_lines(
@@ -60,21 +65,21 @@ def health_lines(
     `with_room` adds a vault's fill and the free space, for a screen without the Storage box.
     """
     view, glyphs = view_model.view, view_model.glyphs
-    if (report := view.reference) is None:
+    report = view.reference
+    if report is None:
         return [opening(view)] if view.connection is ConnectionState.OPENING else brief(view, "Details")
     if view.connection is not ConnectionState.LIVE:
         age = fmt.age(view.age_s(view_model.now))
         return [cell(f"{glyphs.suspect} Health is unknown: the last report is {age} old.", "dim")]
 
-    problems = [each for each in current_problems(view_model) if each.severity != SUGGESTION]
+    problems = [problem for problem in current_problems(view_model) if problem.severity != SUGGESTION]
     reasons, others = _statements(view_model, report, problems, weak)
     entries: list[Entry]
     if health_tone(view_model) == "dim":
         entries = [cell(f"{glyphs.starting} Nodes are starting.", "accent")]
-    elif reasons:
-        entries = _with_repair(reasons, view_model, report)
     else:
-        entries = _with_repair([_summary(view_model, report, width, with_room=with_room)], view_model, report)
+        explanation: Sequence[Entry] = reasons or [_summary(view_model, report, width, with_room=with_room)]
+        entries = _with_repair(explanation, view_model, report)
     lines = fitted([*entries, *_node_states(view_model, report)], width, most, glyphs)
     return lines + fitted(others, width, most - len(lines), glyphs)
 
@@ -82,7 +87,7 @@ def health_lines(
 def current_problems(view_model: ViewModel) -> list[Problem]:
     """Return the one list that Home names and counts, and that "To do" shows."""
     listed = all_problems(view_model.view, view_model.of_machine)
-    return [each for each in listed if not _is_premature(each, view_model)]
+    return [problem for problem in listed if not _is_premature(problem, view_model)]
 
 
 def _is_premature(problem: Problem, view_model: ViewModel) -> bool:
@@ -97,18 +102,26 @@ def _is_premature(problem: Problem, view_model: ViewModel) -> bool:
 def _statements(
     view_model: ViewModel, report: NodeStatus, problems: Sequence[Problem], weak: UnderReplicatedKeys
 ) -> tuple[list[Statement], list[Statement]]:
-    """Return the statements that explain the health state, and those about the other problems."""
+    """Return the statements that explain the health state, and those about the other problems.
+
+    Unreachable nodes and the files that lack copies are together called an *outage*, and share one statement.
+    """
     tone: Tone = "bad" if health_tone(view_model) == "bad" else "warn"
-    kinds = {each.kind for each in problems}
-    missing = {node for each in problems if each.kind == health_kinds.NO_MAJORITY.name for node in each.nodes}
+    kinds = {problem.kind for problem in problems}
+    has_current_counts = kinds.isdisjoint(_OUTDATING_KINDS)  # old counts allow no promise about the files
+    missing_nodes: set[str] = set()
+    for problem in problems:
+        if problem.kind == health_kinds.NO_MAJORITY.name:
+            missing_nodes.update(problem.nodes)
+
     outage: list[Problem] = []
     reasons: list[Statement] = []
     others: list[Statement] = []
-    for problem in sorted(_with_full_nodes_joined(problems), key=lambda each: _RANKS.get(each.kind, 0)):
-        if _is_said_already(problem, missing, view_model, report):
+    for problem in sorted(_with_full_nodes_joined(problems), key=lambda problem: _RANKS.get(problem.kind, 0)):
+        if _is_said_already(problem, missing_nodes, view_model, report):
             continue
-        is_of_outage = problem.kind == UNREACHABLE.name or problem.kind in _COUNTS
-        if is_of_outage and kinds.isdisjoint(_OUTDATING):  # old counts allow no promise about the files
+        is_of_outage = problem.kind == UNREACHABLE.name or problem.kind in _FILE_KINDS
+        if is_of_outage and has_current_counts:
             outage.append(problem)
         elif problem.in_health and not is_of_outage:
             reasons.append(Statement(problem.summary, short_advice(problem, view_model), tone))
@@ -122,18 +135,20 @@ def _statements(
 
 def _with_full_nodes_joined(problems: Sequence[Problem]) -> list[Problem]:
     """Return `problems` with one for all full nodes, which usually fill up together and would take all lines."""
-    full = [each for each in problems if each.kind == NODE_FULL.name]
+    full = [problem for problem in problems if problem.kind == NODE_FULL.name]
     if len(full) < 2:
         return list(problems)
-    joined = replace(full[0], summary=f"no room for more files on {len(full)} nodes")
-    return [joined if each is full[0] else each for each in problems if each not in full[1:]]
+    first, *further = full
+    joined = replace(first, summary=f"no room for more files on {len(full)} nodes")
+    remaining = [problem for problem in problems if problem not in further]
+    return [joined if problem is first else problem for problem in remaining]
 
 
-def _is_said_already(problem: Problem, missing: set[str], view_model: ViewModel, report: NodeStatus) -> bool:
-    """Return whether another line has the same. `missing` are the nodes that the line about the majority names."""
+def _is_said_already(problem: Problem, missing_nodes: set[str], view_model: ViewModel, report: NodeStatus) -> bool:
+    """Return whether another line has the same. `missing_nodes` are those that the line about the majority names."""
     if problem.kind == UNREACHABLE.name:
-        return not missing.isdisjoint(problem.nodes)
-    # The outlook says it, with the keys to press, and knows earlier than the leader that a node is back.
+        return not missing_nodes.isdisjoint(problem.nodes)
+    # The outlook of the repair says it, with the keys to press, and knows earlier than the leader that a node is back.
     if problem.kind == health_kinds.FEW_NODES.name and view_model.incident is not None:
         return lacks_nodes(view_model) or _has_enough(view_model, report)
     return False
@@ -155,23 +170,35 @@ def _outage(
     is_counting: bool,
 ) -> tuple[str, str]:
     """Return one text for the unreachable nodes and the missing copies, and the advice on it."""
-    counts = [each for each in problems if each.kind in _COUNTS]
-    nodes, advice = nodes_sentence(view_model, report, [each for each in problems if each.kind not in _COUNTS])
-    if is_counting and not (report.absent_chunks or report.lost_chunks):
-        files = "Some files have too few copies" if counts else ""  # the rest of the count may find unreadable ones
-    elif counts or (report.keys and all(peer.chunks == 0 for peer in report.peers)):
-        files = files_sentence(view_model, report, weak)
+    file_problems = [problem for problem in problems if problem.kind in _FILE_KINDS]
+    node_problems = [problem for problem in problems if problem.kind not in _FILE_KINDS]
+    about_nodes, advice = nodes_sentence(view_model, report, node_problems)
+    has_unreadable_files = report.absent_chunks or report.lost_chunks
+    if is_counting and not has_unreadable_files:  # the rest of the count may still find some, so promise nothing
+        about_files = "Some files have too few copies" if file_problems else ""
+    elif file_problems or _has_only_inline_files(report):
+        about_files = files_sentence(view_model, report, weak)
     else:
-        files = ""  # the count may not yet know that the node is down
-    return ". ".join(filter(None, (nodes, files))), advice
+        about_files = ""  # the count may not yet know that the node is down
+    return ". ".join(filter(None, (about_nodes, about_files))), advice
+
+
+def _has_only_inline_files(report: NodeStatus) -> bool:
+    """Return whether there are files, and all of them are small enough to be stored in the catalog."""
+    return bool(report.keys) and all(peer.chunks == 0 for peer in report.peers)
 
 
 def _with_repair(reasons: Sequence[Entry], view_model: ViewModel, report: NodeStatus) -> list[Entry]:
     """Return `reasons` with the progress of the repair and its outlook, early enough to be on a small screen."""
-    progress = repair_progress(report, view_model.glyphs)
-    lines = outlook(view_model, unlimited=False) if view_model.incident is not None else []
-    advice: list[Cell] = [(("  ", ""), *line) for line in lines]
-    return [reasons[0], *([progress] if progress else []), *reasons[1:2], *advice, *reasons[2:]]
+    entries = [reasons[0]]
+    if progress := repair_progress(report, view_model.glyphs):
+        entries.append(progress)
+    entries += reasons[1:2]
+    if view_model.incident is not None:
+        for line in outlook(view_model, unlimited=False):
+            entries.append((("  ", ""), *line))
+    entries += reasons[2:]
+    return entries
 
 
 def _node_states(view_model: ViewModel, report: NodeStatus) -> list[Statement]:
@@ -179,36 +206,44 @@ def _node_states(view_model: ViewModel, report: NodeStatus) -> list[Statement]:
     rows = node_rows(view_model.view)
     draining = [row for row in rows if row.state is NodeState.DRAINING and row.note]
     states = [Statement(f"{row.name} {row.state}: {row.note}") for row in draining]
-    away = offline_as_expected(report)
-    if expected := [row for row in rows if short_id(row.node) in away]:
-        advice = START(it=it(len(expected))) if report.under_chunks else ""
-        states.append(Statement(f"{subject(expected)} offline, as expected", advice))
+    expected_ids = offline_as_expected(report)
+    offline = [row for row in rows if short_id(row.node) in expected_ids]
+    if offline:
+        advice = START(it=it(len(offline))) if report.under_chunks else ""
+        states.append(Statement(f"{subject(offline)} offline, as expected", advice))
     return states
 
 
 def _summary(view_model: ViewModel, report: NodeStatus, width: int, *, with_room: bool) -> Cell:
     """Render the line of a cluster whose files have no problem. Remarks follow it as far as they fit."""
-    glyphs = view_model.glyphs
-    copies = (
-        "their target number of copies" if view_model.wanted.chosen else fmt.plural(report.copies, "copy", "copies")
-    )
-    is_settled = report.health == "HEALTHY" and report.health_age_s >= 0 and view_model.timeline.current is None
-    line: Cell
-    if report.role == "vault":
-        line = cell(f"{glyphs.up} The files have no known problem. This node is a vault, and cannot list them.")
-    elif not report.keys:
-        line = ((f"{glyphs.up} ", "good"), ("Ready. Nothing is stored yet.", "strong"))
-    elif not is_settled or report.under_chunks:
-        line = cell(f"{glyphs.suspect} Copies are being {'made' if report.under_chunks else 'counted'}.", "accent")
-    else:
-        subject = "All files have" if report.keys > 1 else "The only file has"
-        line = ((f"{glyphs.up} ", "good"), (f"{subject} {copies.replace('their', 'its', report.keys == 1)}", "strong"))
-    remarks: list[Cell] = []
-    if with_room:
-        remarks += [cell(each, "dim") for each in fill_texts(report)]
-    if with_room and (room := room_text(report)):
-        remarks.append(cell(room, "dim"))
+    line = _state_of_files(view_model, report)
+    if not with_room:
+        return line
+    remarks = list(fill_texts(report))
+    if room := room_text(report):
+        remarks.append(room)
     for remark in remarks:
-        if len(text_of(line)) + 3 + len(text_of(remark)) <= width:
-            line = (*line, ("   ", ""), *remark)
+        if len(text_of(line) + _REMARK_GAP + remark) <= width:
+            line = (*line, (_REMARK_GAP, ""), *cell(remark, "dim"))
     return line
+
+
+def _state_of_files(view_model: ViewModel, report: NodeStatus) -> Cell:
+    glyphs = view_model.glyphs
+    if report.role == "vault":
+        return cell(f"{glyphs.up} The files have no known problem. This node is a vault, and cannot list them.")
+    if not report.keys:
+        return ((f"{glyphs.up} ", "good"), ("Ready. Nothing is stored yet.", "strong"))
+    if report.under_chunks:
+        return cell(f"{glyphs.suspect} Copies are being made.", "accent")
+    is_settled = report.health == "HEALTHY" and report.health_age_s >= 0 and view_model.timeline.current is None
+    if not is_settled:
+        return cell(f"{glyphs.suspect} Copies are being counted.", "accent")
+
+    files_have = "All files have" if report.keys > 1 else "The only file has"
+    if view_model.wanted.chosen:  # some folders or files have a number of their own
+        their = "its" if report.keys == 1 else "their"
+        copies = f"{their} target number of copies"
+    else:
+        copies = fmt.plural(report.copies, "copy", "copies")
+    return ((f"{glyphs.up} ", "good"), (f"{files_have} {copies}", "strong"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
@@ -29,9 +30,14 @@ if TYPE_CHECKING:
 _COLUMNS = (Column("severity", "", 10), Column("summary", "", 20, flex=1), Column("age", "", 6, "right"))
 _TONES: dict[str, Tone] = {ERROR: "bad", WARNING: "warn", SUGGESTION: "dim"}
 _TEXT_HEIGHT = 8  # enough for most texts, so that the dialog keeps its size while the cursor moves
-_LIST_HEIGHT_MIN = 4
+_TEXT_HEIGHT_MIN = 2  # one line of a page, and the line that numbers it
+_LIST_HEIGHT_RESERVED = 4  # a long text leaves this much to the list
+_LIST_HEIGHT_MIN = 3
 _FRAME_HEIGHT = 3  # with the gap above the text
 _FRAME_WIDTH = 6  # with the padding, and the indentation of the text
+_MARGINS_HEIGHT = 4  # the dashboard's headline and message line stay visible
+_MARGINS_WIDTH = 2
+_TEXT_WIDTH_MIN = 2  # a wide character
 _WIDTH_MAX = 120
 
 
@@ -99,7 +105,8 @@ class ToDoDialog(ListDialog[Item]):
         self.show()
 
     def choose(self, row: str) -> None:
-        if (item := self._item(row)) and item.remedies:
+        item = self._item(row)
+        if item is not None and item.remedies:
             self.dismiss(item)
 
     def action_turn_page(self) -> None:
@@ -111,13 +118,21 @@ class ToDoDialog(ListDialog[Item]):
             self._dismiss_kind(kind)
 
     def _dismissible_kind(self, view_model: ViewModel) -> str:
+        """Return the kind of the selected suggestion. Returns "" if the user cannot dismiss the selected row."""
         row = self._rows.get(self.table.cursor_id)
-        return row.shown.kind if row and row.shown.severity == SUGGESTION and view_model.changeable else ""
+        if row is None or row.shown.severity != SUGGESTION or not view_model.changeable:
+            return ""
+        return row.shown.kind
 
     def action_mute(self) -> None:
-        if problems := self._mutable_problems(self._view_model()):
-            choices = [Choice(f"Mute {each.kind}", partial(self._mute, each), each.summary) for each in problems]
-            self.dismiss(Item(self._rows[self.table.cursor_id].shown, choices))
+        """Close the dialog with the selected row, whose remedies are then to mute each of its kinds."""
+        problems = self._mutable_problems(self._view_model())
+        if not problems:
+            return
+        choices = [
+            Choice(f"Mute {problem.kind}", partial(self._mute, problem), problem.summary) for problem in problems
+        ]
+        self.dismiss(Item(self._rows[self.table.cursor_id].shown, choices))
 
     def _mutable_problems(self, view_model: ViewModel) -> list[Problem]:
         """Return a problem of each kind in the selected row that can be muted. Only the cluster's list sends alerts."""
@@ -125,14 +140,17 @@ class ToDoDialog(ListDialog[Item]):
         status = view_model.view.reference
         if row is None or status is None or not view_model.changeable:
             return []
-        kinds = {each.kind for each in problems_of(status) if each.severity != SUGGESTION}.difference(NEVER_MUTED)
-        by_kind = {problem.kind: problem for problem in row.problems if problem.kind in kinds}
+        alerting_kinds = {problem.kind for problem in problems_of(status) if problem.severity != SUGGESTION}
+        mutable_kinds = alerting_kinds.difference(NEVER_MUTED)
+        by_kind = {problem.kind: problem for problem in row.problems if problem.kind in mutable_kinds}
         return list(by_kind.values())
 
     def _key_hints(self, view_model: ViewModel) -> str:
         if self._dismissible_kind(view_model):
             return f"del dismisses it for the cluster, {self.keys}"
-        return f"m mutes its alerts, {self.keys}" if self._mutable_problems(view_model) else self.keys
+        if self._mutable_problems(view_model):
+            return f"m mutes its alerts, {self.keys}"
+        return self.keys
 
     def show(self) -> None:
         """Draw the current list."""
@@ -144,7 +162,9 @@ class ToDoDialog(ListDialog[Item]):
         empty = "There is nothing to do." if is_live else "The problems are unknown until a node answers."
         cells = partial(self._cells, wall_s=view_model.wall_s)
         self.table.set_rows(list(self._rows), cells, empty=[cell(empty, "dim")])
-        note = view_model.age_note or view_model.machine_note * is_live
+        note = view_model.age_note
+        if not note and is_live:
+            note = view_model.machine_note
         self.set_frame_title(self.box, f"{self.heading} {self.glyphs.dot} {note}" if note else self.heading)
         self.box.border_subtitle = self._key_hints(view_model)
         self._show_text()
@@ -159,21 +179,31 @@ class ToDoDialog(ListDialog[Item]):
 
     def _show_text(self) -> None:
         """Share the height between the list and the text. A text that is still too long gets pages."""
-        width = min(self.app.size.width - 2, _WIDTH_MAX)
-        height = self.app.size.height - _FRAME_HEIGHT - 4  # the headline and the message line stay visible
+        width = min(self.app.size.width - _MARGINS_WIDTH, _WIDTH_MAX)
+        height = self.app.size.height - _FRAME_HEIGHT - _MARGINS_HEIGHT
         item = self._item(self.table.cursor_id)
-        lines = _full_text(item, max(width - _FRAME_WIDTH, 2)) if item else []
-        wanted = max(len(lines), _TEXT_HEIGHT) if item else 0
-        text_height = min(wanted, max(height - _LIST_HEIGHT_MIN, 2))
+        lines: list[Cell] = []
+        text_height = 0
+        if item is not None:
+            lines = _full_text(item, max(width - _FRAME_WIDTH, _TEXT_WIDTH_MIN))
+            wanted_height = max(len(lines), _TEXT_HEIGHT)
+            available_height = max(height - _LIST_HEIGHT_RESERVED, _TEXT_HEIGHT_MIN)
+            text_height = min(wanted_height, available_height)
         if len(lines) > text_height:
-            starts = range(0, len(lines), text_height - 1)
-            page = self._page % len(starts)
-            lines = lines[starts[page] : starts[page] + starts.step]
-            lines.append(cell(f"page {page + 1} of {len(starts)}; space turns it", "accent"))
+            lines = self._current_page(lines, text_height)
         self.box.styles.width = width
-        self.table.styles.height = max(min(len(self._rows) + 1, height - text_height), 3)
+        self.table.styles.height = max(min(len(self._rows) + 1, height - text_height), _LIST_HEIGHT_MIN)
         self._text.styles.height = text_height
         self._text.set_lines(lines)
+
+    def _current_page(self, lines: Sequence[Cell], height: int) -> list[Cell]:
+        """Return the page of `lines` that the user has turned to. The first page follows the last."""
+        lines_per_page = height - 1  # one more line has the number of the page
+        page_count = math.ceil(len(lines) / lines_per_page)
+        page = self._page % page_count
+        start = page * lines_per_page
+        page_number = cell(f"page {page + 1} of {page_count}; space turns it", "accent")
+        return [*lines[start : start + lines_per_page], page_number]
 
 
 def _full_text(item: Item, width: int) -> list[Cell]:
@@ -184,6 +214,6 @@ def _full_text(item: Item, width: int) -> list[Cell]:
     lines = [*wrapped(dated_text(problem.summary, problem.since_ms), "strong"), *wrapped(problem.details), ()]
     if not item.remedies:
         return [*lines, *wrapped(problem.remedy.text, "accent")]
-    offer = " / ".join(each.label for each in item.remedies)
+    offer = " / ".join(remedy.label for remedy in item.remedies)
     advice = f"By hand: {problem.remedy.text}" if problem.remedy.text else ""
     return [*lines, *wrapped(f"enter: {offer}", "accent"), *wrapped(advice, "dim")]
