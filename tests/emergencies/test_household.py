@@ -2,6 +2,8 @@
 
 The lost machine, desk, served S3 and the drive. Nothing on the laptop is restarted, and the owner changes there only
 what the page names.
+
+The programs are a laptop's sync service, restic, a WebDAV client and a link. CI runs half of the 20 cases.
 """
 
 import time

@@ -3,6 +3,10 @@
 Each round causes or mends a few faults, and often lets a night or a holiday pass. It then waits until the receivers
 know all that they must. At the end everything is mended, and the last message must be good. Every fifth seed has no
 faults, only a day of ordinary life, and must send no alert at all. Seed 100 has a month of it.
+
+The cluster has a receiver of each kind. Nodes crash, restart, sleep, are cut off or removed, backups stop, a laptop
+overstays, and the ways to the receivers break. The things of `alert_things.py` fail, and the owner mutes some of that.
+In ordinary life, a laptop sleeps, a synced disk is unplugged, and the nodes restart in turn.
 """
 
 import asyncio

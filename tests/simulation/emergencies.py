@@ -5,6 +5,9 @@ instead of a day, so that garbage collection deletes whatever it would ever dele
 
 The hardest cases need a node without a vote that knows more than the remaining voters. Chance rarely produces them, so
 every tenth seed does (`VoterEmergencies`). Odd seeds end with `fires.py`.
+
+A cluster has one to six nodes with one to three copies. Nodes crash and commands are interrupted while the owner
+recovers. At the end, the cluster must store and collect garbage. A failure lists the steps taken.
 """
 
 from collections.abc import Sequence

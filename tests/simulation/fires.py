@@ -3,6 +3,8 @@
 Before a fire, a new vault is being filled, vaults are off or full, and clocks are set wrong by a year. Some survivors
 are off during the recovery, and return later. The owner stores no missing file again, so each must stay named until it
 is given up. `recovery_oracle.py` judges every step.
+
+A run of many seeds counts how many had each of these situations.
 """
 
 from collections.abc import Awaitable, Callable

@@ -5,6 +5,28 @@ the files of a cluster that has lost all full nodes, as `recovery restore` does.
 
 The strings that seed the random generators, such as "storm" and "luck", are arbitrary, but changing one changes what
 every seed does.
+
+Each node is `server.Node` as in production, with simulated sockets, chunk files, threads and clocks. Three clients
+store, copy, remove, list and retrieve files. Meanwhile nodes crash, disks stall, fail, fill up and corrupt data, one
+node at a time has a damaged database, the network is partitioned, members join, leave, sleep and return, and vaults
+become witnesses and stop being witnesses. Half of the seeds use placement groups, and half of these switch to them
+during the faults. The simulation checks that:
+
+- every call returns within 90 virtual seconds, and no node exits by itself;
+- a read that is not marked stale shows everything that was acknowledged before it began;
+- buffers stay within their limits;
+- a running node whose storage has failed is named, hands over its leadership, stops no upload and deletes nothing;
+- in every third seed, no write fails and no read is stale while logs stall for 10 s, or while the leader dies and each
+  write to a log takes up to 2 s (`slow_disks.py`).
+
+Afterwards the cluster must reach HEALTHY by itself, with equal catalogs, every acknowledged version readable, each
+chunk on exactly the nodes that the layout names, and nothing else on any disk. Clusters with vaults then lose all full
+nodes and are restored. In odd seeds, one node finally gets real packs on one or three disks, and the last copy of some
+chunks. Its reads fail while it scrubs, compacts and restarts, and the cluster must heal again (`read_errors.py`). Last,
+a node is drained and removed during slow uploads (`departures.py`).
+
+One seed takes about four seconds of CPU time and always gives the same run. SQLite files keep every committed
+transaction in a simulated crash; `tests/unit/test_database_crash.py` tests what a power cut does to them.
 """
 
 import asyncio

@@ -5,6 +5,8 @@ random moments the vaults are copied. Afterwards the cluster is destroyed, and e
 owner had at the log index of its receipt. Some copies are started and restored with the real command. No file is read
 there before all deletion holds have expired, because a read takes chunks out of the hold. With even seeds, the
 cluster itself ends with `fires.py`.
+
+A copy must also have the files of the restore points that were superseded within the hold time.
 """
 
 import asyncio

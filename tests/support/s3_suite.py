@@ -1,8 +1,18 @@
 """Run ceph/s3-tests, the public test suite for S3 servers, against the S3 gateway of a local three-node cluster.
 
 Usage: `python -m tests.support.s3_suite CHECKOUT [PYTEST OPTIONS]`. Install the suite's requirements.txt in this
-environment, or name another environment's interpreter with `--python PROGRAM`. DEVELOPERS.md lists the tests that must
-pass.
+environment, or name another environment's interpreter with `--python PROGRAM`.
+
+`LEFT_OUT` names the markers of tests that are not run: they need what only Ceph has, or what dfs refuses
+(docs/reference/s3-compatibility.md). Those of the other tests that fail at the suite's commit 8f0ae7b4 expect:
+
+- several owners: grants and ACLs for single users, buckets and objects that belong to another user, tenants;
+- that a bucket which is `public-read` only shows its listing, and that its owner cannot create it twice;
+- policies with principals and conditions that are refused here, or with an action for objects on a bucket, which S3
+  refuses, too;
+- status 400 for a part that an object does not have, where S3 answers with 416;
+- new ACLs that make no new version, ACLs of older versions, unordered listings, torrents, and metadata in Latin-1;
+- a thousand objects within the time limit of a test, or a list of buckets without those of other tests (`-n 4`).
 """
 
 import argparse

@@ -1,6 +1,16 @@
 """One seed of the model: two or three computers share a folder for some days, and the laws are checked after each day.
 
 A seed has only some of the habits and troubles, so that those few meet often.
+
+A real node and the computers' sync services run in virtual time. Users edit, rename and delete files and directories,
+make symlinks and hard links, change ignore files and permissions, download, write databases and restore backups.
+Machines have different umasks or an exFAT disk, lose events and connections, fill their disk, and are off while the
+history expires. New files are synced in batches of two. On some days a user runs `put -r`, `get -r` or any mode of
+`sync` instead of the service.
+
+Whenever all report that they are in sync, the laws in `laws.py` must hold: the machines agree, nothing is lost or back,
+no excluded file was stored, a tree outside the folders was neither opened nor changed, and a full comparison finds
+nothing to do. `bench/months_lab.py` tries the same with real programs.
 """
 
 import asyncio

@@ -3,6 +3,8 @@
 All machines, their mounts and their network live in namespaces that end when the test process closes a pipe. The
 kernel therefore removes them even if that process is killed. The machines cannot reach the host or the internet, and
 write to an overlay instead of the cached image.
+
+The machines share the host's kernel and have no udev: a late disk is a mount that waits for a unit.
 """
 
 import ctypes

@@ -1,6 +1,11 @@
 """The thrasher: run clients and random faults against real node processes, then check that no data was lost.
 
 S3 clients run too (`s3_clients.py`), and their history must be linearizable.
+
+The nodes have wrong clocks, and are killed, paused, disconnected and filled under load. A run of a minute or more then
+imitates busy machines for a third of that time, by pausing every node again and again for up to 4 s. Afterwards
+everything acknowledged must be readable through every node. Then everything is purged, and every chunk must leave every
+disk.
 """
 
 import asyncio

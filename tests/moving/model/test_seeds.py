@@ -2,6 +2,10 @@
 
 `make moving SEEDS=50` runs more seeds, and `DFS_MOVING_SEEDS=7-7` selects seed 7 for pytest. A seed fixes the
 operations, options and faults, but not the order of the import's concurrent requests.
+
+The source is a real MinIO, or for every third seed another cluster, which has ACLs. `laws.py` requires that exit code 0
+leaves only named differences, that `--verify` finds every difference, and that no run exposes data, weakens a lock or
+loses a local file. Without `SEEDS`, three seeds run. A failure lists the operations and the output of each command.
 """
 
 import os

@@ -1,4 +1,30 @@
-"""The steps of the long run, and the checks between them."""
+"""The steps of the long run, and the checks between them.
+
+The run looks for faults between features. Ten full nodes and a vault, four of them with three disks, start on the last
+release with default settings and a webhook. A synced folder with a git repository, backups, restic through S3, WebDAV,
+purges and a dashboard run all the time.
+
+1. In the first half, the sources are stored until their distinct contents have the given size. The nodes are upgraded
+   one by one, and some are killed, among them the leader, the gateway's node and the vault. Then `free` runs, each full
+   node gets autolock, and the secret is rotated. Before and after that, links are shared, used and ended. Then the
+   leader reboots, and then all machines at once. A reboot kills the node and empties its key memory, and no person
+   unlocks it. Last, a disk is pulled. It is replaced once its alert has arrived, and the end must be reported too.
+2. In the second half, two nodes crash and reboot, and chunks are damaged on every node, which must find and replace
+   each by the end of a scrub. From the third to the last quarter, the median memory and open files of the other
+   processes may rise by no more than 10 % plus 8 MiB or 8 files. Then `free` erases the purged files, while the other
+   workloads continue and every full node receives uploads. None of these may fail, and some must complete while a node
+   rewrites its files.
+3. Once the vault's receipt is current, all full nodes are erased. The cluster is restored with the commands of
+   docs/emergencies.md.
+
+Before and after the restore, every acknowledged file is downloaded and compared, `restic check --read-data` must pass,
+and exactly the links that were not ended must work. No purged name may be in the data directory or on a disk of a full
+node, and that search must find names that were not purged (`name_search.py`). No log may have a traceback.
+
+Both clusters must end with an empty list of problems on every full node. The owner only scrubs the damaged nodes again,
+takes the steps after a recovery, and gives the new nodes autolock and the webhook. `alert_check.py` judges each message
+that the webhook gets after the upgrade.
+"""
 
 import signal
 from pathlib import Path

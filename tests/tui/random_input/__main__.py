@@ -1,6 +1,9 @@
 """Send random keys, words, pastes, clicks and resizes to the dashboard, and list the distinct failures.
 
 Each seed is one dashboard on one kind of cluster. The exit code is 1 after a failure, or if a place got no input.
+
+The seeds take turns on a filled, a failing and an empty generated cluster, and on a real node. The process cannot
+change files outside its temporary directory, start programs or open network connections (`confinement.py`).
 """
 
 import argparse
