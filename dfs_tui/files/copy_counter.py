@@ -215,13 +215,19 @@ class CopyCounter:
 
     async def _count(self, spans: Iterable[Span], link: str) -> None:
         """Request and report the copies in `spans`."""
-        bridge, resets = self._bridge, self._resets
+        bridge = self._bridge
+        resets = self._resets
         counted: list[KeyEntry] = []
-        for after, last, limit in spans:
-            while after < last:  # a page may end early: it also holds folder entries, and only so many chunks
+        for span in spans:
+            after = span.after
+            limit = span.keys
+            while after < span.last:  # a page may end early: it also holds folder entries, and only so many chunks
                 page = await bridge.source.call(methodcaller("page_keys", after=after, limit=limit, copies=True), link)
                 counted += page.entries
-                after, limit = page.after or last, min(max(limit, GAP_KEYS), BATCH_KEYS)  # noqa: PLW2901
+                if not page.after:  # the end of all keys
+                    break
+                after = page.after
+                limit = min(max(limit, GAP_KEYS), BATCH_KEYS)  # a short span would otherwise need many tiny pages
         if counted and resets == self._resets:  # otherwise a node has come or gone during the request
             bridge.receive(CopiesCounted(tuple(counted)))
 
