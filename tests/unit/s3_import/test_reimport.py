@@ -282,3 +282,78 @@ async def test_an_import_without_versions_says_what_it_leaves_out(moving):
     await moving.move(versions=False)
     advice = "new: left out 4 older versions or delete markers of the source: add --versions to include all versions"
     assert advice in moving.said
+
+
+async def delete_at_source(moving, key):
+    """Delete all versions of a key permanently."""
+    for version_id in await moving.ids(key):
+        await moving.ask("delete_object", Bucket="old", Key=key, VersionId=version_id)
+
+
+async def assert_stays_deleted(moving, key, version_count):
+    """Check that imports with --delete hide a key below one delete marker, and keep `version_count` versions."""
+    for _ in range(2):
+        await moving.move(delete=True)
+        with pytest.raises(KeyNotFound):
+            await moving.world.client.retrieve(f"new/{key}")
+        assert len(await moving.ids(key, "new")) == version_count + 1
+
+
+async def test_delete_does_not_make_an_overwritten_file_of_the_cluster_current_again(moving):
+    await moving.move()
+    await moving.put("page", b"own", "new")
+    await moving.put("page", b"imported")
+    await moving.move(replace=True)
+    await delete_at_source(moving, "page")
+    await assert_stays_deleted(moving, "page", version_count=1)
+
+
+async def test_delete_hides_a_version_that_is_locked_in_compliance_mode(moving):
+    await moving.put("page", b"x")
+    await moving.move()
+    retention = {"Mode": "COMPLIANCE", "RetainUntilDate": LATER}
+    await moving.ask("put_object_retention", Bucket="new", Key="page", Retention=retention)
+    assert await moving.differences() == 0
+    assert "a retention that is weaker than the one in the cluster" in moving.said[-1]
+    await delete_at_source(moving, "page")
+    await assert_stays_deleted(moving, "page", version_count=1)
+
+
+async def test_a_delete_marker_of_the_cluster_outlasts_its_object_until_replace_is_given(moving):
+    await moving.put("page", b"x")
+    await moving.move()
+    await moving.ask("delete_object", Bucket="new", Key="page")
+    await delete_at_source(moving, "page")
+    assert (await moving.move(delete=True)).removed == 1
+    assert "with a delete marker from the cluster" in moving.said[-1]
+    await moving.move(delete=True, replace=True)
+    assert await moving.is_equal()
+
+
+async def test_a_longer_retention_of_the_cluster_stays_and_is_a_difference(moving):
+    await moving.move()
+    retention = {"Mode": "GOVERNANCE", "RetainUntilDate": LATER}
+    await moving.ask("put_object_retention", Bucket="new", Key="versions", Retention=retention)
+    await moving.move(replace=True)
+    assert "new/versions: keeps a retention or legal hold that was set in the cluster" in moving.said
+    assert await moving.differences() == 1
+
+
+async def test_an_object_of_another_source_is_not_overwritten(moving):
+    await moving.ask("create_bucket", Bucket="other")
+    await moving.put("versions", b"of another bucket", "other")
+    await moving.move(source="other")
+    await moving.move(confirm=True)
+    assert "new/versions: was imported from another source, so it is skipped" in moving.said
+    assert await moving.contents("versions") == [b"of another bucket"]
+
+
+async def test_object_lock_and_versioning_of_the_cluster_are_named_if_the_source_has_neither(moving):
+    await moving.ask("create_bucket", Bucket="plain")
+    await moving.ask("create_bucket", Bucket="locked", ObjectLockEnabledForBucket=True)
+    await moving.ask("create_bucket", Bucket="versioned")
+    await moving.ask("put_bucket_versioning", Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
+    for folder, setting in (("locked", "object lock"), ("versioned", "versioning")):
+        await moving.move(source="plain", folder=folder)
+        assert any(line.startswith(f"{folder}: cannot be imported: the absence of {setting}") for line in moving.said)
+        assert (await moving.ask("get_bucket_versioning", Bucket=folder))["Status"] == "Enabled"
