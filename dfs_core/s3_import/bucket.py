@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
 from itertools import takewhile
@@ -13,7 +14,9 @@ from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.gateway.s3.acls import PUBLIC_READ
 from dfs_core.gateway.s3.errors import S3Error
 from dfs_core.s3_import.comparison import Comparison, Options, for_each
-from dfs_core.s3_import.key_diff import CHANGED, IN_CLUSTER, KeyDiff, diff_key, lacks_purged
+from dfs_core.s3_import.history_comparison import lacks_purged
+from dfs_core.s3_import.key_comparison import diff_key
+from dfs_core.s3_import.key_diff import KeyDiff, Skip
 from dfs_core.s3_import.key_writer import KeyWriter
 from dfs_core.s3_import.local_bucket import digest, settle
 from dfs_core.s3_import.provenance import FolderRecord, Records
@@ -21,6 +24,7 @@ from dfs_core.s3_import.settings_diff import Question, SettingChange
 from dfs_core.s3_import.source import ObjectGone, SourceBucket, SourceUnusable
 from dfs_core.s3_import.source_settings import ACL, BLOCK, CORS_ANY_ORIGIN, LABELS, LIFECYCLE, POLICY, VERSIONING
 from dfs_core.s3_import.summary import ImportStats, verify_advice
+from dfs_core.s3_import.version_comparison import IN_CLUSTER
 from dfs_core.util.format import counted
 
 _PUBLIC_OBJECTS = "public objects"
@@ -132,12 +136,12 @@ class BucketImport:
             )
 
     def _name_kept(self, found: Comparison, diff: KeyDiff) -> None:
-        if diff.kept:
+        if diff.skip:
             found.stats.kept_local += 1
-            self._report(f"{found.name_of(diff)}: {diff.kept}, so it is skipped")
+            self._report(f"{found.name_of(diff)}: {diff.skip.value}, so it is skipped")
         elif diff.purged:
             self._report(f"{found.name_of(diff)}: {lacks_purged(diff.purged)}, and is imported without that data")
-        if diff.kept_lock:
+        if diff.keeps_own_lock:
             self._report(f"{found.name_of(diff)}: keeps a retention or legal hold that was set in the cluster")
 
     # -- checking and printing
@@ -171,7 +175,7 @@ class BucketImport:
                 show(f"{self._folder}: restore {LABELS[what]} after an unfinished import")
             for diff in found.spool.diffs():
                 self._name_kept(found, diff)
-                if diff.has_steps:
+                if diff.steps.changes_key:
                     show(f"{found.name_of(diff)}: {found.stats.add_planned(diff)}")
             self._name_remaining(found)
             return found.stats, f"{self._folder}: {found.stats.import_summary(dry_run=True)}"
@@ -335,12 +339,12 @@ class BucketImport:
             if _keeps_deleted(declined):
                 diff = diff_key(diff.key, diff.source, diff.local, rules)
             try:
-                if diff.has_steps or diff.adopted:
+                if diff.steps.changes_key or diff.steps.adopted:
                     await writer.apply(diff if permission else _unpublished(diff, found))
             except VersionChanged:
                 if rules.every_version:  # the history may be half written
                     raise DfsError("it changed in the cluster during the import") from None
-                diff.kept = CHANGED
+                diff = dataclasses.replace(diff, skip=Skip.CHANGED)
             except ObjectGone:
                 if rules.every_version or diff.local.shown or await self._source.exists(diff.source[-1].listed.key):
                     raise
@@ -386,7 +390,7 @@ def _unconfirmed(change: SettingChange) -> SettingChange:
 
 def _unpublished(diff: KeyDiff, found: Comparison) -> KeyDiff:
     """Return the steps for a key whose public ACLs were not confirmed, so that nothing is rewritten in vain."""
-    if all(step.version.described.acl != PUBLIC_READ for step in diff.appends):
+    if all(step.version.described.acl != PUBLIC_READ for step in diff.steps.appends):
         return diff
     source = [
         each._replace(described=each.described._replace(acl=found.describer.not_public))

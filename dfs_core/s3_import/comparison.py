@@ -7,6 +7,7 @@ first, and a listing that fails halfway changes nothing.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVar
@@ -17,7 +18,8 @@ from dfs_core.gateway.s3.errors import S3Error
 from dfs_core.gateway.s3.key_mapping import dfs_key
 from dfs_core.model.s3.s3_versioning import ENABLED
 from dfs_core.s3_import.description import Author, LocalHistory, SourceVersion
-from dfs_core.s3_import.key_diff import KeyDiff, Rules, diff_key
+from dfs_core.s3_import.key_comparison import diff_key
+from dfs_core.s3_import.key_diff import Fate, KeyDiff, Rules
 from dfs_core.s3_import.key_reach import KeyReach, key_reach
 from dfs_core.s3_import.ledger import Ledger, possible_fingerprints
 from dfs_core.s3_import.local_bucket import LocalBucket, LocalSettings
@@ -41,6 +43,7 @@ from dfs_core.s3_import.summary import ImportStats, Tally
 
 CONCURRENCY = 16
 _BATCH_VERSIONS = 1000
+_ARCHIVED_AND_MISSING = "is archived at the source, and missing in the cluster"
 T = TypeVar("T")
 
 
@@ -266,11 +269,14 @@ class Comparison:
         self.ledger.add(local.fingerprints)  # an older release or an interrupted import may not have recorded them
         await for_each(range(len(listed)), describe)
         diff = diff_key(key, [described[at] for at in sorted(described)], local, self.rules)
-        if not listed and (diff.removed or diff.left) and await self._is_still_there(name, local):
+        if not listed and _is_gone_at_source(diff) and await self._is_still_there(name, local):
             self.losses.add("changes, because the source has the object but does not list it", name)
             return
+        # Unlike other obstacles, this one can be removed.
+        if any(version.obstacle == ARCHIVED for version in _refused_versions(diff)):
+            diff = dataclasses.replace(diff, differences=[*diff.differences, _ARCHIVED_AND_MISSING])
         self._count(name, diff)
-        if diff.differences or diff.has_steps or diff.adopted:
+        if diff.differences or diff.steps.changes_key or diff.steps.adopted:
             self.spool.add_diff(diff)
         self._progress(f"{self._folder}: {self.stats.equal + self.stats.different} compared")
 
@@ -312,11 +318,9 @@ class Comparison:
 
     def _count(self, name: str, diff: KeyDiff) -> None:
         stats = self.stats
-        refused = [each for each in diff.source if each.obstacle and not _is_here(each, diff.local)]
+        refused = _refused_versions(diff)
         for each in refused:
             stats.refused.add(each.obstacle, name)
-        if any(each.obstacle == ARCHIVED for each in refused):  # unlike other obstacles, this one can be removed
-            diff.differs("is archived at the source, and missing in the cluster")
         for loss in diff.limitations.union(*(each.losses for each in diff.source)):
             self.losses.add(loss, name)
         if any(each.described.tags is None for each in diff.source):
@@ -325,20 +329,24 @@ class Comparison:
             self.unread.add("ACL", name)
         if diff.foreign:
             self.foreign.add("", f"{self._folder}/{name}")
-        if diff.differences and not diff.kept and (diff.own_marker or (diff.foreign and self._names_foreign(diff))):
+        if (
+            diff.differences
+            and not diff.skip
+            and (diff.has(Fate.OWN_MARKER) or (diff.foreign and self._names_foreign(diff)))
+        ):
             self.only_here.add(diff.foreign, name)
-        for step in diff.appends:
+        for step in diff.steps.appends:
             self.stores_objects |= not step.version.described.removed
             if step.version.described.acl == PUBLIC_READ:
                 self.to_publish.add("", name)
         stats.different += bool(diff.differences)
         stats.equal += bool(diff.source) and not diff.differences and not refused
-        stats.already_imported += diff.equal
-        stats.deleted_at_source += diff.left
+        stats.already_imported += diff.count(Fate.EQUAL)
+        stats.deleted_at_source += diff.count(Fate.NEEDS_DELETE)
         stats.deleted_here += diff.is_deleted_here
         compared = diff.local.shown if self.rules.every_version else diff.local.shown[-1:]
         self.imported += sum(not each.removed and each.author is Author.THIS_SOURCE for each in compared)
-        self.to_drop += diff.dropped
+        self.to_drop += sum(not version.removed for version in diff.versions(Fate.DELETED))
         self._with_older += self._keeps_uncompared_versions(diff)
         self.has_numeric_ids |= any(each.described.id.isdecimal() for each in diff.source)
 
@@ -348,12 +356,22 @@ class Comparison:
             return diff.has_leftovers
         there = self.source_settings.values if self.source_settings else {}
         keeps_replaced = bool(self.local_settings.spans or there.get(VERSIONING))
-        older = diff.local.shown if diff.appends and keeps_replaced else diff.local.shown[:-1]
+        older = diff.local.shown if diff.steps.appends and keeps_replaced else diff.local.shown[:-1]
         return any(not each.removed for each in older)
 
     def _names_foreign(self, diff: KeyDiff) -> bool:
         """Return whether the key's foreign data remains a difference after the import."""
-        return self.rules.every_version or not (diff.source or diff.removed or diff.left)
+        return self.rules.every_version or not (diff.source or _is_gone_at_source(diff))
+
+
+def _is_gone_at_source(diff: KeyDiff) -> bool:
+    """Return whether --delete removes something from the key, or would do so."""
+    return diff.has(Fate.DELETED) or diff.has(Fate.NEEDS_DELETE)
+
+
+def _refused_versions(diff: KeyDiff) -> list[SourceVersion]:
+    """Return the versions of the source that cannot be imported, and that the cluster does not have."""
+    return [version for version in diff.source if version.obstacle and not _is_here(version, diff.local)]
 
 
 def _is_here(version: SourceVersion, local: LocalHistory) -> bool:

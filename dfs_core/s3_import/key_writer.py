@@ -19,7 +19,7 @@ from dfs_core.gateway.s3.tags import TAGGING, written_tags
 from dfs_core.model.s3.default_retention import NO_RETENTION
 from dfs_core.model.s3.object_acl import ACL, ACL_PERMISSION
 from dfs_core.s3_import.description import CONTENT_ATTRIBUTES, PRIVATE, LocalVersion, Lock, SourceVersion
-from dfs_core.s3_import.key_diff import Append, KeyDiff, LockChange, Rules
+from dfs_core.s3_import.key_diff import Append, Fate, KeyDiff, LockChange, Rules
 from dfs_core.s3_import.ledger import Ledger, fingerprint
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.local_description import read_lock
@@ -58,25 +58,25 @@ class KeyWriter:
         newest = diff.local.newest
         if newest is not None and await self._newest_number(diff.key) != newest.number:
             raise VersionChanged("the key has changed since it was compared")
-        has_marker = any(step.version.described.removed for step in diff.appends)
-        uses_record = has_marker or diff.locks or diff.adopted
+        has_marker = any(step.version.described.removed for step in diff.steps.appends)
+        uses_record = has_marker or diff.steps.locks or diff.steps.adopted
         record = await self._records.read(KeyRecord, diff.key) if uses_record else KeyRecord()
-        for each in diff.adopted:
+        for each in diff.steps.adopted:
             if each.removed:
                 record.markers.add(each.number)
             else:
                 record.locks[each.number] = [each.described.lock]
         try:
             await self._change_locks(diff, record)
-            if diff.null_marker is not None:
-                await NullMarkers(self._client).write(diff.key, diff.null_marker)
+            if diff.steps.null_marker is not None:
+                await NullMarkers(self._client).write(diff.key, diff.steps.null_marker)
             await self._append_all(diff, record)
         finally:
             if uses_record:
                 await self._records.write(record, diff.key)
-        for each in diff.removals:
+        for each in diff.steps.removals:
             await self._remove(each)
-        self._stats.removed += diff.removed
+        self._stats.removed += diff.count(Fate.DELETED)
 
     async def _newest_number(self, key: str) -> int:
         return (await self._client.page_history(key, limit=1)).entries[0].version
@@ -84,12 +84,12 @@ class KeyWriter:
     # -- locks and removals
 
     async def _change_locks(self, diff: KeyDiff, record: KeyRecord) -> None:
-        if not diff.locks:
+        if not diff.steps.locks:
             return
-        for change in diff.locks:  # after an interruption, either lock must be known as imported
+        for change in diff.steps.locks:  # after an interruption, either lock must be known as imported
             record.locks[change.version.number] = [_imported_part(change.version), change.imported]
         await self._records.write(record, diff.key)
-        for change in diff.locks:
+        for change in diff.steps.locks:
             await self._change_lock(change)
             record.locks[change.version.number] = [change.imported]
             self._stats.metadata_updated += 1
@@ -120,9 +120,9 @@ class KeyWriter:
     # -- appends
 
     async def _append_all(self, diff: KeyDiff, record: KeyRecord) -> None:
-        if not diff.appends:
+        if not diff.steps.appends:
             return
-        described = [step.version.described for step in diff.appends]
+        described = [step.version.described for step in diff.steps.appends]
         await self._bucket.pause(
             versioning=self._rules.every_version,
             # A noncurrent version is current for a moment. Policies and lifecycle rules may depend on unread tags.
@@ -132,7 +132,7 @@ class KeyWriter:
         newest = diff.local.newest
         follows = newest.number if newest else 0
         current = follows if newest and not newest.removed else 0
-        for step in diff.appends:
+        for step in diff.steps.appends:
             if step.version.described.removed:
                 await self._client.mark_removed(diff.key, current)
                 follows, current = await self._newest_number(diff.key), 0

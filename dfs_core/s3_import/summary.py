@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from dfs_core.gateway.s3.buckets import NULL
-from dfs_core.s3_import.key_diff import KeyDiff
+from dfs_core.s3_import.key_diff import Fate, KeyDiff
 from dfs_core.util.format import counted, format_size
 
 _IDS_SHOWN = 5
@@ -17,18 +17,20 @@ def verify_advice(diff: KeyDiff) -> Iterator[str]:
     """Yield advice for the differences of a key that a plain repetition of the import would leave."""
     if diff.is_deleted_here:
         yield "an import with --replace copies it again"
-    elif diff.kept:
+    elif diff.skip:
         yield "an import with --replace overwrites that"
-    elif diff.own_versions and diff.source:
-        ids = [NULL if each.is_null else str(each.number) for each in diff.own_versions]
-        listed = ", ".join(ids[:_IDS_SHOWN]) + ", …" * (len(ids) > _IDS_SHOWN)
+    elif diff.has(Fate.OWN_DATA) and diff.source:
+        ids = [NULL if version.is_null else str(version.number) for version in diff.versions(Fate.OWN_DATA)]
+        listed = ", ".join(ids[:_IDS_SHOWN])
+        if len(ids) > _IDS_SHOWN:
+            listed += ", …"
         yield (
             f"no import removes the {counted(len(ids), 'version')} that only the cluster has;"
             f" if you do not need that data, use an S3 client to delete version id {listed}"
         )
-    elif diff.own_marker:
+    elif diff.has(Fate.OWN_MARKER):
         yield "an import with --delete --replace removes the delete marker from the cluster"
-    if diff.left:
+    if diff.has(Fate.NEEDS_DELETE):
         yield "an import with --delete removes what the source no longer has"
 
 
@@ -80,18 +82,18 @@ class ImportStats:
 
     def add_planned(self, diff: KeyDiff) -> str:
         """Count the steps of `diff` as if they had been carried out, and return them in words."""
-        listed = [step for step in diff.appends if step.version.listed.key]
+        listed = [step for step in diff.steps.appends if step.version.listed.key]
         copied = [step.version.described.size for step in listed if step.content is None]
         rewritten = len(listed) - len(copied)
         self.copied, self.bytes = self.copied + len(copied), self.bytes + sum(copied)
         self.already_imported += rewritten
-        self.metadata_updated += rewritten - sum(step.only_moves for step in listed) + len(diff.locks)
-        self.removed += diff.removed
+        self.metadata_updated += rewritten - sum(step.only_moves for step in listed) + len(diff.steps.locks)
+        self.removed += diff.count(Fate.DELETED)
         steps = {
             "copy": len(copied),
             "rewrite": rewritten,
-            "change the lock of": len(diff.locks),
-            "remove": diff.removed,
+            "change the lock of": len(diff.steps.locks),
+            "remove": diff.count(Fate.DELETED),
         }
         words = [f"{verb} {counted(count, 'version')}" for verb, count in steps.items() if count]
         return f"{', '.join(words) or 'tidy its history'} ({'; '.join(diff.differences)})"
