@@ -1,5 +1,7 @@
 """A file is public only while, and only under the key for which, an S3 client has asked for that."""
 
+import json
+
 import pytest
 import pytest_asyncio
 
@@ -68,3 +70,13 @@ async def test_copying_moving_and_restoring_make_nothing_public(store, owner, as
     await owner("PUT", "/pub/copy?acl", x_amz_acl="private")
     await store.restore("pub/copy", (await store.page_history("pub/copy")).entries[-1].version)
     assert await public(ask, "a", "copy", "moved") == ["moved"]
+
+
+async def test_long_prefixes_that_begin_alike_get_separate_permissions(store, owner, ask):
+    names = [f"{'a' * 60}{number}" for number in range(3)]
+    resources = [f"arn:aws:s3:::pub/{name}*" for name in names[:2]]
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": resources}
+    await owner("PUT", "/pub?policy", json.dumps({"Statement": [statement]}).encode())
+    for name in names:
+        await store.store(f"pub/{name}", b"x")
+    assert await public(ask, *names) == names[:2]

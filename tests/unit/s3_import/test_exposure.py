@@ -12,6 +12,7 @@ from dfs_core.client import DfsError, KeyStatement
 from dfs_core.gateway.s3.buckets import Buckets
 from dfs_core.model.s3.imported_keys import NO_KEYS
 from dfs_core.s3_import import policies
+from dfs_core.s3_import.own_folders import reached_folders
 from dfs_core.s3_import.source import Response, SourceBucket
 
 from .moving import RULES
@@ -192,3 +193,28 @@ async def test_an_object_that_is_uploaded_again_before_its_download_gets_its_new
     assert not await moving.is_public("new/page")
     tags = await moving.ask("get_object_tagging", Bucket="new", Key="page")
     assert tags["TagSet"] == [{"Key": "state", "Value": "private"}]
+
+
+async def test_public_acls_that_the_source_blocks_are_named_and_left_out(moving):
+    await moving.put("page", b"x", ACL="public-read")
+    await moving.ask("put_bucket_acl", Bucket="old", ACL="public-read")
+    await moving.ask("put_public_access_block", Bucket="old", PublicAccessBlockConfiguration={"BlockPublicAcls": True})
+    await moving.move(confirm=True)
+    assert "new: cannot be imported: public ACLs of the bucket and its objects: the source blocks them" in moving.said
+    assert not await moving.is_public("new/page")
+
+
+async def test_private_objects_enter_a_bucket_with_a_public_acl_only_after_a_confirmation(moving):
+    await moving.ask("create_bucket", Bucket="new")
+    await moving.ask("put_bucket_acl", Bucket="new", ACL="public-read")
+    assert (await moving.move()).copied == 0
+    assert any("bucket ACL in the cluster: lets everyone list the bucket" in line for line in moving.said)
+
+
+async def test_a_new_user_of_minio_would_reach_a_deleted_file_that_has_versions(moving):
+    keys = {
+        "reader": ((KeyStatement(True, ("*",), ("old/deleted",)),),),
+        "other": ((KeyStatement(True, ("*",), ("old/nothing",)),),),
+    }
+    (folder,) = await reached_folders(moving.world.client, keys)
+    assert folder.own == {"reader"}

@@ -9,9 +9,10 @@ import pytest
 from botocore.exceptions import ClientError
 from msgspec.structs import replace
 
-from dfs_core.client import KeyNotFound, KeyPage, NoMajority
+from dfs_core.client import DfsError, KeyNotFound, KeyPage, NoMajority
 from dfs_core.gateway.s3.key_mapping import IMPORTED, SOURCE_VERSION_ID
 from dfs_core.gateway.s3.null_markers import NullMarkers
+from dfs_core.s3_import.bucket import BucketImport
 from dfs_core.s3_import.source import Response, SourceBucket
 
 from .moving import RULES
@@ -357,3 +358,23 @@ async def test_object_lock_and_versioning_of_the_cluster_are_named_if_the_source
         await moving.move(source="plain", folder=folder)
         assert any(line.startswith(f"{folder}: cannot be imported: the absence of {setting}") for line in moving.said)
         assert (await moving.ask("get_bucket_versioning", Bucket=folder))["Status"] == "Enabled"
+
+
+async def test_a_restored_version_that_release_0_7_0_imported_is_a_local_change(moving):
+    client = moving.world.client
+    first = await client.store("new/versions", b"1", attributes={IMPORTED: '"etag" versions'})
+    await client.store("new/versions", b"own")
+    await client.restore("new/versions", first.version)
+    assert (await moving.move(versions=False)).kept_local == 1
+    assert await client.retrieve("new/versions") == b"1"
+
+
+async def test_a_prefix_without_objects_is_an_error_unless_it_was_imported_before(moving):
+    await moving.put("logs/a", b"x")
+    source = SourceBucket(moving.service, "old", "logs/")
+    await BucketImport(moving.world.client, source, "new", moving.said.append).run()
+    await moving.ask("delete_object", Bucket="old", Key="logs/a")
+    await BucketImport(moving.world.client, source, "new", moving.said.append).run()
+    assert "new: the source has no object below s3://old/logs/" in moving.said
+    with pytest.raises(DfsError, match="check the prefix"):
+        await BucketImport(moving.world.client, source, "elsewhere", moving.said.append).run()
