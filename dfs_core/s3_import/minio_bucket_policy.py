@@ -1,6 +1,7 @@
 """Rewrite a bucket policy of MinIO, so that it allows no more with the meaning that dfs gives it.
 
 The differences between the two are in `gateway/s3/minio_rules.py`. Each change of the policy gets a note.
+A *rule* is a parsed statement.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ class WrittenStatement(NamedTuple):
 
 def without_named_principals(statement: Any, number: int, notes: list[str]) -> Any:
     """Return an unvalidated statement without the names that MinIO ignores, or None if it has no other principal."""
-    principal = statement.get("Principal") if isinstance(statement, dict) else None
-    names = [*map(str, as_list(principal.get("AWS", [])))] if isinstance(principal, dict) else []
-    if names and all(name and name[0] not in "*?" for name in names):  # an anonymous request has the empty name
+    names = _principal_names(statement)
+    may_match_anonymous = any(name == "" or name[0] in "*?" for name in names)  # such a request has the empty name
+    if names and not may_match_anonymous:
         notes.append(f"statement {number} of the policy: it has no effect at MinIO, which ignores named principals")
         return None
     if "*" in names and len(names) > 1:
@@ -36,100 +37,145 @@ def without_named_principals(statement: Any, number: int, notes: list[str]) -> A
     return statement
 
 
+def _principal_names(statement: Any) -> list[str]:
+    """Return the names under "AWS" in an unvalidated statement, or [] if it has another form."""
+    if not isinstance(statement, dict):
+        return []
+    principal = statement.get("Principal")
+    if not isinstance(principal, dict):
+        return []
+    return [str(name) for name in as_list(principal.get("AWS", []))]
+
+
 def needs_empty_headers(statement: Statement) -> bool:
     """Return whether a statement is more permissive for a request without a header than for one with an empty one."""
-    tests = [each for each in statement.conditions if each.name in HEADER_KEYS]
-    return any(each.holds(None) == statement.allows != each.holds("") for each in tests)
+    for condition in statement.conditions:
+        if condition.name not in HEADER_KEYS:
+            continue
+        holds_in_dfs = condition.holds(None)
+        holds_at_minio = condition.holds("")
+        if statement.allows and holds_in_dfs and not holds_at_minio:
+            return True
+        if not statement.allows and holds_at_minio and not holds_in_dfs:
+            return True
+    return False
 
 
 def adapted(given: Sequence[WrittenStatement], bucket: str, notes: list[str]) -> list[dict[str, Any]]:
     """Return the JSON of statements that allow in dfs at most what `given` allow at MinIO, and add to `notes`."""
-    allowing = [each.parsed for each in given if each.parsed.allows]
-    narrowed = [(each, _narrowed(each.parsed, allowing, bucket, notes)) for each in given]
-    narrowed = [(written, rule) for written, rule in narrowed if rule.actions]
-    granted = {
-        action for _, rule in narrowed if rule.allows for action in _possible(rule, bucket) if rule.has_action(action)
-    }
-    statements, slashed = [], set[str]()
+    allow_rules = [written.parsed for written in given if written.parsed.allows]
+    narrowed: list[tuple[WrittenStatement, Statement]] = []
+    granted: set[str] = set()
+    for written in given:
+        rule = written.parsed
+        if rule.allows:
+            rule = _narrowed(rule, allow_rules, bucket, notes)
+            granted |= {action for action in _possible_actions(rule, bucket) if rule.has_action(action)}
+        if rule.actions:
+            narrowed.append((written, rule))
+
+    statements = []
+    added_resources: set[str] = set()
     for written, rule in narrowed:
         if rule.allows:
             _name_implied(rule, bucket, notes)
             statements.append(_json(written, rule.actions))
         else:
-            # MinIO removes a final slash from a key before it compares it.
-            more = {f"{each}/" for each in rule.resources if "/" in each and not each.endswith(("*", "/"))}
-            more -= set(rule.resources)
-            also = _also_denied(rule, granted & _possible(rule, bucket), notes)
-            statements.append(_json(written, (*rule.actions, *also), more))
-            slashed |= more
-    if slashed:
-        listed = " and ".join(sorted(slashed))
+            more_actions = _also_denied(rule, granted & _possible_actions(rule, bucket), notes)
+            more_resources = _resources_with_slash(rule)
+            statements.append(_json(written, (*rule.actions, *more_actions), more_resources))
+            added_resources |= more_resources
+    if added_resources:
+        listed = " and ".join(sorted(added_resources))
         notes.append(f"{_REWORDED}: a Deny also gets {listed}, because MinIO ignores a final slash")
+
     if all(_is_same_for_all(rule) for _, rule in narrowed):
         return statements
     notes.append(f"{_REWORDED}: a condition limits it to anonymous requests, so that it acts as at MinIO")
-    return [*map(_for_anonymous, statements)]
+    return [_for_anonymous(statement) for statement in statements]
 
 
-def _narrowed(rule: Statement, allowing: Sequence[Statement], bucket: str, notes: list[str]) -> Statement:
+def _resources_with_slash(rule: Statement) -> set[str]:
+    """Return the further resources that a rule covers at MinIO, which removes a final slash from a key."""
+    object_patterns = [resource for resource in rule.resources if "/" in resource]
+    with_slash = {f"{pattern}/" for pattern in object_patterns if not pattern.endswith(("*", "/"))}
+    return with_slash - set(rule.resources)
+
+
+def _narrowed(rule: Statement, allow_rules: Sequence[Statement], bucket: str, notes: list[str]) -> Statement:
     """Remove the actions from an Allow statement that would permit a request in dfs, but do not at MinIO."""
-    if not rule.allows:
-        return rule
-    wider = [other for other in allowing if set(other.conditions) <= set(rule.conditions)]
-    covered = [
-        (action, each) for each in rule.resources for action in actions_on(each, bucket) if rule.has_action(action)
-    ]
-    ineffective = {action for action, resource in covered if not _passes_checks(action, resource, wider)}
+    # These rules apply whenever `rule` does, so they can supply the further permissions that MinIO requires.
+    supporting_rules = [other for other in allow_rules if set(other.conditions) <= set(rule.conditions)]
+    allowed: set[str] = set()
+    ineffective: set[str] = set()
+    for resource in rule.resources:
+        for action in filter(rule.has_action, actions_on(resource, bucket)):
+            allowed.add(action)
+            if not _passes_checks(action, resource, supporting_rules):
+                ineffective.add(action)
     if not ineffective:
         return rule
     notes.append(f"{_listed(ineffective)} in the policy: MinIO requires another permission for that")
     patterns: set[str] = set()
     for pattern in rule.actions:
-        matched = {action for action, _ in covered if wildcard_match(pattern, action)}
-        patterns |= matched - ineffective if matched & ineffective else {pattern}
+        matched = {action for action in allowed if wildcard_match(pattern, action)}
+        if matched & ineffective:
+            patterns |= matched - ineffective  # the remaining actions take the place of the pattern
+        else:
+            patterns.add(pattern)
     return rule._replace(actions=tuple(patterns))
 
 
-def _passes_checks(action: str, resource: str, allowing: Sequence[Statement]) -> bool:
-    """Return whether `allowing` allow all that MinIO checks for `action`, wherever the pattern `resource` applies."""
+def _passes_checks(action: str, resource: str, allow_rules: Sequence[Statement]) -> bool:
+    """Return whether the rules allow all that MinIO checks for `action`, wherever the pattern `resource` applies."""
     checks = checks_of(action)
     if checks.on_bucket and is_for_object(action):  # a Deny on the bucket could not be extended to the objects
         return False
-    covering = [
-        _as_at_minio(other)
-        for other in allowing
-        if any(each == resource or ("?" not in each and wildcard_match(each, resource)) for each in other.resources)
-    ]
-    return all(any(other.has_action(each) for other in covering) for each in (*checks.strictest, *checks.on_bucket))
+    covering_rules = [_as_at_minio(rule) for rule in allow_rules if _covers(rule, resource)]
+    required_actions = (*checks.strictest, *checks.on_bucket)
+    return all(any(rule.has_action(required) for rule in covering_rules) for required in required_actions)
+
+
+def _covers(rule: Statement, resource: str) -> bool:
+    """Return whether a rule is sure to apply wherever the pattern `resource` does."""
+    if resource in rule.resources:
+        return True
+    # A "?" would match a "*" of `resource`, although it stands for only one character.
+    return any("?" not in pattern and wildcard_match(pattern, resource) for pattern in rule.resources)
 
 
 def _name_implied(rule: Statement, bucket: str, notes: list[str]) -> None:
     """Name the requests that an Allow statement permits only at MinIO."""
-    there = _as_at_minio(rule)
-    implied = {
-        action
-        for action, checks in ((each, checks_of(each)) for each in _possible(rule, bucket) if not rule.has_action(each))
-        if all(map(there.has_action, (*checks.actions, *checks.on_bucket)))
-        or (checks.instead and there.has_action(checks.instead))
-    }
+    at_minio = _as_at_minio(rule)
+    implied = set()
+    for action in _possible_actions(rule, bucket):
+        if rule.has_action(action):
+            continue
+        checks = checks_of(action)
+        has_required = all(map(at_minio.has_action, (*checks.actions, *checks.on_bucket)))
+        if has_required or (checks.instead and at_minio.has_action(checks.instead)):
+            implied.add(action)
     if implied:
         notes.append(f"{_listed(implied)} in the policy: only MinIO grants that without naming it")
 
 
 def _also_denied(rule: Statement, granted: Iterable[str], notes: list[str]) -> set[str]:
     """Return those of the `granted` actions that a Deny statement may stop at MinIO without naming them."""
-    there = _as_at_minio(rule)
-    opened = {
-        action
-        for action, checks in ((each, checks_of(each)) for each in granted if not rule.has_action(each))
-        if any(map(there.has_action, (*denied_with(action), *checks.on_bucket, checks.instead or action)))
-    }
-    if opened:
-        notes.append(f"{_REWORDED}: a Deny also gets {_listed(opened)}, which MinIO implies")
-    return opened
+    at_minio = _as_at_minio(rule)
+    implied = set()
+    for action in granted:
+        if rule.has_action(action):
+            continue
+        checks = checks_of(action)
+        checked_actions = (*denied_with(action), *checks.on_bucket, checks.instead or action)
+        if any(map(at_minio.has_action, checked_actions)):
+            implied.add(action)
+    if implied:
+        notes.append(f"{_REWORDED}: a Deny also gets {_listed(implied)}, which MinIO implies")
+    return implied
 
 
-def _possible(rule: Statement, bucket: str) -> set[str]:
+def _possible_actions(rule: Statement, bucket: str) -> set[str]:
     """Return the actions that have a meaning for the statement's resources."""
     return {action for resource in rule.resources for action in actions_on(resource, bucket)}
 
@@ -140,7 +186,7 @@ def _as_at_minio(rule: Statement) -> Statement:
 
 def _is_same_for_all(rule: Statement) -> bool:
     """Return whether an access key gains nothing from the statement that it would not get by not signing."""
-    return rule.allows and all(each.name != "aws:principaltype" for each in rule.conditions)
+    return rule.allows and all(condition.name != "aws:principaltype" for condition in rule.conditions)
 
 
 def _for_anonymous(statement: dict[str, Any]) -> dict[str, Any]:
@@ -157,14 +203,16 @@ def _json(written: WrittenStatement, actions: Collection[str], more_resources: C
     """Return a statement's JSON with these action patterns, and with further resources."""
     statement = dict(written.json)
     if set(actions) != set(written.parsed.actions):
-        # A later import compares the text, so added actions keep the spelling that earlier releases gave them.
-        names = {} if written.parsed.allows else ACTION_NAMES
-        names = names | dict(zip(written.parsed.actions, as_list(statement["Action"]), strict=True))
-        statement["Action"] = [names.get(each, f"s3:{each}") for each in actions]
+        spellings = dict(zip(written.parsed.actions, as_list(statement["Action"]), strict=True))
+        # A later import compares the text, so added actions keep the spelling that earlier releases gave them:
+        # the usual one in a Deny, and lower case in an Allow.
+        if not written.parsed.allows:
+            spellings = ACTION_NAMES | spellings
+        statement["Action"] = [spellings.get(action, f"s3:{action}") for action in actions]
     if more_resources:
-        statement["Resource"] = [*as_list(statement["Resource"]), *(ARN + each for each in more_resources)]
+        statement["Resource"] = [*as_list(statement["Resource"]), *(ARN + resource for resource in more_resources)]
     return statement
 
 
 def _listed(actions: Iterable[str]) -> str:
-    return " and ".join(sorted(ACTION_NAMES[each] for each in actions))
+    return " and ".join(sorted(ACTION_NAMES[action] for action in actions))
