@@ -2,6 +2,8 @@
 
 Before the objects are copied, a setting gets a value that allows nothing that either side forbids. Whatever grants
 access or deletes data gets its final value afterwards, once all versions have their locks and ACLs.
+
+A setting is identified by its S3 subresource, `what`. Its value is as in `SourceSettings.values`, and "" means none.
 """
 
 from __future__ import annotations
@@ -36,8 +38,9 @@ from dfs_core.util.format import counted
 
 # Grants are withdrawn before the blocks that contain them change, and object lock needs versioning.
 _ORDER = (POLICY, ACL, LIFECYCLE, VERSIONING, OBJECT_LOCK, "tagging", "encryption", CORS, OWNERSHIP, BLOCK)
-_ACLS = ("", PUBLIC_READ, PUBLIC_WRITE)
+_ACLS = ("", PUBLIC_READ, PUBLIC_WRITE)  # from the narrowest to the widest
 _ACL_WORDS = {PUBLIC_READ: "lets everyone list the bucket", PUBLIC_WRITE: "lets everyone list, write and delete"}
+_DELETES = "delete objects or versions"
 _TAKEN_OVER = "the bucket gets the source's setting"
 
 
@@ -72,18 +75,16 @@ class SettingChange(NamedTuple):
 
 
 class Bystanders(NamedTuple):
-    """The counts of local keys that the source does not describe: `foreign` ones, and those it has `deleted`.
+    """The counts of local keys that the source does not describe, but to which its settings would apply."""
 
-    `with_older` counts the keys that keep older versions which may no longer exist at the source.
-    """
-
-    foreign: int = 0
-    example: str = ""
-    deleted: int = 0
-    with_older: int = 0
+    foreign: int = 0  # keys with data that no import of this source stored
+    example: str = ""  # one of them
+    deleted: int = 0  # the source has deleted them
+    with_older: int = 0  # keys that keep older versions which may no longer exist at the source
 
     @property
     def clause(self) -> str:
+        """The end of a question, which names these keys."""
         parts = []
         if self.foreign:
             parts.append(
@@ -123,104 +124,169 @@ def diff_settings(
 ) -> SettingsDiff:
     """Compare the settings of both sides. `source` is None if the import takes over no settings."""
     diff = SettingsDiff()
-    wanted = _reachable(source.values, local, diff) if source else {}
-    for what in (each for each in _ORDER if each in wanted):
-        assert source is not None
-        if local.equals(what, wanted[what]):
-            diff.equal[what] = wanted[what]
-        elif wanted[what] == CORS_ANY_ORIGIN and local.is_changed(what):
+    wanted: dict[str, str] = {}
+    if source is not None:
+        wanted, diff.limitations = _reachable(source.values, local)
+    has_unread_settings = source is not None and bool(source.denied)
+    for what in _ORDER:
+        if what not in wanted:
+            continue
+        value = wanted[what]
+        is_changed_here = local.is_changed(what)
+        if local.equals(what, value):
+            diff.equal[what] = value
+        elif is_changed_here and value == CORS_ANY_ORIGIN:
             continue  # that rule only stands for the default of the source, and users are advised to restrict it
-        elif not wanted[what] and what not in local.record and local.is_changed(what):
+        elif is_changed_here and not value and what not in local.record:  # no import has ever set it
             diff.own.append(what)
-        elif local.is_changed(what) and not replace:
+        elif is_changed_here and not replace:
             diff.kept.append(what)
-        elif source.denied and what not in (VERSIONING, OBJECT_LOCK):
+        elif has_unread_settings and what not in (VERSIONING, OBJECT_LOCK):
             diff.withheld.append(what)
         else:
-            diff.changes.append(_change(what, wanted[what], local, bystanders))
-    staying = {what for what in _ORDER if what not in diff.equal} - {change.what for change in diff.changes}
-    diff.exposures = list(_exposures({what: local.values[what] for what in staying}, wanted, folder))
+            diff.changes.append(_change(what, value, local, bystanders))
+
+    as_at_source = {*diff.equal, *(change.what for change in diff.changes)}
+    staying = {what: local.values[what] for what in _ORDER if what not in as_at_source}
+    diff.exposures = list(_exposures(staying, wanted, folder))
     if source is not None and source.lost_deny:
         text = "the objects lose the protection of a Deny statement that dfs cannot express"
         diff.exposures.append(Question(" ".join(source.notes), text, stops_copying=True))
     return diff
 
 
-def _reachable(values: Mapping[str, str], local: LocalSettings, diff: SettingsDiff) -> dict[str, str]:
-    """Return the source's settings, adjusted for what cannot be undone in the local bucket."""
+def _reachable(values: Mapping[str, str], local: LocalSettings) -> tuple[dict[str, str], list[str]]:
+    """Return the source's settings, adjusted for what cannot be undone in the local bucket, and notes about that."""
     wanted = dict(values)
     if local.values[OBJECT_LOCK] and wanted.get(OBJECT_LOCK) == "":
-        diff.limitations.append("the absence of object lock: it cannot be disabled in the cluster")
         wanted[OBJECT_LOCK] = local.values[OBJECT_LOCK] if local.is_changed(OBJECT_LOCK) else LOCK_ENABLED
         if VERSIONING in wanted:
             wanted[VERSIONING] = ENABLED
-    elif local.values[VERSIONING] and wanted.get(VERSIONING) == "":
-        diff.limitations.append("the absence of versioning: it can only be suspended in the cluster")
+        return wanted, ["the absence of object lock: it cannot be disabled in the cluster"]
+    if local.values[VERSIONING] and wanted.get(VERSIONING) == "":
         wanted[VERSIONING] = local.values[VERSIONING] if local.is_changed(VERSIONING) else SUSPENDED
-    return wanted
+        return wanted, ["the absence of versioning: it can only be suspended in the cluster"]
+    return wanted, []
+
+
+# -- changes
+
+
+class _Transition(NamedTuple):
+    """How a setting gets its new value. `first` and `safe` are as in `SettingChange`."""
+
+    first: str
+    safe: str
+    effect: str = ""  # in words, if it needs a confirmation
+    stops_copying: bool = False  # the objects need the new value
 
 
 def _change(what: str, wanted: str, local: LocalSettings, bystanders: Bystanders) -> SettingChange:
     here = local.values[what]
-    first, safe, effect, protects = wanted, here, "", False
+    transition = _transition(what, wanted, local, bystanders)
+    if not transition.effect:
+        return SettingChange(what, here, wanted, first=transition.first, safe=transition.first)
+    subject = f"{what} {wanted} {bool(bystanders.foreign)}"  # hashed, to record the confirmation
+    text = f"{LABELS[what]}: {transition.effect}{bystanders.clause}"
+    question = Question(subject, text, transition.stops_copying)
+    return SettingChange(what, here, wanted, transition.first, transition.safe, question)
+
+
+def _transition(what: str, wanted: str, local: LocalSettings, bystanders: Bystanders) -> _Transition:
+    here = local.values[what]
     if what == POLICY:
-        first, safe, effect, protects = _policy_change(here, wanted, local, bystanders)
-    elif what == ACL and _ACLS.index(wanted) > _ACLS.index(here):
-        first, effect = here, _ACL_WORDS[wanted] + " and read the objects that are not private"
-    elif what == LIFECYCLE:
-        first = safe = ""
-        effect = "delete objects or versions" if bystanders.foreign and _expires(wanted, "") else ""
-    elif what in (BLOCK, OWNERSHIP) and here and local.public:
+        return _policy_transition(wanted, local, bystanders)
+    if what == ACL and _is_wider(wanted, here):
+        effect = f"{_ACL_WORDS[wanted]} and read the objects that are not private"
+        return _Transition(first=here, safe=here, effect=effect)
+    if what == LIFECYCLE:  # no rule may act before all versions have their locks
+        effect = _DELETES if bystanders.foreign and _expires(wanted, "") else ""
+        return _Transition(first="", safe="", effect=effect)
+    if what == VERSIONING:
+        first = here if wanted == SUSPENDED else wanted
+        effect = f"becomes {wanted}" if bystanders.foreign else ""
+        return _Transition(first=first, safe=here, effect=effect)
+    if what in (BLOCK, OWNERSHIP) and here and local.public:
         effect = "changes, which may put the bucket's public permissions in force"
-    elif what in (BLOCK, OWNERSHIP, VERSIONING, OBJECT_LOCK) or (what == CORS and wanted):
-        effect = {VERSIONING: f"becomes {wanted}"}.get(what, _TAKEN_OVER) if bystanders.foreign else ""
-    if what == VERSIONING and wanted == SUSPENDED:
-        first = here
-    if not effect:
-        return SettingChange(what, here, wanted, first, first)
-    subject = f"{what} {wanted} {bool(bystanders.foreign)}"
-    question = Question(subject, f"{LABELS[what]}: {effect}{bystanders.clause}", protects)
-    return SettingChange(what, here, wanted, first, safe, question)
+        return _Transition(first=wanted, safe=here, effect=effect)
+    affects_files = what in (BLOCK, OWNERSHIP, OBJECT_LOCK) or (what == CORS and wanted != "")
+    if affects_files and bystanders.foreign:
+        return _Transition(first=wanted, safe=here, effect=_TAKEN_OVER)
+    return _Transition(first=wanted, safe=wanted)
 
 
-def _policy_change(here: str, wanted: str, local: LocalSettings, bystanders: Bystanders) -> tuple[str, str, str, bool]:
-    """Return `first`, `safe`, the effect that needs a confirmation, and whether the objects need the new policy."""
-    granted, lifted = beyond(allows(wanted), allows(here)), beyond(denies(here), denies(wanted))
-    imposed = beyond(denies(wanted), denies(here)) if bystanders.foreign else []
-    common = [each for each in allows(wanted) if each not in granted]
-    effects = [in_words(granted + imposed)]
-    if lifted and (common or local.public or bystanders.foreign or local.is_changed(POLICY)):
-        effects.append(f"no longer {in_words(lifted)}")
-    if not (effect := "; ".join(filter(None, effects))):
-        return wanted, wanted, "", False
-    first = policy_of(common + denies(wanted) + lifted)
-    return first, policy_of(common + denies(here)) if imposed else first, effect, bool(imposed)
+def _policy_transition(wanted: str, local: LocalSettings, bystanders: Bystanders) -> _Transition:
+    here = local.values[POLICY]
+    new_allows = beyond(allows(wanted), allows(here))
+    common_allows = [statement for statement in allows(wanted) if statement not in new_allows]
+    lifted_denies = beyond(denies(here), denies(wanted))
+    imposed_denies = []  # a new Deny needs a confirmation only for files that are not from the source
+    if bystanders.foreign:
+        imposed_denies = beyond(denies(wanted), denies(here))
+
+    effects = []
+    if new_allows or imposed_denies:
+        effects.append(in_words(new_allows + imposed_denies))
+    lifting_may_expose = common_allows or local.public or bystanders.foreign or local.is_changed(POLICY)
+    if lifted_denies and lifting_may_expose:
+        effects.append(f"no longer {in_words(lifted_denies)}")
+    if not effects:
+        return _Transition(first=wanted, safe=wanted)
+
+    effect = "; ".join(effects)
+    strictest = policy_of(common_allows + denies(wanted) + lifted_denies)
+    if imposed_denies:
+        without_new_denies = policy_of(common_allows + denies(here))
+        return _Transition(first=strictest, safe=without_new_denies, effect=effect, stops_copying=True)
+    return _Transition(first=strictest, safe=strictest, effect=effect)
+
+
+def _is_wider(acl: str, other: str) -> bool:
+    return _ACLS.index(acl) > _ACLS.index(other)
+
+
+# -- local settings that stay
 
 
 def _exposures(staying: Mapping[str, str], wanted: Mapping[str, str], folder: str) -> Iterator[Question]:
     """Yield the ways in which local settings that stay would make imported objects more readable or deletable."""
     effects = {}
     if POLICY in staying:
-        here, there = staying[POLICY], wanted.get(POLICY, "")
-        public = [each for each in allows(here) if policies.is_for_everyone(each) and policies.reaches(each, folder)]
-        wider, missing = beyond(public, allows(there)), beyond(denies(there), denies(here))
-        if wider or missing:
-            effects[POLICY] = in_words(wider) if wider else f"lacks a statement that {in_words(missing)}"
-    if _ACLS.index(staying.get(ACL, "")) > _ACLS.index(wanted.get(ACL, "")):
+        effects[POLICY] = _policy_exposure(staying[POLICY], wanted.get(POLICY, ""), folder)
+    if _is_wider(staying.get(ACL, ""), wanted.get(ACL, "")):
         effects[ACL] = _ACL_WORDS[staying[ACL]]
-    if _expires(staying.get(LIFECYCLE, ""), folder.partition("/")[2]):
-        effects[LIFECYCLE] = "delete objects or versions"
+    subfolder = folder.partition("/")[2]
+    if _expires(staying.get(LIFECYCLE, ""), subfolder):
+        effects[LIFECYCLE] = _DELETES
     for what, effect in effects.items():
-        text = f"{LABELS[what]} in the cluster: {effect}; this would apply to the imported objects"
-        yield Question(f"local {what} {staying[what]} {wanted.get(what)}", text, stops_copying=True)
+        if effect:
+            subject = f"local {what} {staying[what]} {wanted.get(what)}"  # hashed, to record the confirmation
+            text = f"{LABELS[what]} in the cluster: {effect}; this would apply to the imported objects"
+            yield Question(subject, text, stops_copying=True)
+
+
+def _policy_exposure(local_policy: str, source_policy: str, folder: str) -> str:
+    """Return in words how the local policy is more permissive in `folder` than the source's, or "" if it is not."""
+    public_allows = [
+        statement
+        for statement in allows(local_policy)
+        if policies.is_for_everyone(statement) and policies.reaches(statement, folder)
+    ]
+    if wider_allows := beyond(public_allows, allows(source_policy)):
+        return in_words(wider_allows)
+    if missing_denies := beyond(denies(source_policy), denies(local_policy)):
+        return f"lacks a statement that {in_words(missing_denies)}"
+    return ""
 
 
 def _expires(lifecycle: str, below: str) -> bool:
     """Return whether lifecycle rules may delete something in the folder `below` of their bucket, or anywhere if ""."""
-    rules = read_lifecycle(read(lifecycle.encode(), "LifecycleConfiguration")) if lifecycle else []
-    start = f"{below}/" if below else ""
-    return any(
-        (rule.days or rule.date_ms or rule.noncurrent_days or rule.noncurrent_kept)
-        and (start.startswith(rule.prefix) or rule.prefix.startswith(start))
-        for rule in rules
-    )
+    if not lifecycle:
+        return False
+    path = f"{below}/" if below else ""
+    for rule in read_lifecycle(read(lifecycle.encode(), "LifecycleConfiguration")):
+        deletes = rule.days or rule.date_ms or rule.noncurrent_days or rule.noncurrent_kept
+        overlaps = path.startswith(rule.prefix) or rule.prefix.startswith(path)
+        if deletes and overlaps:
+            return True
+    return False

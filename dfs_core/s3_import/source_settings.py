@@ -16,20 +16,18 @@ from dfs_core.s3_import import policies
 from dfs_core.s3_import.source import Response, SourceBucket
 from dfs_core.util.format import counted, format_size
 
-VERSIONING, OBJECT_LOCK, CORS, LIFECYCLE = "versioning", "object-lock", "cors", "lifecycle"
-OWNERSHIP, BLOCK, ACL, POLICY = "ownershipControls", "publicAccessBlock", "acl", "policy"
+# The settings, by their S3 subresource.
+VERSIONING = "versioning"
+OBJECT_LOCK = "object-lock"
+CORS = "cors"
+LIFECYCLE = "lifecycle"
+OWNERSHIP = "ownershipControls"
+BLOCK = "publicAccessBlock"
+ACL = "acl"
+POLICY = "policy"
+
 SUSPENDED = "Suspended"
-_ROOTS = {
-    VERSIONING: "VersioningConfiguration",
-    OBJECT_LOCK: "ObjectLockConfiguration",
-    "tagging": "Tagging",
-    "encryption": "ServerSideEncryptionConfiguration",
-    CORS: "CORSConfiguration",
-    LIFECYCLE: "LifecycleConfiguration",
-    OWNERSHIP: "OwnershipControls",
-    BLOCK: "PublicAccessBlockConfiguration",
-    ACL: "AccessControlPolicy",
-}
+_XML_SETTINGS = (VERSIONING, OBJECT_LOCK, "tagging", "encryption", CORS, LIFECYCLE, OWNERSHIP, BLOCK, ACL)
 LABELS = {
     VERSIONING: "versioning",
     OBJECT_LOCK: "object lock",
@@ -81,58 +79,78 @@ class ConvertedSetting(NamedTuple):
 
 async def read_settings(client: Client, source: SourceBucket, bucket: str) -> SourceSettings:
     """Read the settings of `source` for the local bucket `bucket`. Raises DfsError if an answer is not definite."""
-    found = SourceSettings()
     responses = {what: await source.setting(what) for what in LABELS}
-    found.denied = [what for what, response in responses.items() if response.status == 403]
-    for what in _ROOTS:
-        if what not in found.denied:
-            found.values[what], notes = await _convert(source, what, responses[what])
-            found.notes += notes
-    controls = Bucket(bucket, 0, documents=found.values)
-    is_minio = found.is_minio = any(each.headers.get("server", "").lower() == "minio" for each in responses.values())
+    settings = SourceSettings()
+    settings.denied = [what for what, response in responses.items() if response.status == 403]
+    settings.is_minio = any(response.headers.get("server", "").lower() == "minio" for response in responses.values())
+    for what in _XML_SETTINGS:
+        if what not in settings.denied:
+            converted = await _convert(source, what, responses[what])
+            settings.values[what] = converted.document
+            settings.notes += converted.notes
+
+    source_bucket = Bucket(bucket, 0, documents=settings.values)  # only to interpret its public access block
     if responses[POLICY].status == 200:
         body = responses[POLICY].body
-        names = [key.name for key in await client.list_access() if not key.public] if b"user/" in body else []
-        blocked = controls.blocks("BlockPublicPolicy") or controls.blocks("RestrictPublicBuckets")
-        policy = policies.convert(body, source.name, bucket, names, blocked=blocked, is_minio=is_minio)
-        found.values[POLICY], notes, found.lost_deny = policy
-        found.policy_opens_objects = policies.may_open_objects(body)
-        found.notes += notes
-    elif POLICY not in found.denied:
-        found.values[POLICY] = ""
-    _limit_acls(found, controls, supported=responses[ACL].status in (200, 403) and not is_minio)
-    found.notes += await _unsupported(source, is_minio=is_minio)
-    return found
+        key_names = await _key_names(client) if b"user/" in body else []  # only a policy that names users needs them
+        blocked = source_bucket.blocks("BlockPublicPolicy") or source_bucket.blocks("RestrictPublicBuckets")
+        policy = policies.convert(body, source.name, bucket, key_names, blocked=blocked, is_minio=settings.is_minio)
+        settings.values[POLICY] = policy.text
+        settings.notes += policy.notes
+        settings.lost_deny = policy.lost_deny
+        settings.policy_opens_objects = policies.may_open_objects(body)
+    elif POLICY not in settings.denied:
+        settings.values[POLICY] = ""
+
+    has_acls = responses[ACL].status in (200, 403) and not settings.is_minio
+    _limit_acls(settings, source_bucket, supported=has_acls)
+    settings.notes += await _unsupported(source, is_minio=settings.is_minio)
+    return settings
+
+
+async def _key_names(client: Client) -> list[str]:
+    return [key.name for key in await client.list_access() if not key.public]
 
 
 async def _convert(source: SourceBucket, what: str, response: Response) -> ConvertedSetting:
     document = response.document(response.root) if response.status == 200 else None
-    if document is None or not document.children:
-        any_origin = what == CORS and await source.service.allows_any_origin(source.name)
-        return ConvertedSetting(CORS_ANY_ORIGIN if any_origin else "")
-    if what != ACL:
-        return _READERS.get(what, _unchanged)(document)
-    grants = foreign_grants(document, source.service.key_id)
-    acl = acl_of(grant for grant in grants if grant[0] == EVERYONE)
-    notes = () if acl_of(grants) else ("bucket ACL: grants other than READ, or READ and WRITE, for everyone",)
-    return ConvertedSetting("" if acl == "private" else acl, notes)
+    if document is None or not document.children:  # it is not set
+        if what == CORS and await source.service.allows_any_origin(source.name):
+            return ConvertedSetting(CORS_ANY_ORIGIN)
+        return ConvertedSetting()
+    if what == ACL:
+        return _acl(document, source.service.key_id)
+    convert = _CONVERTERS.get(what, _unchanged)
+    return convert(document)
 
 
-def _limit_acls(found: SourceSettings, controls: Bucket, *, supported: bool) -> None:
-    """Leave out public ACLs if they have no effect at the source, or would have more effect here."""
-    why = ""
-    if found.lost_deny:
-        why = "without the policy's Deny, they would allow more than at the source"
-    elif controls.blocks("IgnorePublicAcls") or controls.blocks("BlockPublicAcls"):
-        why = "the source blocks them"
-    found.object_acls = supported and not why
-    may_be_in_force = supported and not controls.blocks("IgnorePublicAcls")
-    if why and (found.values.get(ACL) or may_be_in_force):
-        found.notes.append(f"public ACLs of the bucket and its objects: {why}")
-    if why and ACL in found.values:
-        found.values[ACL] = ""
-    if found.values.get(ACL) and found.policy_opens_objects:
-        found.notes.append("read access to objects through the bucket ACL, if any: the policy hides what it opens")
+def _limit_acls(settings: SourceSettings, source_bucket: Bucket, *, supported: bool) -> None:
+    """Leave out public ACLs if they have no effect at the source, or would have more effect here.
+
+    `supported` says that the source has ACLs at all.
+    """
+    has_public_acl = bool(settings.values.get(ACL))
+    obstacle = _acl_obstacle(settings, source_bucket)
+    if not obstacle:
+        settings.object_acls = supported
+        if has_public_acl and settings.policy_opens_objects:
+            note = "read access to objects through the bucket ACL, if any: the policy hides what it opens"
+            settings.notes.append(note)
+        return
+    may_have_object_acls = supported and not source_bucket.blocks("IgnorePublicAcls")
+    if has_public_acl or may_have_object_acls:
+        settings.notes.append(f"public ACLs of the bucket and its objects: {obstacle}")
+    if ACL in settings.values:
+        settings.values[ACL] = ""
+
+
+def _acl_obstacle(settings: SourceSettings, source_bucket: Bucket) -> str:
+    """Return why public ACLs must not be imported, or "" if they may be."""
+    if settings.lost_deny:
+        return "without the policy's Deny, they would allow more than at the source"
+    if source_bucket.blocks("IgnorePublicAcls") or source_bucket.blocks("BlockPublicAcls"):
+        return "the source blocks them"
+    return ""
 
 
 async def _unsupported(source: SourceBucket, *, is_minio: bool) -> list[str]:
@@ -142,9 +160,12 @@ async def _unsupported(source: SourceBucket, *, is_minio: bool) -> list[str]:
         response = await source.setting(what)
         if response.status == 403:
             notes.append(f"{name}, if there are any (the access key may not read them): {instead}")
-        elif response.status == 200 and response.root == root and (parts := response.document(root).children):
-            notes.append(f"{counted(len(parts), 'setting')} for {name}: {instead}")
-    if is_minio and (quota := await source.quota_bytes()):
+        elif response.status == 200 and response.root == root:
+            parts = response.document(root).children
+            if parts:
+                notes.append(f"{counted(len(parts), 'setting')} for {name}: {instead}")
+    quota = await source.quota_bytes() if is_minio else 0
+    if quota:
         notes.append(f"a quota of {format_size(quota)}: dfs has no bucket quotas")
     return notes
 
@@ -154,11 +175,32 @@ def foreign_grants(acl: Element, key_id: str) -> set[tuple[str, str]]:
 
     `key_id` is the access key used for the import, which Garage reports as the owner.
     """
-    owner = next((each.get("ID") for each in acl.all("Owner")), "")
-    grants = [grant for each in acl.all("AccessControlList") for grant in each.all("Grant")]
-    given = [((grant.all("Grantee") or [Element("")])[0], grant.get("Permission")) for grant in grants]
-    pairs = {(who.get("URI") or who.get("ID") or who.get("EmailAddress"), may) for who, may in given}
-    return {(who, may) for who, may in pairs if who not in ("", owner, key_id)}
+    owners = acl.all("Owner")
+    owner_id = owners[0].get("ID") if owners else ""
+    pairs = set()
+    for grant_list in acl.all("AccessControlList"):
+        for grant in grant_list.all("Grant"):
+            grantee = _grantee_of(grant)
+            if grantee not in ("", owner_id, key_id):
+                pairs.add((grantee, grant.get("Permission")))
+    return pairs
+
+
+def _grantee_of(grant: Element) -> str:
+    grantees = grant.all("Grantee")
+    if not grantees:
+        return ""
+    return grantees[0].get("URI") or grantees[0].get("ID") or grantees[0].get("EmailAddress")
+
+
+def _acl(document: Element, key_id: str) -> ConvertedSetting:
+    """Convert a bucket's ACL to the canned ACL that has its grants to everyone."""
+    grants = foreign_grants(document, key_id)
+    canned_acl = acl_of((grantee, permission) for grantee, permission in grants if grantee == EVERYONE)
+    value = "" if canned_acl == "private" else canned_acl
+    if acl_of(grants):  # a canned ACL expresses all grants
+        return ConvertedSetting(value)
+    return ConvertedSetting(value, ("bucket ACL: grants other than READ, or READ and WRITE, for everyone",))
 
 
 def _unchanged(document: Element) -> ConvertedSetting:
@@ -167,31 +209,34 @@ def _unchanged(document: Element) -> ConvertedSetting:
 
 def _versioning(document: Element) -> ConvertedSetting:
     notes = tuple(
-        f"versioning: {each.name} (in dfs, versioning applies to the whole bucket)"
-        for each in document.children
-        if each.name not in ("Status", "MfaDelete") and each.text != "false"
+        f"versioning: {option.name} (in dfs, versioning applies to the whole bucket)"
+        for option in document.children
+        if option.name not in ("Status", "MfaDelete") and option.text != "false"
     )
     return ConvertedSetting(document.get("Status"), notes)
 
 
 def _lifecycle(document: Element) -> ConvertedSetting:
     """Convert a lifecycle configuration, keeping the rules that the gateway supports and noting the others."""
-    kept, notes = Element(document.name), []
+    supported = Element(document.name)
+    notes = []
     for rule in document.all("Rule"):
-        alone, parts = Element(document.name), rule.children
-        alone.children = [rule]
+        original_children = rule.children
+        with_one_rule = Element(document.name)
+        with_one_rule.children = [rule]
         try:
-            check_lifecycle(alone)
-            rule.children = parts  # drop the id that the check adds to a rule without one
-            kept.children.append(rule)
+            check_lifecycle(with_one_rule)
         except S3Error as error:
             notes.append(f"lifecycle rule {rule.get('ID')!r}: {error}")
-    return ConvertedSetting(element_to_xml(kept) if kept.children else "", tuple(notes))
+            continue
+        rule.children = original_children  # drop the id that the check adds to a rule without one
+        supported.children.append(rule)
+    return ConvertedSetting(element_to_xml(supported) if supported.children else "", tuple(notes))
 
 
 def _ownership(document: Element) -> ConvertedSetting:
-    named = any(rule.get("ObjectOwnership") for rule in document.all("Rule"))
-    return ConvertedSetting(element_to_xml(document) if named else "")
+    is_set = any(rule.get("ObjectOwnership") for rule in document.all("Rule"))
+    return ConvertedSetting(element_to_xml(document) if is_set else "")
 
 
 def _encryption(document: Element) -> ConvertedSetting:
@@ -203,7 +248,7 @@ def _encryption(document: Element) -> ConvertedSetting:
     return ConvertedSetting(text)
 
 
-_READERS: dict[str, Callable[[Element], ConvertedSetting]] = {
+_CONVERTERS: dict[str, Callable[[Element], ConvertedSetting]] = {
     VERSIONING: _versioning,
     LIFECYCLE: _lifecycle,
     OWNERSHIP: _ownership,
