@@ -22,6 +22,7 @@ from dfs_core.s3_import.source_responses import Response
 _MD5 = re.compile(r'"?[0-9a-f]{32}(?:-\d+)?"?')
 _COUNTER = re.compile("[0-9]{1,18}")
 _PAGE_ENTRIES = "1000"
+_VERSION_2_REFUSED = (400, 405, 501)  # HTTP statuses
 _NO_MARKER = "the source's listing is incomplete, and does not say where it continues"
 
 
@@ -51,34 +52,36 @@ class _LoopGuard:
     """The tokens and first entries of the pages of one listing, none of which may occur twice."""
 
     def __init__(self) -> None:
-        self._seen: set[Hashable] = set()
+        self._positions: set[Hashable] = set()
 
     def add(self, *position: Hashable) -> None:
-        if position in self._seen:
+        if position in self._positions:
             raise DfsError("the source's listing repeats a page instead of continuing")
-        self._seen.add(position)
+        self._positions.add(position)
 
 
 async def list_buckets(connection: SourceConnection) -> dict[str, int]:
     """Return the names of all buckets, with their creation times in Unix milliseconds."""
     # Amazon refuses an unpaginated listing for large accounts. Other services may not know the parameter.
     query = [("max-buckets", _PAGE_ENTRIES)] if connection.is_amazon else []
-    found: dict[str, int] = {}
-    guard, token = _LoopGuard(), ""
+    created_ms: dict[str, int] = {}
+    guard = _LoopGuard()
+    token = ""
     while True:
         response = await connection.request("GET", "/", [*query, *_given({"continuation-token": token})])
-        if not token and (response.is_denied or response.is_absent or response.is_unsupported):
+        is_first_page = not token
+        if is_first_page and (response.is_denied or response.is_absent or response.is_unsupported):
             raise BucketsNotListed(f"the buckets cannot be listed: {response.error_message}")
         page = _page(response, "ListAllMyBucketsResult", "buckets")
-        listed = [bucket for each in page.all("Buckets") for bucket in each.all("Bucket")]
-        found |= {bucket.get("Name"): _milliseconds(bucket.get("CreationDate")) for bucket in listed}
-        token = page.get("ContinuationToken") or page.get("NextContinuationToken")
-        if "" in found:
+        listed = [bucket for group in page.all("Buckets") for bucket in group.all("Bucket")]
+        created_ms |= {bucket.get("Name"): _milliseconds(bucket.get("CreationDate")) for bucket in listed}
+        if "" in created_ms:
             raise DfsError("the source lists a bucket without a name")
+        token = page.get("ContinuationToken") or page.get("NextContinuationToken")
         if not token:
             if _flag(page, "IsTruncated"):
                 raise DfsError(_NO_MARKER)
-            return found
+            return created_ms
         guard.add("token", token)
         if listed:
             guard.add("first", listed[0].get("Name"))
@@ -89,62 +92,87 @@ async def list_objects(connection: SourceConnection, bucket: str, prefix: str) -
 
     Version 1 of the listing takes over if the service refuses version 2, or ignores it and therefore sends no token.
     """
-    start = {"list-type": "2"}
-    position, guard = start, _LoopGuard()
+    version_2_start = {"list-type": "2"}
+    position = version_2_start  # the parameters that select the page
+    guard = _LoopGuard()
     while True:
         query = [("encoding-type", "url"), ("prefix", prefix), *position.items()]
         response = await connection.request("GET", f"/{bucket}", query)
-        if position is start and response.status in (400, 405, 501):
+        if position == version_2_start and response.status in _VERSION_2_REFUSED:
             position = {}
             continue
         page = _page(response, "ListBucketResult")
-        listed = [_entry(each, page, prefix) for each in page.all("Contents")]
+        listed = [_entry(element, page, prefix) for element in page.all("Contents")]
         if listed:
             guard.add("first", listed[0].key)
-        yield [found for found in listed if prefix + found.key != position.get("marker")]
-        token, marker = page.get("NextContinuationToken"), _decoded(page.get("NextMarker"), page)
+        # The object at the marker was on the previous page.
+        yield [entry for entry in listed if prefix + entry.key != position.get("marker")]
+
+        token = page.get("NextContinuationToken")
+        marker = _decoded(page.get("NextMarker"), page)
         if not _is_truncated(page, len(listed), token or marker):
             return
         if token and "list-type" in position:
             position = {"list-type": "2", "continuation-token": token}
         else:
-            position = {"marker": _usable(marker or (prefix + listed[-1].key if listed else ""), page)}
+            if not marker and listed:
+                marker = prefix + listed[-1].key
+            position = {"marker": _usable(marker, page)}
         guard.add(*position.items())
 
 
 async def list_versions(connection: SourceConnection, bucket: str, prefix: str) -> AsyncIterator[list[SourceObject]]:
     """Yield the versions and delete markers of each key under `prefix` as one list, oldest first."""
-    waiting: dict[str, list[SourceObject]] = {}  # by key, newest first
-    guard, key_marker, id_marker, interleaved = _LoopGuard(), "", "", False
+    waiting: dict[str, list[SourceObject]] = {}  # the versions of the keys that were not yielded yet, newest first
+    guard = _LoopGuard()
+    key_marker = ""
+    id_marker = ""
+    keeps_order = False  # the service was seen to list delete markers between versions, and not apart from them
     while True:
         position = _given({"key-marker": key_marker, "version-id-marker": id_marker})
         query = [("versions", ""), ("encoding-type", "url"), ("prefix", prefix), *position]
-        page = _page(await connection.request("GET", f"/{bucket}", query), "ListVersionsResult", "versions")
-        listed = [_entry(each, page, prefix) for each in page.children if each.name in ("Version", "DeleteMarker")]
+        response = await connection.request("GET", f"/{bucket}", query)
+        page = _page(response, "ListVersionsResult", "versions")
+        listed = [_entry(child, page, prefix) for child in page.children if child.name in ("Version", "DeleteMarker")]
         if listed:
             guard.add("first", listed[0].key, listed[0].version_id)
-        interleaved = interleaved or sum(a.removed != b.removed for a, b in pairwise(listed)) > 1
+        keeps_order = keeps_order or _mixes_kinds(listed)
         for key, versions in _by_key(listed).items():
-            waiting.setdefault(key, []).extend(versions if interleaved else _merged(versions))
-        key_marker, id_marker = _decoded(page.get("NextKeyMarker"), page), page.get("NextVersionIdMarker")
-        unfinished: tuple[str, ...] = ()
-        if _is_truncated(page, len(listed), key_marker):
-            marked = _usable(key_marker, page).removeprefix(prefix)
-            if not id_marker and marked in waiting:  # a key marker alone would skip the key's older versions
-                id_marker = waiting[marked][-1].version_id
+            waiting.setdefault(key, []).extend(versions if keeps_order else _merged(versions))
+
+        key_marker = _decoded(page.get("NextKeyMarker"), page)
+        id_marker = page.get("NextVersionIdMarker")
+        is_truncated = _is_truncated(page, len(listed), key_marker)
+        unfinished_keys = []  # the next page may have more of their versions
+        if is_truncated:
+            marked_key = _usable(key_marker, page).removeprefix(prefix)
+            if not id_marker and marked_key in waiting:  # a key marker alone would skip the key's older versions
+                id_marker = waiting[marked_key][-1].version_id
             guard.add("markers", key_marker, id_marker)
-            unfinished = (marked, max(waiting, default=""))
-        for key in [key for key in waiting if key not in unfinished]:
-            oldest_first = waiting.pop(key)[::-1]
-            yield sorted(oldest_first, key=lambda found: found.is_latest)  # moves only the latest
-        if not unfinished:
+            unfinished_keys = [marked_key, max(waiting, default="")]
+        for key in list(waiting):
+            if key not in unfinished_keys:
+                yield _oldest_first(waiting.pop(key))
+        if not is_truncated:
             return
+
+
+def _mixes_kinds(listed: list[SourceObject]) -> bool:
+    """Return whether a page changes more than once between versions and delete markers."""
+    changes = [entry for entry, following in pairwise(listed) if entry.removed != following.removed]
+    return len(changes) > 1
+
+
+def _oldest_first(newest_first: list[SourceObject]) -> list[SourceObject]:
+    """Reverse the versions of a key. The one that the service calls the latest comes last, wherever it was listed."""
+    oldest_first = newest_first[::-1]
+    return sorted(oldest_first, key=lambda version: version.is_latest)  # stable, so it moves only the latest
 
 
 def _by_key(listed: list[SourceObject]) -> dict[str, list[SourceObject]]:
     grouped: dict[str, list[SourceObject]] = {}
-    for found in listed:
-        grouped.setdefault(found.key, []).append(found)
+    for version in listed:
+        grouped.setdefault(version.key, []).append(version)
     return grouped
 
 
@@ -154,12 +182,15 @@ def _merged(listed: list[SourceObject]) -> list[SourceObject]:
     Each kind keeps the order of the listing. Dates decide only between the kinds, since they need not increase: clocks
     are set back, and an imported version keeps its old date.
     """
-    first = deque(found for found in listed if found.removed == listed[0].removed)
-    second = deque(found for found in listed if found.removed != listed[0].removed)
+    first_kind = deque(version for version in listed if version.removed == listed[0].removed)
+    second_kind = deque(version for version in listed if version.removed != listed[0].removed)
     merged = []
-    while first and second:
-        merged.append((second if _is_newer(second[0], first[0]) else first).popleft())
-    return [*merged, *first, *second]
+    while first_kind and second_kind:
+        if _is_newer(second_kind[0], first_kind[0]):
+            merged.append(second_kind.popleft())
+        else:
+            merged.append(first_kind.popleft())
+    return [*merged, *first_kind, *second_kind]
 
 
 def _is_newer(one: SourceObject, other: SourceObject) -> bool:
@@ -181,29 +212,32 @@ def _is_truncated(page: Element, entries: int, next_marker: str) -> bool:
     """Return whether another page follows. A page that does not say is the last only if nothing suggests another."""
     if page.get("IsTruncated").strip().lower() in ("true", "false"):
         return _flag(page, "IsTruncated")
-    return bool(next_marker) or str(entries) == page.get("MaxKeys", _PAGE_ENTRIES) != "0"
+    is_full = entries > 0 and str(entries) == page.get("MaxKeys", _PAGE_ENTRIES)
+    return bool(next_marker) or is_full
 
 
 def _usable(marker: str, page: Element) -> str:
     """Return `marker`. Raises DfsError if it is empty, or was altered by the parser and could therefore skip keys."""
-    if not marker or ("\N{REPLACEMENT CHARACTER}" in marker and page.get("EncodingType") != "url"):
+    was_altered = "\N{REPLACEMENT CHARACTER}" in marker and page.get("EncodingType") != "url"
+    if not marker or was_altered:
         raise DfsError(_NO_MARKER)
     return marker
 
 
 def _entry(element: Element, page: Element, prefix: str) -> SourceObject:
-    key, size = _decoded(element.get("Key"), page), element.get("Size", "0").strip()
+    key = _decoded(element.get("Key"), page)
+    size = element.get("Size", "0").strip()
     if not key or not key.startswith(prefix) or not _COUNTER.fullmatch(size):
         raise DfsError(f"the source's listing has a malformed entry: {key[:200]!r}")
     return SourceObject(
-        key[len(prefix) :],
-        int(size),
-        element.get("ETag"),
-        _milliseconds(element.get("LastModified")),
-        element.get("StorageClass"),
-        element.get("VersionId"),
-        element.name == "DeleteMarker",
-        _flag(element, "IsLatest"),
+        key=key.removeprefix(prefix),
+        size=int(size),
+        etag=element.get("ETag"),
+        modified_ms=_milliseconds(element.get("LastModified")),
+        storage_class=element.get("StorageClass"),
+        version_id=element.get("VersionId"),
+        removed=element.name == "DeleteMarker",
+        is_latest=_flag(element, "IsLatest"),
     )
 
 
