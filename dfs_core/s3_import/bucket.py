@@ -53,9 +53,13 @@ class BucketImport:
         are copied instead of only the newest. With `replace`, local changes are overwritten. With `delete`, imported
         objects that no longer exist at the source are removed. See `Origin` for `aliases`.
         """
-        self._client, self._source, self._folder = client, source, folder
-        self._report, self._progress = report, progress
-        self._options, self._aliases = Options(versions, delete, replace), set() if aliases is None else aliases
+        self._client = client
+        self._source = source
+        self._folder = folder
+        self._report = report
+        self._progress = progress
+        self._options = Options(versions, delete, replace)
+        self._aliases = set() if aliases is None else aliases
         self._records = Records(client, folder)
 
     def _note(self, text: str) -> None:
@@ -64,159 +68,160 @@ class BucketImport:
     @asynccontextmanager
     async def _compared(self, options: Options) -> AsyncIterator[Comparison]:
         """Compare both sides, and name what cannot be imported or read."""
-        found = Comparison(self._client, self._source, self._folder, options, self._report, self._progress)
-        with confirmed_reads(), closing(found.spool):
+        comparison = Comparison(self._client, self._source, self._folder, options, self._report, self._progress)
+        with confirmed_reads(), closing(comparison.spool):
             try:
-                await found.run(self._aliases)
-                await self._check_prefix(found)
-                self._name_limitations(found)
-                yield found
+                await comparison.run(self._aliases)
+                await self._check_prefix(comparison)
+                self._name_limitations(comparison)
+                yield comparison
             except (asyncio.CancelledError, KeyboardInterrupt):
-                for what in sorted(found.bucket.paused):  # from memory, so that the command ends at once
+                for what in sorted(comparison.bucket.paused):  # from memory, so that the command ends at once
                     self._note(f"{_PAUSES[what]} until an import finishes without errors")
                 raise
 
-    async def _check_prefix(self, found: Comparison) -> None:
+    async def _is_first_import(self, comparison: Comparison) -> bool:
+        """Return whether the last import into the folder, if there was any, had another source."""
+        record = await self._records.read(FolderRecord)
+        return not comparison.origin.is_at(record.url)
+
+    async def _check_prefix(self, comparison: Comparison) -> None:
         """Name a prefix without objects. Unless it was imported before, it is probably mistyped: raise DfsError."""
-        if not (self._source.prefix and found.is_source_empty):
+        if not (self._source.prefix and comparison.is_source_empty):
             return
         text = f"the source has no object below s3://{self._source.name}/{self._source.prefix}"
-        if not (found.imported or found.origin.is_at((await self._records.read(FolderRecord)).url)):
+        if not comparison.imported and await self._is_first_import(comparison):
             raise DfsError(f"{text}: check the prefix")
         self._note(text)
 
-    async def _name_keys(self, found: Comparison) -> None:
+    async def _name_keys(self, comparison: Comparison) -> None:
         """On the first import into the folder, say which access keys reach it."""
-        if found.keys.notes and not found.origin.is_at((await self._records.read(FolderRecord)).url):
-            for note in found.keys.notes:
+        if comparison.keys.notes and await self._is_first_import(comparison):
+            for note in comparison.keys.notes:
                 self._note(note)
 
-    def _name_limitations(self, found: Comparison) -> None:
-        for note in found.notes:
+    def _name_limitations(self, comparison: Comparison) -> None:
+        for note in comparison.notes:
             self._note(f"cannot be imported: {note}")
-        if count := found.skipped_versions:
+        if count := comparison.skipped_versions:
             what = "1 older version or delete marker" if count == 1 else f"{count} older versions or delete markers"
             self._note(f"left out {what} of the source: add --versions to include all versions")
-        for loss, count, example in found.losses:
+        for loss, count, example in comparison.losses:
             self._note(f"cannot be imported for {counted(count, 'object')}, such as {example}: {loss}")
-        for why, count, example in found.stats.refused:
+        for why, count, example in comparison.stats.refused:
             self._note(f"{counted(count, 'object')} cannot be imported, such as {example}: {why}")
-        for what in found.source_settings.denied if found.source_settings else ():
+        denied_settings = comparison.source_settings.denied if comparison.source_settings else []
+        for what in denied_settings:
             self._note(f"{LABELS[what]}: the source's access key is not allowed to read this setting")
-            found.stats.incomplete += 1
-        for what, count, example in found.unread:
+            comparison.stats.incomplete += 1
+        for what, count, example in comparison.unread:
             self._note(
                 f"the source denied access to the {what} of {counted(count, 'object')}, such as {example}: repeat the"
                 f" command once the access key has the permission {_PERMISSIONS[what]}"
             )
-            found.stats.incomplete += count
+            comparison.stats.incomplete += count
 
-    def _name_remaining(self, found: Comparison) -> None:
+    def _name_remaining(self, comparison: Comparison) -> None:
         """Name the differences that an import with these options leaves."""
-        for what in found.settings.kept:
+        for what in comparison.settings.kept:
             self._note(f"{LABELS[what]}: changed in the cluster, so not imported; --replace overwrites the change")
-        for what in found.settings.own:
+        for what in comparison.settings.own:
             self._note(f"{LABELS[what]}: set only in the cluster, and kept")
-        for what in found.settings.withheld:
+        for what in comparison.settings.withheld:
             self._note(f"{LABELS[what]}: not imported, because another setting cannot be read")
-        for origin, count, example in found.only_here:
-            what = "with a delete marker from the cluster or an older release, which --delete --replace removes"
-            if origin:
-                what = "with data that is only in the cluster"
-                what += "" if origin == IN_CLUSTER else f", imported from {origin}, which may be another source"
-            self._note(f"kept {counted(count, 'object')}, such as {example}, {what}")
-        if count := found.stats.deleted_at_source:
-            what = counted(count, "version" if found.rules.every_version else "object")
-            verb, pronoun = ("is", "it") if count == 1 else ("are", "them")
-            self._note(f"{what} deleted at the source {verb} still here: --delete removes {pronoun}")
-        if count := found.stats.deleted_here:
+        for origin, count, example in comparison.only_here:
+            self._note(f"kept {counted(count, 'object')}, such as {example}, {_only_here_clause(origin)}")
+        if count := comparison.stats.deleted_at_source:
+            what = counted(count, "version" if comparison.rules.every_version else "object")
+            if count == 1:
+                self._note(f"{what} deleted at the source is still here: --delete removes it")
+            else:
+                self._note(f"{what} deleted at the source are still here: --delete removes them")
+        if count := comparison.stats.deleted_here:
             self._note(
                 f"did not copy again what was deleted in the cluster ({counted(count, 'object')}):"
                 " to import that too, repeat the command with --replace"
             )
 
-    def _name_kept(self, found: Comparison, diff: KeyDiff) -> None:
+    def _name_kept(self, comparison: Comparison, diff: KeyDiff) -> None:
+        """Name and count the changes in the cluster that the import of one key leaves."""
+        name = comparison.name_of(diff)
         if diff.skip:
-            found.stats.kept_local += 1
-            self._report(f"{found.name_of(diff)}: {diff.skip.value}, so it is skipped")
+            comparison.stats.kept_local += 1
+            self._report(f"{name}: {diff.skip.value}, so it is skipped")
         elif diff.purged:
-            self._report(f"{found.name_of(diff)}: {lacks_purged(diff.purged)}, and is imported without that data")
+            self._report(f"{name}: {lacks_purged(diff.purged)}, and is imported without that data")
         if diff.keeps_own_lock:
-            self._report(f"{found.name_of(diff)}: keeps a retention or legal hold that was set in the cluster")
+            self._report(f"{name}: keeps a retention or legal hold that was set in the cluster")
 
     # -- checking and printing
 
     async def compare(self) -> tuple[ImportStats, str]:
         """Report each difference, changing nothing. Return statistics and a one-line summary."""
-        async with self._compared(self._options._replace(hashes=True)) as found:
-            texts = [f"{LABELS[what]}: differs from the source" for what in found.settings.different]
-            texts += [f"{_PAUSES[what]} until an import finishes" for what in found.local_settings.paused]
-            if found.has_settings and not found.local_settings.exists:
+        async with self._compared(self._options._replace(hashes=True)) as comparison:
+            texts = [f"{LABELS[what]}: differs from the source" for what in comparison.settings.different]
+            texts += [f"{_PAUSES[what]} until an import finishes" for what in comparison.local_settings.paused]
+            if comparison.has_settings and not comparison.local_settings.exists:
                 texts = ["the bucket does not exist in this cluster"]
             for text in texts:
                 self._note(text)
-            found.stats.different += len(texts)
-            for diff in found.spool.diffs():
+            comparison.stats.different += len(texts)
+            for diff in comparison.spool.diffs():
                 if diff.differences:
-                    self._report(f"{found.name_of(diff)}: {'; '.join([*diff.differences, *verify_advice(diff)])}")
-            return found.stats, f"{self._folder}: {found.stats.verify_summary()}"
+                    self._report(f"{comparison.name_of(diff)}: {'; '.join([*diff.differences, *verify_advice(diff)])}")
+            return comparison.stats, f"{self._folder}: {comparison.stats.verify_summary()}"
 
     async def preview(self, show: Callable[[str], None]) -> tuple[ImportStats, str]:
         """Pass each change that `run` would make to `show`, changing nothing. Return statistics and a summary."""
-        async with self._compared(self._options) as found:
-            await self._name_keys(found)
-            for question in self._open_questions(found, await self._confirmed_before(found)):
+        async with self._compared(self._options) as comparison:
+            await self._name_keys(comparison)
+            for question in self._open_questions(comparison, await self._confirmed_before(comparison)):
                 self._note(f"needs confirmation: {question.text}")
-            if found.has_settings and not found.local_settings.exists:
+            if comparison.has_settings and not comparison.local_settings.exists:
                 show(f"{self._folder}: create the bucket")
-            for change in found.settings.changes:
+            for change in comparison.settings.changes:
                 show(f"{self._folder}: {'set' if change.wanted else 'remove'} {LABELS[change.what]}")
-            for what in found.local_settings.paused:
+            for what in comparison.local_settings.paused:
                 show(f"{self._folder}: restore {LABELS[what]} after an unfinished import")
-            for diff in found.spool.diffs():
-                self._name_kept(found, diff)
+            for diff in comparison.spool.diffs():
+                self._name_kept(comparison, diff)
                 if diff.steps.changes_key:
-                    show(f"{found.name_of(diff)}: {found.stats.add_planned(diff)}")
-            self._name_remaining(found)
-            return found.stats, f"{self._folder}: {found.stats.import_summary(dry_run=True)}"
+                    show(f"{comparison.name_of(diff)}: {comparison.stats.add_planned(diff)}")
+            self._name_remaining(comparison)
+            return comparison.stats, f"{self._folder}: {comparison.stats.import_summary(dry_run=True)}"
 
     # -- confirmations
 
-    async def _confirmed_before(self, found: Comparison) -> set[str]:
+    async def _confirmed_before(self, comparison: Comparison) -> set[str]:
+        """Return the keys of the questions that the user has confirmed for this source and this bucket."""
         record = await self._records.read(FolderRecord)
-        is_valid = found.local_settings.exists and found.origin.is_at(record.url)
+        is_valid = comparison.local_settings.exists and comparison.origin.is_at(record.url)
         return record.confirmed if is_valid else set()
 
-    def _open_questions(self, found: Comparison, confirmed: set[str]) -> list[Question]:
+    def _open_questions(self, comparison: Comparison, confirmed: set[str]) -> list[Question]:
         """Return the effects of this run that need a confirmation which the user has not given yet."""
-        questions = [change.question for change in found.settings.changes if change.question]
-        questions += found.settings.exposures if found.stores_objects else []
-        if count := found.to_publish.total():
-            text = (
-                f"{counted(count, 'object')}, such as {found.to_publish.example()}, get an ACL that lets everyone read"
-            )
-            questions.append(Question(_PUBLIC_OBJECTS, text))
-        if found.to_drop * 2 > found.imported:  # the bucket may have been emptied, or deleted and created again
-            verb, noun = ("permanently deletes", "version") if found.rules.every_version else ("removes", "object")
-            share = f"{found.to_drop} of {counted(found.imported, f'imported {noun}')}"
-            questions.append(Question(_MASS_REMOVAL, f"--delete {verb} {share}, which the source no longer has"))
+        questions = [change.question for change in comparison.settings.changes if change.question]
+        if comparison.stores_objects:
+            questions += comparison.settings.exposures
+        if count := comparison.to_publish.total():
+            objects = f"{counted(count, 'object')}, such as {comparison.to_publish.example()}"
+            questions.append(Question(_PUBLIC_OBJECTS, f"{objects}, get an ACL that lets everyone read"))
+        removes_most = comparison.to_drop * 2 > comparison.imported
+        if removes_most:  # the bucket may have been emptied, or deleted and created again
+            questions.append(_mass_removal_question(comparison))
         return [question for question in questions if question.key not in confirmed]
 
-    async def _ask(self, found: Comparison, confirm: Callable[[], bool], yes: bool) -> Sequence[Question]:
+    async def _ask(self, comparison: Comparison, confirm: Callable[[], bool], yes: bool) -> Sequence[Question]:
         """Ask the user about the open questions, remember the answer, and return those that were not confirmed."""
-        standing = [*(change.question for change in found.settings.changes), *found.settings.exposures]
-        keys = {question.key for question in standing if question}
-        if found.local_settings.public & {"OBJECTS", "ACL"}:
-            keys.add(digest(_PUBLIC_OBJECTS))
-        confirmed = await self._confirmed_before(found) & keys  # a confirmation ends with its cause
-        questions = self._open_questions(found, confirmed)
+        confirmed = await self._confirmed_before(comparison) & _lasting_questions(comparison)
+        questions = self._open_questions(comparison, confirmed)
         for question in questions:
             self._note(f"{'confirmed' if yes else 'needs confirmation'}: {question.text}")
         if questions and (yes or confirm()):
             confirmed |= {question.key for question in questions}
             questions = []
-        await self._records.write(FolderRecord(found.origin.url, confirmed))
-        found.stats.unconfirmed = len(questions)
+        await self._records.write(FolderRecord(comparison.origin.url, confirmed))
+        comparison.stats.unconfirmed = len(questions)
         return questions
 
     # -- applying
@@ -227,79 +232,88 @@ class BucketImport:
         `confirm` is called at most once, before any change, if the effects that were just reported need a confirmation.
         With `yes`, they are confirmed in advance.
         """
-        async with self._compared(self._options) as found, found.ledger.saving():
-            await self._name_keys(found)
-            declined = await self._ask(found, confirm, yes)
-            if not found.local_settings.exists and (found.has_settings or found.keys.admitted.all_but):
-                await found.bucket.create(found.origin.created_ms, found.keys.admitted)
-            await self._ignore_acl_headers(found)
-            changes = [_unconfirmed(each) if _is_declined(each, declined) else each for each in found.settings.changes]
+        async with self._compared(self._options) as comparison, comparison.ledger.saving():
+            await self._name_keys(comparison)
+            declined = await self._ask(comparison, confirm, yes)
+            needs_bucket_entry = comparison.has_settings or comparison.keys.admitted.all_but
+            if needs_bucket_entry and not comparison.local_settings.exists:
+                await comparison.bucket.create(comparison.origin.created_ms, comparison.keys.admitted)
+            await self._ignore_acl_headers(comparison)
+            changes = [_as_confirmed(change, declined) for change in comparison.settings.changes]
             if _keeps_deleted(declined):
-                found.rules = found.rules._replace(delete=False)
-            if await self._set_first(found, changes) and not _stops_copying(found, declined):
+                comparison.rules = comparison.rules._replace(delete=False)
+            are_settings_safe = await self._set_first(comparison, changes)
+            if are_settings_safe and not _stops_copying(comparison, declined):
                 try:
-                    await self._copy(found, declined)
+                    await self._copy(comparison, declined)
                 except SourceUnusable:
-                    await self._name_paused(found)
+                    await self._name_paused(comparison)
                     raise
-                await self._set_final(found, changes)
+                await self._set_final(comparison, changes)
             else:
                 self._note("no objects were copied, because that is not safe with the present settings")
-            self._name_remaining(found)
+            self._name_remaining(comparison)
             if _keeps_deleted(declined):
                 self._note("kept everything that the source no longer has")
             if declined:
                 self._note("not confirmed, so left out: repeat the command with --yes, or in a terminal")
-            return found.stats, f"{self._folder}: {found.stats.import_summary()}"
+            return comparison.stats, f"{self._folder}: {comparison.stats.import_summary()}"
 
-    async def _ignore_acl_headers(self, found: Comparison) -> None:
-        if found.source_settings is None or not found.source_settings.is_minio:
+    async def _ignore_acl_headers(self, comparison: Comparison) -> None:
+        if comparison.source_settings is None or not comparison.source_settings.is_minio:
             return
-        if await found.bucket.ignore_acl_headers() and found.local_settings.exists:
+        has_changed = await comparison.bucket.ignore_acl_headers()
+        if has_changed and comparison.local_settings.exists:
             self._note("from now on, uploads stay private even if they ask for a public ACL, as at MinIO")
 
-    async def _set_first(self, found: Comparison, changes: Sequence[SettingChange]) -> bool:
+    async def _set_first(self, comparison: Comparison, changes: Sequence[SettingChange]) -> bool:
         """Apply the settings that must precede the objects. Returns whether it is safe to copy objects."""
-        essential = {POLICY, ACL, LIFECYCLE, *([VERSIONING] if found.rules.every_version else [])}
+        essential = {POLICY, ACL, LIFECYCLE}
+        if comparison.rules.every_version:
+            essential.add(VERSIONING)
         changes = [change for change in changes if change.first != change.here]
         for change in changes:
-            if not await self._set(found, change, change.first) and change.what in essential:
+            was_set = await self._set(comparison, change, change.first)
+            if not was_set and change.what in essential:
                 return False
-        if found.local_settings.public and any(change.what in (POLICY, ACL, BLOCK) for change in changes):
+        local = comparison.local_settings
+        if local.public and any(change.what in (POLICY, ACL, BLOCK) for change in changes):
             await settle()
-        local = found.local_settings
-        if adopted := {what: value for what, value in found.settings.equal.items() if local.is_changed(what)}:
-            await found.bucket.record(adopted)
+        # A setting that was changed in the cluster to the source's value counts as imported from now on.
+        adopted = {what: value for what, value in comparison.settings.equal.items() if local.is_changed(what)}
+        if adopted:
+            await comparison.bucket.record(adopted)
         return True
 
-    async def _set_final(self, found: Comparison, changes: Sequence[SettingChange]) -> None:
+    async def _set_final(self, comparison: Comparison, changes: Sequence[SettingChange]) -> None:
         """Apply the settings that grant access or delete data, and restore those that were paused."""
-        if not found.has_settings:
+        if not comparison.has_settings:
             return
         changes = [change for change in changes if change.wanted != change.first]
-        if found.stats.failed or found.unread.total():
+        if comparison.stats.failed or comparison.unread.total():
             for change in changes:
                 self._note(f"{LABELS[change.what]}: not imported until all objects are")
-            await self._name_paused(found)
+            await self._name_paused(comparison)
             return
-        await found.bucket.resume()
+        await comparison.bucket.resume()
         for change in changes:
-            if change.what == ACL and found.stats.incomplete:  # the policy that limits it may be missing
+            if change.what == ACL and comparison.stats.incomplete:  # the policy that limits it may be missing
                 self._note(f"{LABELS[ACL]}: not imported until all other settings are")
             else:
-                await self._set(found, change, change.wanted)
+                await self._set(comparison, change, change.wanted)
 
-    async def _name_paused(self, found: Comparison) -> None:
-        for what in (await found.bucket.read()).paused:
+    async def _name_paused(self, comparison: Comparison) -> None:
+        for what in (await comparison.bucket.read()).paused:
             self._note(f"{_PAUSES[what]} until an import finishes without errors")
 
-    async def _set(self, found: Comparison, change: SettingChange, value: str) -> bool:
+    async def _set(self, comparison: Comparison, change: SettingChange, value: str) -> bool:
         """Give a setting the value `value`. Returns False, and reports why, if that fails."""
+        is_source_value = value == change.wanted and not change.is_partial
         try:
-            await found.bucket.set(change.what, value, final=value == change.wanted and not change.is_partial)
+            await comparison.bucket.set(change.what, value, final=is_source_value)
         except (S3Error, DfsError) as error:
             self._note(f"{LABELS[change.what]}: cannot be set: {error}")
-            found.stats.incomplete += 1
+            comparison.stats.incomplete += 1
             return False
         if value == CORS_ANY_ORIGIN:
             self._note("CORS allows all origins, as at the source; 'mc cors' can restrict this")
@@ -307,28 +321,30 @@ class BucketImport:
             self._note("lifecycle rules count the age of the imported objects from today")
         return True
 
-    async def _allow_public_objects(self, found: Comparison, declined: Sequence[Question]) -> str:
+    async def _allow_public_objects(self, comparison: Comparison, declined: Sequence[Question]) -> str:
         """Return the permission for the public ACLs of objects, or "" if none is needed, confirmed or possible."""
-        if not found.to_publish.total() or any(each.subject == _PUBLIC_OBJECTS for each in declined):
+        if not comparison.to_publish.total() or any(question.subject == _PUBLIC_OBJECTS for question in declined):
             return ""
         try:
-            return await found.bucket.allow_public_objects()
+            return await comparison.bucket.allow_public_objects()
         except (S3Error, DfsError) as error:
             self._note(f"public ACLs of objects: cannot be set: {error}")
-            found.stats.incomplete += 1
+            comparison.stats.incomplete += 1
             return ""
 
-    async def _copy(self, found: Comparison, declined: Sequence[Question]) -> None:
-        stats, rules = found.stats, found.rules
-        permission = await self._allow_public_objects(found, declined)
+    async def _copy(self, comparison: Comparison, declined: Sequence[Question]) -> None:
+        """Carry out the steps of all keys."""
+        stats = comparison.stats
+        rules = comparison.rules
+        permission = await self._allow_public_objects(comparison, declined)
         writer = KeyWriter(
             self._client,
             self._source,
-            found.describer,
-            found.origin,
-            found.bucket,
+            comparison.describer,
+            comparison.origin,
+            comparison.bucket,
             self._records,
-            found.ledger,
+            comparison.ledger,
             rules,
             stats,
             permission=permission,
@@ -336,66 +352,101 @@ class BucketImport:
         node_errors: list[DfsError] = []
 
         async def apply(diff: KeyDiff) -> None:
-            if _keeps_deleted(declined):
+            if _keeps_deleted(declined):  # the rules no longer have --delete
                 diff = diff_key(diff.key, diff.source, diff.local, rules)
             try:
                 if diff.steps.changes_key or diff.steps.adopted:
-                    await writer.apply(diff if permission else _unpublished(diff, found))
+                    await writer.apply(diff if permission else _unpublished(diff, comparison))
             except VersionChanged:
                 if rules.every_version:  # the history may be half written
                     raise DfsError("it changed in the cluster during the import") from None
                 diff = dataclasses.replace(diff, skip=Skip.CHANGED)
             except ObjectGone:
+                # That is harmless only if the key now exists on neither side.
                 if rules.every_version or diff.local.shown or await self._source.exists(diff.source[-1].listed.key):
                     raise
-                self._report(f"{found.name_of(diff)}: was deleted at the source during the import")
+                self._report(f"{comparison.name_of(diff)}: was deleted at the source during the import")
             except DfsError as error:
                 if is_node_unreachable(error):
                     node_errors.append(error)
                 raise
-            self._name_kept(found, diff)
+            self._name_kept(comparison, diff)
             self._progress(f"{self._folder}: {stats.import_summary()}")
 
         # Once the node has stayed away, each further object would wait for it. Those in flight must still be reported.
-        diffs = takewhile(lambda _: not node_errors, found.spool.diffs())
-        await for_each(diffs, lambda diff: found.guarded(found.name_of(diff), apply(diff)))
+        diffs = takewhile(lambda _: not node_errors, comparison.spool.diffs())
+        await for_each(diffs, lambda diff: comparison.guarded(comparison.name_of(diff), apply(diff)))
         if node_errors:
             raise node_errors[0]
+        self._name_new_identifiers(comparison)
+
+    def _name_new_identifiers(self, comparison: Comparison) -> None:
+        """Name the ETags and version ids that differ from those at the source."""
+        stats = comparison.stats
         if stats.etag_changed:
             what = counted(stats.etag_changed, "object")
             self._note(f"{what} got a new ETag: the ETag at the source is not the MD5 of the content")
-        if stats.copied and rules.every_version:
-            old = "and their old ids do not work" if found.has_numeric_ids else "but their old ids still work"
+        if stats.copied and comparison.rules.every_version:
+            old = "and their old ids do not work" if comparison.has_numeric_ids else "but their old ids still work"
             self._note(f"imported versions have new ids, {old}; delete markers have today's date")
 
 
-def _stops_copying(found: Comparison, declined: Sequence[Question]) -> bool:
+def _only_here_clause(origin: str) -> str:
+    """Return in words what a key has that the source lacks. `origin` is `KeyDiff.foreign`."""
+    if not origin:
+        return "with a delete marker from the cluster or an older release, which --delete --replace removes"
+    if origin == IN_CLUSTER:
+        return "with data that is only in the cluster"
+    return f"with data that is only in the cluster, imported from {origin}, which may be another source"
+
+
+def _mass_removal_question(comparison: Comparison) -> Question:
+    if comparison.rules.every_version:
+        effect = f"permanently deletes {comparison.to_drop} of {counted(comparison.imported, 'imported version')}"
+    else:
+        effect = f"removes {comparison.to_drop} of {counted(comparison.imported, 'imported object')}"
+    return Question(_MASS_REMOVAL, f"--delete {effect}, which the source no longer has")
+
+
+def _lasting_questions(comparison: Comparison) -> set[str]:
+    """Return the keys of the questions whose cause still exists. A confirmation ends with its cause."""
+    keys = {change.question.key for change in comparison.settings.changes if change.question}
+    keys |= {question.key for question in comparison.settings.exposures}
+    if comparison.local_settings.public & {"OBJECTS", "ACL"}:
+        keys.add(digest(_PUBLIC_OBJECTS))
+    return keys
+
+
+def _stops_copying(comparison: Comparison, declined: Sequence[Question]) -> bool:
     """Return whether objects must wait for a confirmation. Without versioning, each version would replace the last."""
-    no_versioning = any(each.what == VERSIONING and each.question in declined for each in found.settings.changes)
-    return any(each.stops_copying for each in declined) or (no_versioning and found.rules.every_version)
+    if any(question.stops_copying for question in declined):
+        return True
+    changes = comparison.settings.changes
+    lacks_versioning = any(change.what == VERSIONING and change.question in declined for change in changes)
+    return lacks_versioning and comparison.rules.every_version
 
 
 def _keeps_deleted(declined: Sequence[Question]) -> bool:
-    return any(each.subject == _MASS_REMOVAL for each in declined)
+    """Return whether the user has not confirmed that --delete removes most of the imported objects."""
+    return any(question.subject == _MASS_REMOVAL for question in declined)
 
 
-def _is_declined(change: SettingChange, declined: Sequence[Question]) -> bool:
-    """Return whether a change lacks its confirmation. New lifecycle rules could delete the objects that are kept."""
-    return change.question in declined or (change.what == LIFECYCLE and _keeps_deleted(declined))
+def _as_confirmed(change: SettingChange, declined: Sequence[Question]) -> SettingChange:
+    """Return `change`, or only its safe part if it lacks a confirmation."""
+    may_delete_kept_objects = change.what == LIFECYCLE and _keeps_deleted(declined)
+    if change.question in declined or may_delete_kept_objects:
+        return change._replace(wanted=change.safe, first=change.safe, is_partial=True)
+    return change
 
 
-def _unconfirmed(change: SettingChange) -> SettingChange:
-    return change._replace(wanted=change.safe, first=change.safe, is_partial=True)
-
-
-def _unpublished(diff: KeyDiff, found: Comparison) -> KeyDiff:
+def _unpublished(diff: KeyDiff, comparison: Comparison) -> KeyDiff:
     """Return the steps for a key whose public ACLs were not confirmed, so that nothing is rewritten in vain."""
     if all(step.version.described.acl != PUBLIC_READ for step in diff.steps.appends):
         return diff
-    source = [
-        each._replace(described=each.described._replace(acl=found.describer.not_public))
-        if each.described.acl == PUBLIC_READ
-        else each
-        for each in diff.source
-    ]
-    return diff_key(diff.key, source, diff.local, found.rules)
+    source = []
+    for version in diff.source:
+        described = version.described
+        if described.acl == PUBLIC_READ:
+            described = described._replace(acl=comparison.describer.not_public)
+        source.append(version._replace(described=described))
+    return diff_key(diff.key, source, diff.local, comparison.rules)
