@@ -57,6 +57,7 @@ from dfs_core.model.s3.stored_policy import POLICY_RULES, SIMPLE_POLICY, policy_
 _ID = re.compile(r"PUBLIC-([A-Z]+)-.*")
 CACHE_TTL_S = 0.5
 _NAME_BYTES_MAX = 64
+_NAME_HASH_DIGITS = 8
 _POLICY_BYTES_MAX = 20 * 1024
 _POLICY_KEPT_BYTES_MAX = 2048  # a longer simple policy is regenerated on GET: a bucket's documents share 16 KiB
 # Bucket document that ends the public ACLs that name no permission, as those of releases before 0.9.0 do.
@@ -71,20 +72,32 @@ _NAMES = {
     "CHANGES": "anyone writes by the policy of {}",
 }
 _BY_POLICY = ("READ", "LIST", "RULES", "CHANGES")
-_READS, _LISTS = {"getobject"}, {"listbucket", "getbucketlocation"}
+
+# Actions of a policy.
+_READS = {"getobject"}
+_LISTS = {"listbucket", "getbucketlocation"}
 _WRITES = {"putobject", "putobjecttagging", "deleteobject", "deleteobjecttagging", "abortmultipartupload"}
 _WRITES |= {"restoreobject"}  # a no-op in dfs
 
 # The subresources that an ACL or a simple policy allows anonymously, in addition to requests without one.
-_READING, _WRITING, _DELETING = {"location"}, {"uploadId", "uploads"}, {"delete"}
+_READING = {"location"}
+_WRITING = {"uploadId", "uploads"}
+_DELETING = {"delete"}
 _OBJECT_LOCK_HEADERS = ("x-amz-object-lock-", "x-amz-bypass-governance-retention")
 
 
 class Permission(NamedTuple):
+    """A public permission. `kind` is in the table above. `id` is that of its access key, once it exists."""
+
     kind: str
     bucket: str
     prefix: str
     id: str = ""
+
+    @property
+    def scope(self) -> tuple[str, str, str]:
+        """The permission without its id."""
+        return self.kind, self.bucket, self.prefix
 
 
 def bucket_policy(bucket: Bucket) -> Policy | None:
@@ -106,18 +119,24 @@ class PublicAccess:
     """Manages the permissions of anonymous requests, and handles the bucket ACL and bucket policy operations."""
 
     def __init__(self, client: Client, buckets: Buckets) -> None:
-        self._client, self._buckets = client, buckets
-        self._cache: tuple[float, list[Permission]] = (-CACHE_TTL_S, [])
+        self._client = client
+        self._buckets = buckets
+        self._clear_cache()
+
+    def _clear_cache(self) -> None:
+        self._cached: list[Permission] = []
+        self._cached_at = -CACHE_TTL_S
 
     async def _all_permissions(self, *, refresh: bool = False) -> list[Permission]:
-        at, known = self._cache
         now = time.monotonic()
-        if refresh or now - at >= CACHE_TTL_S:
-            keys = await self._client.list_access()
-            found = ((_ID.fullmatch(key.access_key_id), key) for key in keys)
-            known = [Permission(id_[1], key.bucket, key.prefix, key.access_key_id) for id_, key in found if id_]
-            self._cache = now, known
-        return known
+        if refresh or now - self._cached_at >= CACHE_TTL_S:
+            permissions = []
+            for key in await self._client.list_access():
+                if match := _ID.fullmatch(key.access_key_id):
+                    permissions.append(Permission(match[1], key.bucket, key.prefix, key.access_key_id))
+            self._cached = permissions
+            self._cached_at = now
+        return self._cached
 
     async def _permissions_of(self, bucket: str, *kinds: str) -> list[Permission]:
         """Return a bucket's valid public permissions, limited to `kinds` if any are given.
@@ -126,10 +145,10 @@ class PublicAccess:
         """
         if (await self._buckets.get(bucket)).documents.get(PUBLIC_MARKER) != bucket:
             return []
-        found = [each for each in await self._all_permissions() if each.bucket == bucket]
-        if "ACL" not in {each.kind for each in found}:  # releases before 0.5.0 revoke ACL but leave WRITES
-            found = [each for each in found if each.kind != "WRITES"]
-        return [each for each in found if not kinds or each.kind in kinds]
+        permissions = [each for each in await self._all_permissions() if each.bucket == bucket]
+        if "ACL" not in {each.kind for each in permissions}:  # releases before 0.5.0 revoke ACL but leave WRITES
+            permissions = [each for each in permissions if each.kind != "WRITES"]
+        return [each for each in permissions if not kinds or each.kind in kinds]
 
     async def permission_kinds(self, bucket: str) -> frozenset[str]:
         """Return the kinds of a bucket's public permissions, blocked ones included, without using the cache."""
@@ -139,48 +158,49 @@ class PublicAccess:
 
     async def policy_grants_active(self, bucket: str) -> bool:
         """Return whether the bucket policy's grants to everyone are in force, that is, neither revoked nor blocked."""
-        found = await self._permissions_of(bucket, "RULES", "CHANGES")
-        return bool(found) and not (await self._buckets.get(bucket)).blocks("RestrictPublicBuckets")
+        permissions = await self._permissions_of(bucket, "RULES", "CHANGES")
+        return bool(permissions) and not (await self._buckets.get(bucket)).blocks("RestrictPublicBuckets")
 
     async def grants_below(self, bucket: str, prefix: str) -> list[str]:
         """Return a phrase for each public permission that is in force for some keys that begin with `prefix`."""
-        found = await self._permissions_of(bucket)
-        known, by_policy = await self._buckets.get(bucket), await self.policy_grants_active(bucket)
-        return [
-            _name_of(each) + (", where an object has a public ACL" if each.kind == "OBJECTS" else "")
-            for each in found
-            if has_prefix(prefix, each.prefix) or has_prefix(each.prefix, prefix)
-            if (by_policy if each.kind in ("RULES", "CHANGES") else _kinds_in_force(known, [each], each.prefix))
-        ]
+        permissions = await self._permissions_of(bucket)
+        settings = await self._buckets.get(bucket)
+        is_policy_in_force = await self.policy_grants_active(bucket)
+        phrases = []
+        for permission in permissions:
+            overlaps = has_prefix(prefix, permission.prefix) or has_prefix(permission.prefix, prefix)
+            if permission.kind in ("RULES", "CHANGES"):
+                is_in_force = is_policy_in_force
+            else:
+                is_in_force = bool(_kinds_in_force(settings, [permission], permission.prefix))
+            if not (overlaps and is_in_force):
+                continue
+            phrase = _name_of(permission)
+            if permission.kind == "OBJECTS":
+                phrase += ", where an object has a public ACL"
+            phrases.append(phrase)
+        return phrases
 
     async def authorize_anonymous(self, request: S3Request) -> S3Request:
         """Authorize a request as if it were anonymous, using only the bucket's public permissions.
 
         Returns a copy of the request that is limited to those permissions. Raises S3Error if they do not allow it.
         """
-        bucket, key = request.bucket, request.key
         try:
-            found = await self._permissions_of(bucket)
+            permissions = await self._permissions_of(request.bucket)
         except S3Error:
             if request.user:  # do not reveal to a limited access key whether the bucket exists
                 raise access_denied() from None
             raise
-        kinds = _kinds_in_force(await self._buckets.get(bucket), found, key)
-        if request.method in ("GET", "HEAD"):
-            allowed, allowed_subresources = (kinds - {"WRITES"} if key else kinds & {"LIST", "ACL"}), _READING
-        else:
-            allowed, allowed_subresources = kinds & {"WRITES"}, _WRITING if key else _DELETING
-            if any(name.startswith(_OBJECT_LOCK_HEADERS) for name in request.headers) or (
-                not key and "delete" not in request.query
-            ):
-                raise access_denied()
-        if not allowed or subresources(request.query) - allowed_subresources:
+        kinds = _kinds_in_force(await self._buckets.get(request.bucket), permissions, request.key)
+        allowing_kinds = _kinds_that_allow(request, kinds)
+        if not allowing_kinds:
             raise access_denied()
         return dataclasses.replace(
             request,
             access=GrantedAccess(request.access.name),
-            public_kinds=allowed,
-            delete_check=lambda _, version: not version,
+            public_kinds=allowing_kinds,
+            delete_check=lambda _, version: not version,  # only a signed request may delete a version by its id
         )
 
     async def is_readable(self, entry: KeyEntry) -> bool:
@@ -195,10 +215,10 @@ class PublicAccess:
     async def object_acl(self, bucket: Bucket, entry: KeyEntry) -> str:
         """Return the canned ACL of a version. Returns "" if it has none, or a public one that has been revoked."""
         if has_public_acl(entry.attributes):
-            in_force = {each.id for each in await self._permissions_of(bucket.name, "OBJECTS", "ACL")}
-            if in_force and _OLD_ACLS_ENDED not in bucket.documents:
-                in_force.add("")
-            if entry.attributes.get(ACL_PERMISSION, "") not in in_force:
+            valid_ids = {each.id for each in await self._permissions_of(bucket.name, "OBJECTS", "ACL")}
+            if valid_ids and _OLD_ACLS_ENDED not in bucket.documents:
+                valid_ids.add("")  # an old ACL names no permission
+            if entry.attributes.get(ACL_PERMISSION, "") not in valid_ids:
                 return ""
         return entry.attributes.get(ACL, "")
 
@@ -246,20 +266,20 @@ class PublicAccess:
             await self._replace(bucket, (), [Permission("OBJECTS", bucket, "")])
         elif outlasts_acl:
             await self._replace(bucket, (), [Permission("OBJECTS", bucket, "")])
-        found = await self._permissions_of(bucket, "OBJECTS") or await self._permissions_of(bucket, "ACL")
-        if not found:
+        permissions = await self._permissions_of(bucket, "OBJECTS") or await self._permissions_of(bucket, "ACL")
+        if not permissions:
             raise S3Error("OperationAborted", "The bucket's public access was revoked during the request; try again")
-        return dataclasses.replace(request, headers={**request.headers, ACL_PERMISSION: found[0].id})
+        return dataclasses.replace(request, headers={**request.headers, ACL_PERMISSION: permissions[0].id})
 
     async def _check_block(self, bucket: str, setting: str) -> None:
         """Raise S3Error if `setting` of the bucket's public access block is on.
 
         For BlockPublicAcls, also raise if Object Ownership disables ACLs.
         """
-        found = await self._buckets.get(bucket, refresh=True)
-        if found.acls_disabled and setting == "BlockPublicAcls":
+        settings = await self._buckets.get(bucket, refresh=True)
+        if settings.acls_disabled and setting == "BlockPublicAcls":
             raise S3Error("AccessControlListNotSupported", "The bucket does not allow ACLs")
-        if found.blocks(setting):
+        if settings.blocks(setting):
             raise S3Error("AccessDenied", f"Access Denied by the bucket's public access block ({setting})")
 
     async def requested_acl(self, request: S3Request) -> str:
@@ -287,16 +307,15 @@ class PublicAccess:
 
     async def set_policy(self, request: S3Request) -> S3Response:
         """Handle PutBucketPolicy (PUT /bucket?policy)."""
-        data, bucket = await request.body.read_all(_POLICY_BYTES_MAX), request.bucket
+        data = await request.body.read_all(_POLICY_BYTES_MAX)
+        bucket = request.bucket
         policy = read_policy(data, bucket)
-        simple, allowed = _simple_permissions(policy), policy.public_actions()
         check_public_actions(policy)
-        wanted = simple or []
-        if simple is None and allowed:
-            wanted = [Permission("CHANGES" if allowed & _WRITES else "RULES", bucket, "")]
         if policy.is_public:
             await self._check_block(bucket, "BlockPublicPolicy")
-        if simple is None:
+        wanted = _simple_permissions(policy)
+        if wanted is None:
+            wanted = _rule_permissions(policy)
             await self._check_names(policy)
             if len(data) > DOCUMENT_BYTES_MAX:
                 raise S3Error("MalformedPolicy", f"A policy must not exceed {DOCUMENT_BYTES_MAX} bytes")
@@ -319,40 +338,18 @@ class PublicAccess:
         Return the policy exactly as it was sent, because programs compare the text. If some of its permissions were
         revoked, or its text was not kept, generate a policy from what remains in force.
         """
-        known = await self._buckets.get(request.bucket)
-        bucket = known.name
-        found = await self._permissions_of(bucket, *_BY_POLICY)
-        sent = known.documents.get(SIMPLE_POLICY, "").encode()
-        if rules := bucket_policy(known):
-            document = policy_of(bucket, known.documents[POLICY_RULES])
-            if document := document if found or not rules.public_actions() else without_public_grants(document):
-                return S3Response(headers={"content-type": "application/json"}, body=document.encode())
-            statements: list[dict[str, object]] = []
-        elif not found:
-            statements = []
-        elif sent and {each[:3] for each in _simple_permissions(read_policy(sent, bucket)) or ()} == {
-            each[:3] for each in found
-        }:
-            return S3Response(headers={"content-type": "application/json"}, body=sent)
-        else:
-            statements = [
-                {
-                    "Effect": "Allow",
-                    "Principal": {"AWS": ["*"]},
-                    "Action": ["s3:GetObject"] if each.kind == "READ" else ["s3:GetBucketLocation", "s3:ListBucket"],
-                    "Resource": [f"{ARN}{bucket}" + (f"/{each.prefix}*" if each.kind == "READ" else "")],
-                }
-                for each in found
-            ]
-        if not statements:
-            raise S3Error("NoSuchBucketPolicy", "The bucket policy does not exist", {"BucketName": bucket})
-        body = json.dumps({"Version": "2012-10-17", "Statement": statements}).encode()
-        return S3Response(headers={"content-type": "application/json"}, body=body)
+        bucket = await self._buckets.get(request.bucket)
+        permissions = await self._permissions_of(bucket.name, *_BY_POLICY)
+        text = _policy_in_force(bucket, permissions)
+        if not text:
+            raise S3Error("NoSuchBucketPolicy", "The bucket policy does not exist", {"BucketName": bucket.name})
+        return S3Response(headers={"content-type": "application/json"}, body=text.encode())
 
     async def policy_status(self, request: S3Request) -> S3Response:
         """Handle GetBucketPolicyStatus (GET /bucket?policyStatus)."""
         bucket = await self._buckets.get(request.bucket)
-        kinds, rules = {each.kind for each in await self._permissions_of(bucket.name)}, bucket_policy(bucket)
+        kinds = {each.kind for each in await self._permissions_of(bucket.name)}
+        rules = bucket_policy(bucket)
         if rules is not None and not rules.is_public:
             kinds -= {"RULES", "CHANGES"}
         return S3Response.document("PolicyStatus", {"IsPublic": bool(kinds)})
@@ -389,46 +386,43 @@ class PublicAccess:
         await self._revoke(each for each in await self._all_permissions(refresh=True) if each.bucket == bucket)
 
     async def _replace(self, bucket: str, kinds: tuple[str, ...], wanted: list[Permission]) -> None:
-        known = [each for each in await self._all_permissions(refresh=True) if each.bucket == bucket]
-        found = await self._buckets.get(bucket, refresh=True)  # read second, so that `known` is not newer
-        if found.documents.get(PUBLIC_MARKER) != bucket:
-            await self._revoke(known)  # left over from an earlier folder with this name
-            known = []
+        """Grant the permissions `wanted`, and revoke the bucket's other permissions of the kinds `kinds`."""
+        existing = [each for each in await self._all_permissions(refresh=True) if each.bucket == bucket]
+        settings = await self._buckets.get(bucket, refresh=True)  # read second, so that `existing` is not newer
+        if settings.documents.get(PUBLIC_MARKER) != bucket:
+            await self._revoke(existing)  # left over from an earlier folder with this name
+            existing = []
             if wanted:
                 await self._write_marker(bucket)
-        existing = {each[:3] for each in known}
+        existing_scopes = _scopes(existing)
+        wanted_scopes = _scopes(wanted)
         try:
-            for each in wanted:
-                if each[:3] not in existing:
-                    await self._grant(each)
-            requested = {each[:3] for each in wanted}
-            await self._revoke(each for each in known if each.kind in kinds and each[:3] not in requested)
+            for permission in wanted:
+                if permission.scope not in existing_scopes:
+                    await self._grant(permission)
+            await self._revoke(each for each in existing if each.kind in kinds and each.scope not in wanted_scopes)
         finally:
-            self._cache = (-CACHE_TTL_S, [])
+            self._clear_cache()
 
     async def _write_marker(self, bucket: str, document: str = PUBLIC_MARKER) -> None:
         try:
             await self._buckets.change(bucket, documents={document: bucket})
         except S3Error as error:  # concurrent requests may race to write the marker; one success is enough
-            changed = error.code == "OperationAborted"
-            if not changed or (await self._buckets.get(bucket, refresh=True)).documents.get(document) != bucket:
+            lost_race = error.code == "OperationAborted"
+            if not lost_race or (await self._buckets.get(bucket, refresh=True)).documents.get(document) != bucket:
                 raise
 
     async def _revoke(self, permissions: Iterable[Permission]) -> None:
-        for each in permissions:
+        for permission in permissions:
             try:
-                await self._client.revoke_access(each.id, by="id")
+                await self._client.revoke_access(permission.id, by="id")
             except NotFound:
                 continue  # another request has already revoked it
 
     async def _grant(self, wanted: Permission) -> None:
-        name = _name_of(wanted)
-        if len(name.encode()) > _NAME_BYTES_MAX:
-            digest = blake3(name.encode()).hexdigest()[:8]
-            name = f"{name.encode()[: _NAME_BYTES_MAX - 9].decode(errors='ignore')}~{digest}"
         try:
             created = await self._client.create_access(
-                name,
+                _shortened(_name_of(wanted)),
                 read_only=wanted.kind not in ("WRITES", "CHANGES"),
                 bucket=wanted.bucket,
                 prefix=wanted.prefix,
@@ -437,7 +431,7 @@ class PublicAccess:
         except Refused as error:
             if error.reason != "taken":
                 raise
-            if wanted[:3] in {each[:3] for each in await self._all_permissions(refresh=True)}:
+            if wanted.scope in _scopes(await self._all_permissions(refresh=True)):
                 return  # another request has already created it
             raise S3Error("InvalidRequest", f"{error}; revoke or rename that access key") from None
         if not _ID.fullmatch(created.access_key_id):
@@ -468,16 +462,50 @@ def _name_of(permission: Permission) -> str:
     return _NAMES[kind].format(f"{bucket}/{prefix}" if prefix else bucket)
 
 
+def _shortened(name: str) -> str:
+    """Return `name` if an access key can have it, and otherwise its beginning with a hash of the whole."""
+    encoded = name.encode()
+    if len(encoded) <= _NAME_BYTES_MAX:
+        return name
+    suffix = f"~{blake3(encoded).hexdigest()[:_NAME_HASH_DIGITS]}"
+    return encoded[: _NAME_BYTES_MAX - len(suffix)].decode(errors="ignore") + suffix
+
+
+def _scopes(permissions: Iterable[Permission]) -> set[tuple[str, str, str]]:
+    return {permission.scope for permission in permissions}
+
+
 def _kinds_in_force(bucket: Bucket, permissions: Iterable[Permission], key: str) -> frozenset[str]:
     """Return the kinds of those `permissions` that apply to `key` and that the bucket's settings do not block.
 
     The kinds RULES and CHANGES are left out, because they take effect only through the bucket policy.
     """
     kinds = frozenset(each.kind for each in permissions if has_prefix(key, each.prefix)) - {"RULES", "CHANGES"}
-    if kinds:
-        kinds -= {"ACL", "OBJECTS", "WRITES"} if bucket.blocks("IgnorePublicAcls") else set()
-        kinds -= {"READ", "LIST"} if bucket.blocks("RestrictPublicBuckets") else set()
+    if not kinds:
+        return kinds
+    if bucket.blocks("IgnorePublicAcls"):
+        kinds -= {"ACL", "OBJECTS", "WRITES"}
+    if bucket.blocks("RestrictPublicBuckets"):
+        kinds -= {"READ", "LIST"}
     return kinds
+
+
+def _kinds_that_allow(request: S3Request, kinds: frozenset[str]) -> frozenset[str]:
+    """Return those of the `kinds` of permission that allow an anonymous request. It is denied if there are none."""
+    if request.method in ("GET", "HEAD"):
+        if subresources(request.query) - _READING:
+            return frozenset()
+        if request.key:
+            return kinds - {"WRITES"}
+        return kinds & {"LIST", "ACL"}
+    if any(name.startswith(_OBJECT_LOCK_HEADERS) for name in request.headers):
+        return frozenset()
+    if not request.key and "delete" not in request.query:  # it would change the bucket itself
+        return frozenset()
+    allowed_subresources = _WRITING if request.key else _DELETING
+    if subresources(request.query) - allowed_subresources:
+        return frozenset()
+    return kinds & {"WRITES"}
 
 
 def _grant_of(grant: Element) -> tuple[str, str]:
@@ -486,24 +514,64 @@ def _grant_of(grant: Element) -> tuple[str, str]:
     return grantee, grant.get("Permission")
 
 
+def _policy_in_force(bucket: Bucket, permissions: list[Permission]) -> str:
+    """Return the text of a bucket's policy, given those of its `permissions` that remain, or "" if it has none."""
+    if rules := bucket_policy(bucket):
+        text = policy_of(bucket.name, bucket.documents[POLICY_RULES])
+        is_revoked = not permissions and bool(rules.public_actions())
+        return without_public_grants(text) if is_revoked else text
+    if not permissions:
+        return ""
+    if sent_text := bucket.documents.get(SIMPLE_POLICY, ""):
+        sent_permissions = _simple_permissions(read_policy(sent_text.encode(), bucket.name)) or []
+        if _scopes(sent_permissions) == _scopes(permissions):
+            return sent_text
+    statements = [_statement_of(permission) for permission in permissions]
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def _statement_of(permission: Permission) -> dict[str, object]:
+    """Return the statement of a simple policy that grants a READ or LIST permission."""
+    if permission.kind == "READ":
+        actions = ["s3:GetObject"]
+        resource = f"{ARN}{permission.bucket}/{permission.prefix}*"
+    else:
+        actions = ["s3:GetBucketLocation", "s3:ListBucket"]
+        resource = f"{ARN}{permission.bucket}"
+    return {"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": actions, "Resource": [resource]}
+
+
+def _rule_permissions(policy: Policy) -> list[Permission]:
+    """Return the permission that a policy which is not simple needs for its grants to everyone, if it has any."""
+    public_actions = policy.public_actions()
+    if not public_actions:
+        return []
+    kind = "CHANGES" if public_actions & _WRITES else "RULES"
+    return [Permission(kind, policy.bucket, "")]
+
+
 def _simple_permissions(policy: Policy) -> list[Permission] | None:
     """Return the READ and LIST permissions that are equivalent to `policy`.
 
     Returns None if the policy does anything other than allow everyone to read or list without conditions.
     """
-    found = []
-    for each in policy.statements:
-        actions = set(each.actions)
-        if not each.allows or not each.everyone or each.names or each.conditions or actions - _READS - _LISTS:
+    permissions = []
+    for statement in policy.statements:
+        actions = set(statement.actions)
+        is_plain_grant = statement.allows and statement.everyone and not statement.names and not statement.conditions
+        if not is_plain_grant or actions - _READS - _LISTS:
             return None
-        for resource in each.resources:
-            _, slash, pattern = resource.partition("/")
-            if "?" in resource or "*" in resource.removesuffix("*") or resource.endswith("*") != bool(slash):
+        for resource in statement.resources:
+            if "?" in resource or "*" in resource.removesuffix("*"):
                 return None
-            if slash and actions & _READS:
-                found.append(Permission("READ", policy.bucket, pattern[:-1]))
-            elif not slash and "listbucket" in actions:
-                found.append(Permission("LIST", policy.bucket, ""))
-    if "getbucketlocation" in policy.public_actions() and all(each.kind != "LIST" for each in found):
+            _, slash, pattern = resource.partition("/")
+            names_objects = bool(slash)
+            if resource.endswith("*") != names_objects:  # it is neither BUCKET nor BUCKET/PREFIX*
+                return None
+            if names_objects and actions & _READS:
+                permissions.append(Permission("READ", policy.bucket, pattern.removesuffix("*")))
+            elif not names_objects and "listbucket" in actions:
+                permissions.append(Permission("LIST", policy.bucket, ""))
+    if "getbucketlocation" in policy.public_actions() and all(each.kind != "LIST" for each in permissions):
         return None  # only LIST includes the location, and it would also allow the listing
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys(permissions))
