@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 
 import msgspec
@@ -11,6 +11,7 @@ import msgspec
 from dfs_core.client.api.request_sender import RequestSender
 from dfs_core.client.api.version_history import wall_ms
 from dfs_core.client.connections.connection import check_str_fields
+from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.connections.read_scope import current_demand
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.client.transfers import upload
@@ -95,13 +96,9 @@ class KeyCalls(RequestSender):
         self, prefix: str = "", copies: bool = False, *, at: datetime | None = None
     ) -> AsyncIterator[KeyEntry]:
         """Yield the entries of all current keys that start with `prefix`. See `page_keys` for `copies` and `at`."""
-        page = await self.page_keys(prefix, copies=copies, at=at)
-        while True:
+        async for page in pages_after(partial(self.page_keys, prefix, copies=copies, at=at)):
             for entry in page.entries:
                 yield entry
-            if not page.after:
-                return
-            page = await self.page_keys(prefix, page.after, copies=copies, at=at)
 
     async def page_names(
         self,
@@ -180,20 +177,15 @@ class KeyCalls(RequestSender):
         """
         name = f"{folder.rstrip('/')}/" if folder.strip("/") else ""
         totals: dict[str, FolderTotal] = {}
-        after = ""
         stale = False
-        while True:
-            request = messages.SumFolders(name, after, wall_ms(at))
-            page = await self._call(request)
+        async for page in pages_after(lambda after: self._call(messages.SumFolders(name, after, wall_ms(at)))):
             for total in page.totals:  # the files of one folder may span several pages
                 earlier = totals.get(total.folder, messages.FolderTotal(total.folder, 0, 0))
                 totals[total.folder] = messages.FolderTotal(
                     total.folder, earlier.files + total.files, earlier.bytes + total.bytes
                 )
-            after = page.after
             stale = stale or page.stale
-            if not after:
-                return messages.FoldersSummed(list(totals.values()), after="", stale=stale)
+        return messages.FoldersSummed(list(totals.values()), after="", stale=stale)
 
     async def stat(self, key: str, version: int = 0, chunk_list: bool = False, holders: bool = True) -> KeyDetail:
         """Return all details of a key, including the nodes that currently hold its chunks.

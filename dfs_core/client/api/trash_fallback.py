@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
+from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage
 from dfs_core.errors import NotFound
@@ -27,15 +29,12 @@ async def list_deleted(client: Client, prefix: str, *, flat: bool) -> DeletedPag
             if (last := next((entry for entry in older if not entry.removed), None)) is not None:
                 files[removal.version] = DeletedEntry(removal.key, removal.stored_ms, last.size, 1, last)
 
-    after, stale = "", False
-    while True:
-        page = await client.page_keys(prefix, after, removed=True)
+    stale = False
+    async for page in pages_after(partial(client.page_keys, prefix, removed=True)):
         removals = [entry for entry in page.entries if entry.removed]  # the first releases list the current keys
         for start in range(0, len(removals), METADATA_OPS_IN_FLIGHT):
             await asyncio.gather(*map(look_up, removals[start : start + METADATA_OPS_IN_FLIGHT]))
-        after, stale = page.after, stale or page.stale
-        if not after:
-            break
+        stale = stale or page.stale
     entries = [files[number] for number in sorted(files, reverse=True)]
     return DeletedPage(entries if flat else await _with_folders(client, prefix, entries), 0, stale)
 

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connections.paged_history import history_rows
+from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.connections.read_scope import confirmed_if
 from dfs_core.errors import NotEnoughCopies
 from dfs_core.limits import INLINE_BYTES_MAX, METADATA_OPS_IN_FLIGHT
@@ -47,9 +49,7 @@ async def _find_noted(client: Client, kind: NoteKind, versions: Collection[tuple
 
 async def _notes_after(client: Client, kind: NoteKind, number: int) -> AsyncIterator[bytes]:
     """Yield the notes that are newer than the version `number`. An older note cannot list that version."""
-    after = ""
-    while True:
-        page = await client.page_keys(kind.prefix, after, NOTES_PER_REQUEST)
+    async for page in pages_after(partial(client.page_keys, kind.prefix, limit=NOTES_PER_REQUEST)):
         notes = [entry for entry in page.entries if entry.version > number and kind.allows_size(entry.size)]
         small_notes = [entry for entry in notes if entry.size <= INLINE_BYTES_MAX]
         left_to_fetch = [entry for entry in notes if entry.size > INLINE_BYTES_MAX]
@@ -61,9 +61,6 @@ async def _notes_after(client: Client, kind: NoteKind, number: int) -> AsyncIter
                 left_to_fetch.append(entry)
         for entry in left_to_fetch:
             yield await client.retrieve(entry.key, version=entry.version)
-        after = page.after
-        if not after:
-            return
 
 
 class VersionNotes:
