@@ -103,7 +103,10 @@ class ClusterCalls(RequestSender):
                 await self._call(request)
                 return
             except Refused as error:
-                if error.reason == "self" and (other := await self._client_for_own_removal()):
+                if error.reason == "self":  # a node cannot remove itself
+                    other = await self._client_for_own_removal()
+                    if other is None:
+                        raise
                     async with other:
                         await other._remove_member(request, on_progress)
                     return

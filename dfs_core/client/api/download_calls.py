@@ -133,8 +133,11 @@ class DownloadCalls(KeyCalls, HistoryCalls):
         NoMajority if the download would replace a local file with a version that may be out of date. To replace the
         file anyway, pass `version`.
         """
-        overwrites = not version and if_exists is IfExists.REPLACE and await asyncio.to_thread(_is_replaceable, path)
-        with confirmed_if(overwrites):
+        # A stale read must not replace a local file with an outdated version.
+        needs_confirmation = False
+        if not version and if_exists is IfExists.REPLACE:
+            needs_confirmation = await asyncio.to_thread(_is_replaceable, path)
+        with confirmed_if(needs_confirmation):
             request = await self._download_request(name, version, start, end, at)
         place = Place(Path(path), if_exists, replaces, mode, similar)
 
@@ -183,8 +186,10 @@ class DownloadCalls(KeyCalls, HistoryCalls):
         return await self._repeat_if_allowed(partial(self._find, key, small=small))
 
     async def _find(self, key: str, *, small: bool) -> tuple[KeyEntry, bytes]:
-        if not (await self._open_link()).supports(FindFiles):
-            return (await self.stat(key, holders=False)).entry, b""
+        link = await self._open_link()
+        if not link.supports(FindFiles):
+            detail = await self.stat(key, holders=False)
+            return detail.entry, b""
         find_in_batch = None
         if self._batchers is not None:
             # `small` asks for the content of all small files, and not only of tiny ones; each kind has its batcher.
@@ -192,10 +197,10 @@ class DownloadCalls(KeyCalls, HistoryCalls):
             find_in_batch = partial(batcher.submit, check_key(key))
         find_alone = partial(batch.find_files, keys=[key], small=small)
         reply = await self._send_checked(find_alone, first_attempt=find_in_batch)
-        found = batch.verify_found_file(reply.files[0], stale=reply.stale)
-        if isinstance(found, DfsError):
-            raise found
-        return found
+        outcome = batch.verify_found_file(reply.files[0], stale=reply.stale)
+        if isinstance(outcome, DfsError):
+            raise outcome
+        return outcome
 
     async def _find_batch(self, keys: Sequence[str], *, small: bool = False) -> list[FilesFound]:
         """Look up the keys of several concurrent calls of `find`, and return a reply of its own for each."""

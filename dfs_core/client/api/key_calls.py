@@ -134,7 +134,8 @@ class KeyCalls(RequestSender):
         too. To get the next page, pass the field `before` of the previous page. A node older than release 0.9.0 returns
         everything in one page.
         """
-        if not (await self._repeat_if_allowed(self._open_link)).supports(ListDeleted):
+        link = await self._repeat_if_allowed(self._open_link)
+        if not link.supports(ListDeleted):
             from dfs_core.client.api.trash_fallback import list_deleted  # imported late: only older nodes need it
 
             return await list_deleted(cast("Client", self), prefix, flat=flat)
@@ -218,15 +219,17 @@ class KeyCalls(RequestSender):
         listed = as_list(keys, str)
         await self._watch_for_paused_links(listed)  # a drive's link to a removed path pauses, which commands report
         # Only the plain removal of one key can join a batch, and only if the key has a single Unicode spelling.
-        batchers = None if prefix or purge else self._batchers
-        if batchers is not None and isinstance(keys, str) and len(normal_forms(check_key(keys))) == 1:
-            existed = await batchers.remove(keys)
-            return KeysRemoved([keys] if existed else [], [] if existed else [keys])
+        if self._batchers is not None and isinstance(keys, str) and not prefix and not purge:
+            has_one_spelling = len(normal_forms(check_key(keys))) == 1
+            if has_one_spelling:
+                existed = await self._batchers.remove(keys)
+                return KeysRemoved(listed, missing=[]) if existed else KeysRemoved([], missing=listed)
         return await self._call(RemoveKeys(listed, prefix, purge))
 
     async def _remove_batch(self, keys: Sequence[str]) -> Sequence[bool]:
         """Remove `keys` with one request, and return for each whether it existed."""
-        missing = set((await self._call(RemoveKeys(list(keys)))).missing)
+        reply = await self._call(RemoveKeys(list(keys)))
+        missing = set(reply.missing)
         return [key not in missing for key in keys]
 
     async def copy(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
@@ -236,10 +239,12 @@ class KeyCalls(RequestSender):
         and waits for as many copies on disk as an upload to `target` would. If the node cannot write them, the call
         raises NotEnoughCopies. `expects` applies to `target`; see `store_path`.
         """
-        request = CopyKey(source, check_key(target), False, version, expects=expects)
+        request = CopyKey(source, check_key(target), move=False, version=version, expects=expects)
         is_restore = source == target and version != 0  # in a batch, version 0 would undo a removal
-        if is_restore and (stored := await self._copy_in_batch(request)):
-            return stored
+        if is_restore:
+            stored = await self._copy_in_batch(request)
+            if stored is not None:  # otherwise no batch has taken the request
+                return stored
         return await self._copy(request)
 
     async def move(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
@@ -249,7 +254,7 @@ class KeyCalls(RequestSender):
         history becomes part of the moved file's history. Raises Refused if `version` is no longer the current version
         of `source`. Concurrent calls of `move` and `copy` share requests, so make them together for many files.
         """
-        return await self._copy(CopyKey(source, check_key(target), True, version, expects=expects))
+        return await self._copy(CopyKey(source, check_key(target), move=True, version=version, expects=expects))
 
     async def prepare_folder_copy(
         self, source: str, target: str, *, move: bool = False, record: bool = False, check_only: bool = False

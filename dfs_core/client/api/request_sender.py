@@ -127,7 +127,10 @@ class RequestSender(ABC):
         demand = current_demand()  # None outside of `confirmed_reads`
         try:
             with label_link_errors(link):
-                result = await (send(link) if first_attempt is None else first_attempt())
+                if first_attempt is None:
+                    result = await send(link)
+                else:
+                    result = await first_attempt()
         except NotFound as error:
             if not error.stale:
                 raise
@@ -156,7 +159,9 @@ class RequestSender(ABC):
         except NotFound as error:
             error.set_stale(False)
             raise
-        return msgspec.structs.replace(result, stale=False) if isinstance(result, msgspec.Struct) else result
+        if isinstance(result, msgspec.Struct):
+            return msgspec.structs.replace(result, stale=False)
+        return result
 
     async def _confirmed_link(self, demand: Demand) -> Link:
         """Return the connection to a node that a leader has just confirmed, and use it from now on.
@@ -183,10 +188,13 @@ class RequestSender(ABC):
             return
         with label_link_errors(link):
             confirmed = await is_confirmed(link, patient=False)
-        if demand is not None:
-            demand.link = link if confirmed else await self._confirmed_link(demand)
-        elif not confirmed:
-            record_stale_read()
+        if demand is None:
+            if not confirmed:
+                record_stale_read()
+        elif confirmed:
+            demand.link = link
+        else:
+            demand.link = await self._confirmed_link(demand)
 
     async def _announce(self, request: RequestFor[Message]) -> None:
         """Send `request` and keep it open until this call is cancelled. The node lists its subject meanwhile."""

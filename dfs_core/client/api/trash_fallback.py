@@ -42,15 +42,15 @@ async def list_deleted(client: Client, prefix: str, *, flat: bool) -> DeletedPag
 async def _with_folders(client: Client, prefix: str, files: list[DeletedEntry]) -> list[DeletedEntry]:
     """Return `files` with one entry in the place of the files of each folder that has no keys any more."""
     is_empty: dict[str, bool] = {}
-    found: dict[str, DeletedEntry] = {}
+    entries: dict[str, DeletedEntry] = {}
     for file in files:
         for folder in (file.key[: at + 1] for at in range(len(prefix), len(file.key)) if file.key[at] == "/"):
             if folder not in is_empty:
                 is_empty[folder] = not (await client.page_keys(folder, limit=1, folders=True)).entries
             if is_empty[folder]:
-                known = found.get(folder, DeletedEntry(folder, file.deleted_ms, 0, 0))
-                found[folder] = DeletedEntry(folder, known.deleted_ms, known.size + file.size, known.files + 1)
+                total = entries.get(folder, DeletedEntry(folder, file.deleted_ms, 0, 0))
+                entries[folder] = DeletedEntry(folder, total.deleted_ms, total.size + file.size, total.files + 1)
                 break
         else:
-            found[file.key] = file
-    return [*found.values()]
+            entries[file.key] = file
+    return list(entries.values())

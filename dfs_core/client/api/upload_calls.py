@@ -51,7 +51,7 @@ if TYPE_CHECKING:
 
 
 class UploadCalls(KeyCalls):
-    """The mixin that provides the upload methods of `Client`. It needs its base to find out what became of one."""
+    """The mixin that provides the upload methods of `Client`. They look up a lost result with `stat` of its base."""
 
     # -- uploads
 
@@ -75,14 +75,16 @@ class UploadCalls(KeyCalls):
             if link.supports(SmallFile, "attributes"):
                 if mtime_ns is None:
                     mtime_ns = time.time_ns()
-                upload_id = upload.new_upload_id()
-                file = SmallFile(check_key(key), upload_id, mtime_ns, mode, data, expects, dict(attributes or {}))
-                if self._batchers is not None:
-                    return await self._batchers.store(file)
-                (stored,) = await self.store_files(file)
-                if isinstance(stored, DfsError):
-                    raise stored
-                return stored
+                file = SmallFile(
+                    key=check_key(key),
+                    id=upload.new_upload_id(),
+                    mtime_ns=mtime_ns,
+                    mode=mode,
+                    content=data,
+                    expects=expects,
+                    attributes=dict(attributes or {}),
+                )
+                return await self._store_small(file)
 
         def store_as_stream() -> Awaitable[FileStored]:
             return self.store_stream(
@@ -97,8 +99,18 @@ class UploadCalls(KeyCalls):
                 lock=lock,
             )
 
-        # With a lock, an older node gets a second request, whose loss must not store the data again.
-        return await (self._repeat_if_allowed(store_as_stream) if lock is None else store_as_stream())
+        if lock is not None:  # an older node gets a second request, whose loss must not store the data again
+            return await store_as_stream()
+        return await self._repeat_if_allowed(store_as_stream)
+
+    async def _store_small(self, file: SmallFile) -> FileStored:
+        """Store `file` in a batch, which it shares with concurrent calls after `gather`."""
+        if self._batchers is not None:
+            return await self._batchers.store(file)
+        (outcome,) = await self.store_files(file)
+        if isinstance(outcome, DfsError):
+            raise outcome
+        return outcome
 
     async def store_stream(
         self,
@@ -205,20 +217,22 @@ class UploadCalls(KeyCalls):
         """
         if self.busy_retry_s and not isinstance(source, FileSource):
             source = RepeatableSource(source)
-        lost: PeerUnreachable | None = None
+        connection_loss: PeerUnreachable | None = None  # the last error that interrupted an attempt
 
         async def attempt() -> tuple[FileStored, Link]:
-            nonlocal lost
+            nonlocal connection_loss
             link = await self._open_link()
             try:
                 with label_link_errors(link):
                     return await self._send_source(link, request, source, progress, attributes), link
             except PeerUnreachable as error:
-                lost = error
+                connection_loss = error
                 raise
 
         def can_repeat() -> bool:
-            return not self._closed and (not isinstance(source, RepeatableSource) or source.can_repeat)
+            if self._closed:
+                return False
+            return not isinstance(source, RepeatableSource) or source.can_repeat
 
         attempt_while_busy = partial(while_busy, attempt, self.busy_retry_s, can_repeat)
         if not isinstance(source, FileSource):
@@ -226,9 +240,10 @@ class UploadCalls(KeyCalls):
         try:
             return await self._repeat_if_allowed(attempt_while_busy)
         except (NodeNotRunning, PeerUnreachable) as error:
-            if lost is None or lost is error or not is_node_unreachable(error):
-                raise
-            raise lost from error  # unlike the failure to reconnect, it says that the file was not stored
+            if connection_loss is not None and error is not connection_loss and is_node_unreachable(error):
+                # Reconnecting has failed. The earlier error is more useful: it says that the file was not stored.
+                raise connection_loss from error
+            raise
 
     async def _send_source(
         self,
@@ -255,7 +270,9 @@ class UploadCalls(KeyCalls):
 
         A node before NODE_LOCKS_PROTOCOL does that if any node of its cluster is older than 0.10.0. Returns `stored`.
         """
-        if lock is not None and protocol < NODE_LOCKS_PROTOCOL and (lock.until_ms or lock.hold):
+        if lock is None or protocol >= NODE_LOCKS_PROTOCOL:
+            return stored
+        if lock.until_ms or lock.hold:
             request = LockKeyVersion(stored.key, stored.version, lock.mode, lock.until_ms, int(lock.hold))
             await self._call(request)
         return stored
