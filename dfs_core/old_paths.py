@@ -191,6 +191,7 @@ _MOVED = {
     "dfs_core.places": "dfs_core.paths",
     "dfs_core.rejection_mark": "dfs_core.machine.rejection_mark",
     "dfs_core.released_texts": "dfs_core.problems.released_texts",
+    "dfs_core.replication.chunks.chunk_transfer": "dfs_core.replication.chunks.chunk_manager",
     "dfs_core.server.cluster_init": "dfs_core.server.creation.cluster_init",
     "dfs_core.server.cluster_join": "dfs_core.server.creation.cluster_join",
     "dfs_core.server.founding": "dfs_core.server.creation.cluster_init",

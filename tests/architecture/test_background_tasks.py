@@ -24,8 +24,8 @@ DECISIONS = {
         Consensus:_apply Consensus:_write GatewayReach:run NumberSkip:run TimedInvitations:run
     """,
     "its caller gets the error": """
-        ChunkCensus:run EarlierVersionSearch:run InlineRunner:run LaneServer:serve_if_lane Proposals:run
-        StatusApi:_watch _Replication:run
+        BatchReplication:run ChunkCensus:run EarlierVersionSearch:run InlineRunner:run LaneServer:serve_if_lane
+        Proposals:run StatusApi:_watch
     """,
     "the worker gc repeats its work": "GcService:run",
     "no_leader, lagging": "Consensus:_drive EntryForwarder:run lost_member_lists:replace_lost_member_lists",

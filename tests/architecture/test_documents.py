@@ -47,7 +47,7 @@ def test_every_safeguard_names_the_test_that_removes_it():
 
 
 def test_files_named_in_documents_exist():
-    """Paths such as `chunks/chunk_transfer.py` may be relative to the root, to a package or to docs/."""
+    """Paths such as `chunks/chunk_manager.py` may be relative to the root, to a package or to docs/."""
     wrong = []
     for name in DOCUMENTS:
         for path in re.findall(r"`((?:[a-z_]+/)+[a-z_]+\.(?:py|md|json|toml))`", text_of(name)):

@@ -1,4 +1,4 @@
-"""The timeouts, message sizes and waits that sending (`chunk_transfer.py`) and fetching (`chunk_fetcher.py`) share."""
+"""The timeouts, message sizes and waits that sending (`chunk_manager.py`) and fetching (`chunk_fetcher.py`) share."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ from dfs_core.encoding.commands import Condemn
 from dfs_core.encoding.space_messages import AskRelied, ListRunningUploads
 from dfs_core.errors import DfsError, Refused
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.pins import (
     PIN_QUERY_CHUNKS_MAX,
     PIN_QUERY_TIMEOUT_S,

@@ -18,7 +18,7 @@ from typing import Protocol
 
 from dfs_core.errors import ChunksCondemned, DfsError, Refused
 from dfs_core.model.ids import Address, NodeId, split_addresses
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.gc_race_recovery import find_holders
 from dfs_core.replication.chunks.outgoing_chunks import ChunkPlacement
 from dfs_core.replication.chunks.transfer_limits import Budget

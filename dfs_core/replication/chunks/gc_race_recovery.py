@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, ChunksCondemned, PeerError
 from dfs_core.limits import ASK_CHUNKS_MAX
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.outgoing_chunks import OutgoingChunk
 from dfs_core.replication.chunks.transfer_limits import Budget
 

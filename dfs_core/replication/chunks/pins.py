@@ -19,7 +19,7 @@ from dfs_core.errors import DfsError, PeerTooOld
 from dfs_core.model.ids import Address, NodeId, split_addresses
 
 if TYPE_CHECKING:
-    from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+    from dfs_core.replication.chunks.chunk_manager import ChunkManager
 
 # How long uploads wait for an approved deletion: enough for its deletion record to reach the log of every node that
 # accepts uploads, or for a surplus copy to be deleted.

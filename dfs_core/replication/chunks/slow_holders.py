@@ -17,7 +17,7 @@ from dfs_core.replication.chunks.lagging_holders import SAMPLE_S
 from dfs_core.replication.chunks.outgoing_chunks import ChunkTransfer
 
 if TYPE_CHECKING:
-    from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+    from dfs_core.replication.chunks.chunk_manager import ChunkManager
 
 Sends = dict[asyncio.Task[None], tuple[NodeId, Sequence[ChunkTransfer]]]
 

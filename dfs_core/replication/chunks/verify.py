@@ -18,8 +18,8 @@ from dfs_core.encoding.peer_messages import CheckChunk, ChunkChecked
 from dfs_core.errors import DfsError
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.chunk_requests import CHECK_TIMEOUT_S
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.local_copies import reread
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.store.base import ChunkStore

@@ -22,7 +22,7 @@ from typing import Protocol
 from dfs_core.errors import DfsError
 from dfs_core.model.content.manifest import ChunkRef
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.counted_copies import CountedCopies
 from dfs_core.replication.chunks.outgoing_chunks import ChunkPlacement, OutgoingChunk
 from dfs_core.replication.files.chunk_encoding import PLAIN, Encoding, Sealer, encode_chunk, sealed_size

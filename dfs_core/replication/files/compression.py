@@ -9,7 +9,7 @@ from typing import Protocol
 from dfs_core.errors import DfsError
 from dfs_core.model.content.compression import may_compress
 from dfs_core.model.copies.layout import LEVEL_COMPRESSION
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, Sealer
 from dfs_core.replication.files.previous_version import (

@@ -11,7 +11,7 @@ import asyncio
 from dfs_core.catalog.query import CatalogReader, ChunkedVersion
 from dfs_core.encoding.admin_messages import HealthItem, ItemsListed
 from dfs_core.model.ids import Address
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 
 PAGE_CHUNKS_MAX = 20_000  # a page ends after this many chunks; a version is always examined completely
 

@@ -28,7 +28,7 @@ from dfs_core.model.content.chunking import padded_size
 from dfs_core.model.content.compression import choose_bases, compress, decompress, make_delta
 from dfs_core.model.content.manifest import ChunkRef
 from dfs_core.model.ids import Address
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.outgoing_chunks import ChunkPlacement
 from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, Sealer, ZstdFrame

@@ -75,7 +75,7 @@ from dfs_core.model.content.chunking import pad
 from dfs_core.model.content.manifest import Attributes, ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import Address, VersionId, split_addresses
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.counted_copies import CountedCopies
 from dfs_core.replication.chunks.transfer_limits import Budget, BudgetShare, WindowSizes
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats

@@ -49,8 +49,8 @@ from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.chunks.arrivals import CLAIM_S
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.chunk_requests import FETCH_TIMEOUT_S, SEND_TIMEOUT_S, query_held
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.local_copies import read_small
 from dfs_core.replication.chunks.pins import DELETION_WAIT_S, approve_on_all_nodes
 from dfs_core.replication.chunks.transfer_limits import Bandwidth, Budget

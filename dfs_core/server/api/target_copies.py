@@ -15,7 +15,7 @@ from dfs_core.model.audit.health import space_reasons
 from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES, LEVEL_QUORUM_AFTER_PURGE
 from dfs_core.model.folder_move import copies_at
 from dfs_core.model.ids import check_key, known_normal_form
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail

@@ -20,7 +20,7 @@ from dfs_core.encoding.space_messages import FolderCopies
 from dfs_core.errors import StoreFull
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId, split_addresses
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 
 SAMPLE_CHUNKS = 4096  # for all folders of one request together
 CHUNKS_PER_FILE = 16  # at least; more in a folder with few files

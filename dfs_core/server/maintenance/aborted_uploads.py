@@ -14,7 +14,7 @@ from dfs_core.clock import Clock
 from dfs_core.encoding.space_messages import LeftOver
 from dfs_core.errors import NotEnoughCopies
 from dfs_core.model.ids import Address, VersionId
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.workers.gc import GcWorker
 from dfs_core.replication.workers.gc_candidates import Reason
 from dfs_core.util.task_record import TaskRecord

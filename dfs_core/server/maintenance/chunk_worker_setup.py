@@ -19,7 +19,7 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.space.fullness import snapshot_room
 from dfs_core.model.storage_state import FAILED
 from dfs_core.problems.advice import Explanation
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, DeletionRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import reread

@@ -38,7 +38,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.settings import SETTINGS
 from dfs_core.problems.advice import START_OR_REMOVE, it, with_advice
 from dfs_core.problems.name_lists import some_names
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
 from dfs_core.replication.workers.expiry import forget_purged_keys

@@ -18,7 +18,7 @@ from dfs_core.encoding.peer_messages import AskVerdicts, VerdictTold
 from dfs_core.encoding.space_messages import AskRelied, ListRunningUploads, MakeRoom, ReliedTold, RunningUploads
 from dfs_core.errors import DfsError, RemoteProtocolError
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.condemnation import Condemnation, Consent
 from dfs_core.replication.chunks.pins import PIN_QUERY_CHUNKS_MAX, approve_locally, uploading_nodes
 from dfs_core.replication.log.node_context import FullContext

@@ -15,7 +15,7 @@ from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.space_messages import CompactPacks
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.server.dispatch import answers
 from dfs_core.server.space.log_space import LogSpace
 from dfs_core.transport.exchange import Exchange

@@ -14,7 +14,7 @@ from dfs_core.encoding.admin_messages import ChunksNeeded, FindNeededChunks, Imp
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import ASK_CHUNKS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId, split_addresses
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.outgoing_chunks import OutgoingChunk
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail

@@ -18,7 +18,7 @@ from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.problems.advice import explained
 from dfs_core.problems.name_lists import some_names
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.server.space.cluster_space import lacking_bytes
 from dfs_core.util.format import format_size
 

@@ -25,7 +25,7 @@ from dfs_core.model.space.quotas import Quotas
 from dfs_core.paths import local_add_command
 from dfs_core.problems.advice import INVITE
 from dfs_core.problems.problem import Problem
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.compression import Compression
 from dfs_core.replication.files.copy_durability import AddedCopies

@@ -27,7 +27,7 @@ from dfs_core.limits import ASK_CHUNKS_MAX, GIB
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.members.member import Member
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.local_copies import reread, which_intact
 from dfs_core.server.peer_api import addresses_in

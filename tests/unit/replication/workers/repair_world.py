@@ -16,7 +16,7 @@ from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.members.member import Member
-from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import reread
 from dfs_core.replication.chunks.missing_copies import ReportingStore
