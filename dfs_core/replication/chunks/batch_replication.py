@@ -5,8 +5,9 @@ This module decides which holder gets which chunk, from where and when; `chunk_s
 
 Each chunk has a `ChunkTransfer`, in which a holder passes through three stages:
 
-    queued ──────────────────────► receiving_since ───────► stored_in_s
-    waits for its turn in the chain   is getting the chunk     has stored it
+1. `queued`: it waits for its turn in the chain.
+2. `receiving_since`: it is getting the chunk.
+3. `stored_in_s`: it has stored the chunk, and further holders can copy it from there.
 
 `_send_until_done` is the loop: it starts the sends that are due, waits for responses, and counts the copies.
 """
@@ -16,7 +17,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache, partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.encoding.peer_messages import StoreChunk, StoreChunks
 from dfs_core.errors import DfsError, PeerUnreachable, StoreFull
@@ -34,20 +35,42 @@ if TYPE_CHECKING:
     from dfs_core.replication.chunks.chunk_manager import ChunkManager
 
 
+_MayCopy = Callable[[NodeId, NodeId], bool]  # `BatchReplication._may_copy`, cached
+
+
 def _may_receive(quorum: WriteQuorum, node: NodeId) -> bool:
     """Return whether it is worth sending the chunk to `node`.
 
     That is the case if the node has no copy, and either has not failed or was only unreachable.
     """
-    return node not in quorum.holding and isinstance(quorum.failures.get(node), PeerUnreachable | None)
+    if node in quorum.holding:
+        return False
+    failure = quorum.failures.get(node)
+    return failure is None or isinstance(failure, PeerUnreachable)
+
+
+class _ChainPosition(NamedTuple):
+    """The sort key that orders the holders of a chain. Each field only breaks the ties of those before it."""
+
+    distance: int  # nearby holders come first
+    is_slow: bool  # slow holders come last
+    can_follow: bool  # a holder that cannot copy from another one comes first
+    is_late: bool  # a holder whose last response was late comes last
+    finish_s: float  # the holder that would finish soonest comes first
+    open_bytes: int  # among holders that have not been measured, the least busy comes first
+
+
+def _step_for(node: NodeId, transfer: ChunkTransfer, may_copy: _MayCopy) -> ChainStep:
+    """Return how `node`, whose turn it is, gets the chunk."""
+    # The source is the holder that stored the chunk last, so that each holder serves only the next one.
+    possible_sources = (holder for holder in reversed(transfer.stored_in_s) if may_copy(holder, node))
+    source = next(possible_sources, None)
+    has_successor = any(may_copy(node, queued) for queued in transfer.queued)
+    return ChainStep(node, source, keep=has_successor, pass_on=node == transfer.forwarder)
 
 
 class BatchReplication:
-    """The state of one `ChunkManager.replicate` call, which sends a set of chunks in one batch per holder.
-
-    Each chunk has a `ChunkTransfer`, in which a holder passes through three stages: it waits for its turn in the chain
-    (`queued`), is getting the chunk (`receiving_since`), and has stored it (`stored_in_s`).
-    """
+    """The state of one call of `ChunkManager.replicate`, which describes the arguments."""
 
     def __init__(
         self,
@@ -69,11 +92,12 @@ class BatchReplication:
         self._is_chained = manager.routes.is_worthwhile(self._size_bytes)
         self._is_aborted = False
         self._sends_singly = False  # see `_retry_singly`
-        self._refused_together: list[tuple[NodeId, ChunkTransfer]] = []  # the node had no room for the whole request
+        # The chunks of each request for several chunks that a node has refused for lack of room.
+        self._refused_together: list[tuple[NodeId, ChunkTransfer]] = []
         self._transfers: list[ChunkTransfer] = []
         self._sends: Sends = {}  # the running requests, each with its node and its chunks
         # `SlowHolders` keeps both containers, and so sees what is added to them later.
-        self._slow = SlowHolders(manager, self._size_bytes, self._transfers, self._sends)
+        self._slow_holders = SlowHolders(manager, self._size_bytes, self._transfers, self._sends)
         self._sender = ChunkSender(
             manager,
             as_of=as_of,
@@ -84,15 +108,16 @@ class BatchReplication:
         )
 
         # Now and then a slow holder is treated like the others, to measure its speed again.
-        probed_nodes = self._slow.claim_probes(existing)
+        probed_nodes = self._slow_holders.claim_probes(existing)
         addresses = (chunk.address for chunk in outgoing)
-        plans = manager.send_plans(addresses, needed, copies, self._slow.nodes - probed_nodes)
+        plans = manager.send_plans(addresses, needed, copies, self._slow_holders.nodes - probed_nodes)
         full_nodes = manager.space.full_nodes() - {manager.node}  # trying the local chunk store costs nothing
         for chunk in outgoing:
-            order, count = plans[chunk.address]
-            quorum = WriteQuorum(order, copies=count, needed=needed)
-            if full := [node for node in order if node in full_nodes]:
-                self._skip_full_nodes(full, chunk, quorum, spare_nodes=len(order) - needed)
+            plan = plans[chunk.address]
+            quorum = WriteQuorum(plan.candidates, copies=plan.send_count, needed=needed)
+            full_candidates = [node for node in plan.candidates if node in full_nodes]
+            if full_candidates:
+                self._skip_full_nodes(full_candidates, chunk, quorum, spare_nodes=len(plan.candidates) - needed)
             self._transfers.append(ChunkTransfer(chunk, quorum, as_of))
 
     def _skip_full_nodes(
@@ -118,9 +143,9 @@ class BatchReplication:
             self._is_aborted = True
             for task in self._sends:
                 task.cancel()
-            await finish_future(self._slow.wait_for_prompt_sends())
+            await finish_future(self._slow_holders.wait_for_sends_not_behind())
             raise
-        self._slow.watch_remaining_sends()
+        self._slow_holders.watch_remaining_sends()
         for transfer in self._transfers:
             self._finish(transfer)
 
@@ -128,12 +153,12 @@ class BatchReplication:
         """Send until no send is worth waiting for, and each chunk has its write quorum or no node left to try."""
         reconnect = ReconnectWait(self._manager.peers)
         while True:
-            self._slow.update()
+            self._slow_holders.update()
             self._start_due_sends()
             for transfer in self._transfers:
                 transfer.count_copies()
             below_quorum = [transfer for transfer in self._transfers if not transfer.has_quorum]
-            if self._slow.must_wait(below_quorum):
+            if self._slow_holders.must_wait(below_quorum):
                 await self._process_responses()
             elif not below_quorum:
                 return
@@ -176,11 +201,13 @@ class BatchReplication:
             transfer.durable.set_exception(self._manager.quorum_error(transfer.quorum, self._layout))
         if not placement.holders:  # repair would have no copy to start from
             return
-        is_forwarded = transfer.forwarder in placement.holders  # the forwarder serves every holder except this node
+        forwarder_has_copy = transfer.forwarder in placement.holders
         for node in holders(transfer.address.digest, self._layout, self._requested_copies):
-            is_on_its_way = node in transfer.receiving_since or (is_forwarded and node != self._manager.node)
-            if node not in placement.holders and not is_on_its_way:
-                self._manager.on_missing(transfer.address, node)
+            if node in placement.holders or node in transfer.receiving_since:
+                continue
+            if forwarder_has_copy and node != self._manager.node:  # the forwarder serves every holder except this node
+                continue
+            self._manager.on_missing(transfer.address, node)
 
     def _start_due_sends(self) -> None:
         """Start sending each chunk to the nodes that its `WriteQuorum` selects, as soon as it is their turn."""
@@ -195,24 +222,23 @@ class BatchReplication:
             for step in self._take_steps(transfer, may_copy):
                 by_step.setdefault(step, []).append(transfer)
         for step, transfers in by_step.items():
-            for batch in self._batches_for(step.node, transfers):
-                self._start_send(step, batch)
+            for group in self._split_into_requests(step.node, transfers):
+                self._start_send(step, group)
 
-    def _position_in_chain(self, node: NodeId) -> tuple[int, bool, bool, bool, float, int]:
-        """Return the sort key that orders the holders of a chain. False sorts before True."""
+    def _position_in_chain(self, node: NodeId) -> _ChainPosition:
         manager = self._manager
-        return (
-            manager.distance(node),  # nearby holders come first
-            node in self._slow.nodes,  # slow holders come last
-            manager.routes.can_follow(node),  # a holder that cannot copy from another one comes first
-            manager.lagging.is_late(node),  # a holder whose last response was late comes last
-            manager.speeds.finish_s(node, self._size_bytes),  # the holder that would finish soonest comes first
-            manager.speeds.open_bytes(node),  # among holders that have not been measured, the least busy comes first
+        return _ChainPosition(
+            distance=manager.distance(node),
+            is_slow=node in self._slow_holders.nodes,
+            can_follow=manager.routes.can_follow(node),
+            is_late=manager.lagging.is_late(node),
+            finish_s=manager.speeds.finish_s(node, self._size_bytes),
+            open_bytes=manager.speeds.open_bytes(node),
         )
 
     def _may_copy(self, source: NodeId, node: NodeId) -> bool:
         """Return whether `node` may copy the chunks from the holder `source`, instead of getting them from here."""
-        if self._slow.would_delay(source, node):
+        if self._slow_holders.would_delay(source, node):
             return False
         return self._is_chained and self._manager.routes.allows(source, node)
 
@@ -231,40 +257,42 @@ class BatchReplication:
                     transfer.queued.append(node)
             nodes = transfer.quorum.take()  # the replacements, if there are any
 
-    def _take_steps(self, transfer: ChunkTransfer, may_copy: Callable[[NodeId, NodeId], bool]) -> list[ChainStep]:
-        """Take the holders whose turn it is out of the chunk's queue, and return how each gets the chunk.
-
-        A holder stays in the queue while a holder that it could copy from is still getting the chunk, unless that
-        holder takes much longer than the others.
-        """
-        lagging = self._manager.lagging
+    def _take_steps(self, transfer: ChunkTransfer, may_copy: _MayCopy) -> list[ChainStep]:
+        """Take the holders whose turn it is out of the chunk's queue, and return how each gets the chunk."""
         now = asyncio.get_running_loop().time()
-        receiving_since = transfer.receiving_since
         due_nodes = []
         for node in list(transfer.queued):
-            future_sources = (other for other in receiving_since if may_copy(other, node))
-            must_wait = any(not lagging.is_late(other, now - receiving_since[other]) for other in future_sources)
-            if not must_wait:
+            if not self._awaits_source(node, transfer, may_copy, now):
                 transfer.queued.remove(node)
-                receiving_since[node] = now
+                transfer.receiving_since[node] = now  # the later nodes of the queue may now wait for this one
                 transfer.placement.sent_bytes += len(transfer.data)
                 due_nodes.append(node)
-        # If the plan has left holders out, the last node that gets the chunk forwards it to them.
-        if due_nodes and not transfer.queued and transfer.quorum.copies < self._target_copies:
-            transfer.forwarder = next(filter(self._can_forward, reversed(due_nodes)), None)
-        steps = []
-        for node in due_nodes:
-            # The source is the holder that stored the chunk last, so that each holder serves only the next one.
-            source = next((other for other in reversed(transfer.stored_in_s) if may_copy(other, node)), None)
-            has_successor = any(may_copy(node, other) for other in transfer.queued)
-            steps.append(ChainStep(node, source, keep=has_successor, pass_on=node == transfer.forwarder))
-        return steps
+        has_left_holders_out = transfer.quorum.copies < self._target_copies
+        is_end_of_chain = bool(due_nodes) and not transfer.queued
+        if has_left_holders_out and is_end_of_chain:
+            transfer.forwarder = self._last_that_can_forward(due_nodes)
+        return [_step_for(node, transfer, may_copy) for node in due_nodes]
+
+    def _awaits_source(self, node: NodeId, transfer: ChunkTransfer, may_copy: _MayCopy, now: float) -> bool:
+        """Return whether a holder from which `node` could copy the chunk is still getting it, and is not late."""
+        for source, since in transfer.receiving_since.items():
+            if may_copy(source, node) and not self._manager.lagging.is_late(source, now - since):
+                return True
+        return False
+
+    def _last_that_can_forward(self, nodes: Sequence[NodeId]) -> NodeId | None:
+        for node in reversed(nodes):
+            if node != self._manager.node and self._manager.peers.supports(node, StoreChunk, "pass_on"):
+                return node
+        return None
 
     def _start_send(self, step: ChainStep, transfers: Sequence[ChunkTransfer]) -> None:
         """Start the task for one request, and measure it to find the holders that are slow or behind."""
 
         def urgency() -> Urgency:
-            return Urgency.EXTRA if self._is_aborted else max(transfer.urgency() for transfer in transfers)
+            if self._is_aborted:
+                return Urgency.EXTRA
+            return max(transfer.urgency() for transfer in transfers)
 
         task = asyncio.create_task(
             self._manager.patience.request(step.node, partial(self._sender.put, step, transfers))
@@ -274,11 +302,10 @@ class BatchReplication:
             self._manager.speeds.track(step.node, task, sum(len(transfer.data) for transfer in transfers))
         self._manager.lagging.track(step.node, task, urgency)
 
-    def _can_forward(self, node: NodeId) -> bool:
-        return node != self._manager.node and self._manager.peers.supports(node, StoreChunk, "pass_on")
-
-    def _batches_for(self, node: NodeId, transfers: Sequence[ChunkTransfer]) -> Iterable[Sequence[ChunkTransfer]]:
-        """Split the chunks for `node` into batches, each of which is one message or one write to the local store."""
+    def _split_into_requests(
+        self, node: NodeId, transfers: Sequence[ChunkTransfer]
+    ) -> Iterable[Sequence[ChunkTransfer]]:
+        """Split the chunks for `node` into groups, each of which is one message or one write to the local store."""
         if self._sends_singly:
             return [[transfer] for transfer in sorted(transfers, key=lambda transfer: len(transfer.data))]
         if node == self._manager.node:

@@ -2,21 +2,23 @@
 
 An upload (`files/chunk_batch.py`) makes two calls of `ChunkManager` for each batch of chunks:
 
-1. `held_by_targets` finds out which of the chunks their holders already have. It chooses the nodes, and queries them
-   with `held_by_prompt_nodes`. Code that can afford to wait for every node uses `held_by` instead.
-2. `replicate` sends the rest. `send_plans` chooses the nodes, and `BatchReplication.run` sends to them until each chunk
+1. `held_by_targets` finds out which of the chunks their holders already have.
+2. `replicate` sends the rest. `send_plans` chooses the nodes, and `batch_replication.py` sends to them until each chunk
    has its write quorum. The chunk's future `OutgoingChunk.durable` resolves at that moment.
 
-Three rules keep uploads fast:
+A large batch travels in a *chain*, so that it leaves this node only once: one holder gets it from this node, and each
+further holder copies it from an earlier one (`chain_routes.py`).
 
-- A holder that is unreachable or *behind* is replaced by the next node in the chunk's placement order. A holder is
-  behind, or *lagging*, while it has kept uploads waiting for too long (`lagging_holders.py`), and *prompt* otherwise.
-  The limit depends on the `Urgency` of its requests for the write quorum: EXTRA < REPLACEABLE < REQUIRED.
-- A large batch travels in a *chain*: one holder gets it from this node, and each further holder copies it from an
-  earlier one, so that it leaves this node only once (`chain_routes.py`). A holder is *late* if a single response
-  takes much longer than those of the others. It keeps its copy, but the chain does not wait for it.
-- A holder that is *distant* (has high latency) or *slow* (has low throughput) is left out if the write quorum can
-  spare it. Another holder, the *forwarder*, sends it the chunk afterwards (`slow_holders.py`).
+An upload should run at the speed of its write quorum, and not of its worst holder. A holder can delay it in four ways:
+
+- It is *distant* if it has high latency (`chain_routes.py`). It is left out if the write quorum can spare it, and
+  another holder, the *forwarder*, sends it the chunk afterwards.
+- It is *slow* if it has low throughput (`holder_speeds.py`). It is then left to the forwarder in the same way.
+- It is *late* if one response takes much longer than those of the others (`lagging_holders.py`). It still gets its
+  copy, but the chain does not wait for it.
+- It is *behind* if it has kept uploads waiting for too long (also `lagging_holders.py`). Like an unreachable holder, it
+  is replaced by the next node in the chunk's placement order. The more the write quorum depends on its response (the
+  `Urgency`), the longer it may take.
 
 Three parameters recur. `needed` is the write quorum. `copies` is the target number of copies, or 0 for the cluster's
 setting. `as_of` is a log index: a node first carries out the deletions that garbage collection ordered up to that
@@ -32,7 +34,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from dfs_core.errors import NO_ROOM, DfsError, NotEnoughCopies, StoreError, StoreFull
 from dfs_core.limits import ASK_CHUNKS_MAX, KIB
@@ -57,11 +59,21 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.base import ChunkStore
 
 Item = TypeVar("Item")
-SendPlan = tuple[list[NodeId], int]  # a chunk's candidate nodes, best first, and to how many of them this node sends it
 
 # Up to this size, chunks that are new to this node are sent without first querying a high-latency holder, because the
 # round trip costs more than sending the data twice.
 SKIP_QUERY_BYTES = 64 * KIB
+
+
+class SendPlan(NamedTuple):
+    """To which nodes this node sends one chunk: to the first `send_count` of `candidates`, or to their substitutes."""
+
+    candidates: list[NodeId]  # best first
+    send_count: int
+
+    @property
+    def targets(self) -> list[NodeId]:
+        return self.candidates[: self.send_count]
 
 
 def _failure_reason(error: Exception) -> str:
@@ -184,7 +196,7 @@ class ChunkManager:
             if self.lagging.is_behind(self.node):
                 raise StoreError("this node's disk does not respond")
 
-    async def held_by_prompt_nodes(
+    async def held_by_nodes_not_behind(
         self,
         addresses: Sequence[Address],
         nodes: Iterable[NodeId],
@@ -208,20 +220,24 @@ class ChunkManager:
 
         def urgency() -> Urgency:
             ended = [query for query in queries.values() if query.done()]
-            if len(nodes) - len(ended) <= spare:  # the upload can do without the remaining responses
+            missing_responses = len(nodes) - len(ended)
+            if missing_responses <= spare:  # the upload can do without the remaining responses
                 return Urgency.EXTRA
             return self._urgency_of_response(needed)
 
         for node, query in queries.items():
             self.lagging.track(node, query, urgency)
         with self.lagging.waiting():
-            while awaited := [query for node, query in queries.items() if not query.done() and not is_behind(node)]:
+            while True:
+                awaited = [query for node, query in queries.items() if not query.done() and not is_behind(node)]
+                if not awaited:
+                    break
                 await asyncio.wait(awaited, timeout=SAMPLE_S)
-        return {
-            node: query.result()
-            for node, query in queries.items()
-            if query.done() and not isinstance(query.exception(), DfsError)
-        }
+        held = {}
+        for node, query in queries.items():
+            if query.done() and not isinstance(query.exception(), DfsError):
+                held[node] = query.result()
+        return held
 
     def _urgency_of_response(self, needed: int) -> Urgency:
         """Return how much the write quorum depends on one node's response: less if another node could replace it."""
@@ -260,18 +276,18 @@ class ChunkManager:
         is, if one of the nodes is distant and `size_bytes`, the total size of the chunks, is large.
         """
         plans = self.send_plans(addresses, needed, copies, self.slow_holders(size_bytes))
-        targets = {node for order, count in plans.values() for node in order[:count]}
-        fewest_targets = min(len(order[:count]) for order, count in plans.values())
+        targets = {node for plan in plans.values() for node in plan.targets}
+        fewest_targets = min(len(plan.targets) for plan in plans.values())
         spare = fewest_targets - needed
         is_sending_cheap = size_bytes <= SKIP_QUERY_BYTES or not any(map(self.distance, targets))
         if self.node in targets and is_sending_cheap:
-            local = await self.held_by_prompt_nodes(
+            local = await self.held_by_nodes_not_behind(
                 addresses, [self.node], as_of, needed=needed, spare=spare, verify=False
             )
             if local.get(self.node) == set():  # this node has responded, and has none of the chunks
                 return {}
         self.peers.prepare(filter(self.distance, targets))  # lanes to distant nodes open during the query
-        return await self.held_by_prompt_nodes(addresses, targets, as_of, needed=needed, spare=spare, verify=True)
+        return await self.held_by_nodes_not_behind(addresses, targets, as_of, needed=needed, spare=spare, verify=True)
 
     def prepare(self, count: int) -> None:
         """Open lanes to distant nodes early, while `count` chunks are still being encrypted.
@@ -295,28 +311,40 @@ class ChunkManager:
         target_copies = max(needed, self.layout().target_copies(copies))
         candidates = {node for order in orders.values() for node in order}
         distances = {node: self.distance(node) for node in candidates}
-        if not slow and not any(distances.values()):
-            return {address: (order, target_copies) for address, order in orders.items()}
-        plans = {}
-        for address, order in orders.items():
-            targets = order[:target_copies]
-            substitutes = order[target_copies:]
-            slow_targets = {node for node in targets if node in slow}
-            if substitutes:
-                # A holder that is also behind may hang. It stays in the plan, so that `_queue_next_nodes` replaces it.
-                slow_targets = {node for node in slow_targets if not self.lagging.is_behind(node)}
-            # The nearest holders come first. Among equally near ones, the slow ones come last, ordered by their speed.
-            best_first = sorted(
-                targets, key=lambda node: (distances[node], self.speeds.pace(node) if node in slow_targets else 0)
-            )
-            beyond_quorum = best_first[needed:]
-            if any(distances[node] for node in beyond_quorum):  # send only the copies of the quorum
-                plans[address] = [*best_first, *substitutes], needed
-            elif left_out := slow_targets.intersection(beyond_quorum):  # send all copies but the slow ones
-                plans[address] = [*best_first, *substitutes], len(targets) - len(left_out)
-            else:
-                plans[address] = order, target_copies
-        return plans
+        if not slow and not any(distances.values()):  # the usual case
+            return {address: SendPlan(order, target_copies) for address, order in orders.items()}
+        return {
+            address: self._send_plan(order, needed, target_copies, slow, distances) for address, order in orders.items()
+        }
+
+    def _send_plan(
+        self,
+        order: list[NodeId],
+        needed: int,
+        target_copies: int,
+        slow: frozenset[NodeId],
+        distances: Mapping[NodeId, int],
+    ) -> SendPlan:
+        """Return the plan for one chunk, whose reachable nodes are `order`, in placement order."""
+        holders = order[:target_copies]
+        substitutes = order[target_copies:]
+        slow_holders = {node for node in holders if node in slow}
+        if substitutes:
+            # A holder that is also behind may hang. It stays in the plan, so that a substitute replaces it.
+            slow_holders = {node for node in slow_holders if not self.lagging.is_behind(node)}
+
+        def nearest_then_fastest(node: NodeId) -> tuple[int, float]:
+            seconds_per_byte = self.speeds.pace(node) if node in slow_holders else 0  # the others count as equal
+            return distances[node], seconds_per_byte
+
+        best_first = sorted(holders, key=nearest_then_fastest)
+        beyond_quorum = best_first[needed:]
+        if any(distances[node] for node in beyond_quorum):  # send only the copies of the quorum
+            return SendPlan([*best_first, *substitutes], needed)
+        left_out = slow_holders.intersection(beyond_quorum)
+        if left_out:  # send all copies but the slow ones
+            return SendPlan([*best_first, *substitutes], len(holders) - len(left_out))
+        return SendPlan(order, target_copies)
 
     def candidates(self, address: Address) -> list[NodeId]:
         """Return the reachable nodes in the chunk's placement order, most preferred holder first."""

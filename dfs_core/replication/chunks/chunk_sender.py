@@ -78,8 +78,10 @@ class ChunkSender:
 
     def _send_slot(self, step: ChainStep, transfers: Sequence[ChunkTransfer]) -> AbstractAsyncContextManager[None]:
         """Return the context for a direct send. If the send starts a chain, it limits the bytes in flight."""
+        if not step.keep:  # no holder will copy from this one
+            return nullcontext()
         size_bytes = sum(len(transfer.data) for transfer in transfers)
-        return self._manager.routes.first_step(step.node, size_bytes) if step.keep else nullcontext()
+        return self._manager.routes.first_step(step.node, size_bytes)
 
     def _source_of_all(self, node: NodeId, transfers: Sequence[ChunkTransfer]) -> NodeId | None:
         """Return a holder that has stored all these chunks and from which `node` may copy them, or None."""
@@ -128,7 +130,8 @@ class ChunkSender:
             data = transfers[0].data
             request = StoreChunk(addresses, len(data), self._as_of, pass_on=step.pass_on, copies=copies, keep=step.keep)
         else:
-            if self._contiguous is not None and len(transfers) == self._chunk_count:
+            is_whole_batch = len(transfers) == self._chunk_count
+            if is_whole_batch and self._contiguous is not None:
                 data = self._contiguous
             else:
                 data = await asyncio.to_thread(b"".join, [transfer.data for transfer in transfers])

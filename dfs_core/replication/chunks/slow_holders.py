@@ -90,7 +90,7 @@ class SlowHolders:
             for node, transfers in self._sends.values()
         )
 
-    async def wait_for_prompt_sends(self) -> None:
+    async def wait_for_sends_not_behind(self) -> None:
         """Wait until only sends to holders that are behind are left."""
         is_behind = self._chunks.lagging.is_behind
         while awaited := [task for task, (node, _) in self._sends.items() if not task.done() and not is_behind(node)]:

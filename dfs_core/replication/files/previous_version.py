@@ -87,7 +87,7 @@ class CopyCounter:
         expected = {address: order[: max(self._needed, target)] for address, order in orders.items()}
         spare = min(map(len, expected.values())) - self._needed
         asked = chain.from_iterable(expected.values())
-        held = await chunks.held_by_prompt_nodes(
+        held = await chunks.held_by_nodes_not_behind(
             addresses, asked, as_of, needed=self._needed, spare=spare, verify=verify
         )
         found = {}
