@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from dfs_core.client import DiskReport
+from dfs_core.model.release_numbers import release_of
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand, Outcome
 from dfs_tui.cluster.shared_value_types import Level
@@ -97,8 +98,6 @@ class UpkeepActions(Controller):
 
     def show_upgrade(self) -> None:
         """Show how to upgrade a node with an older release: that of this machine, if it is one."""
-        from dfs_core.client.folders.batch_listing_and_hashing import release_of  # imported here for a faster start
-
         rows = [row for row in node_rows(self.bridge.view) if row.version]
         newest = max((row.version for row in rows), key=release_of, default="")
         if not (older := [row for row in rows if row.version != newest]):

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlsplit
 
 from dfs_core.client import RunningDrive
+from dfs_core.model.release_numbers import release_of
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.nodes.state import RESPONDING, node_rows
@@ -60,8 +61,6 @@ def route_to_drive(view: ClusterView, audience: DriveAudience, unheld: Sequence[
 
 def saves_address(route: DriveRoute) -> bool:
     """Return whether the address of `route` differs from the drive's public one, and its node can save it."""
-    from dfs_core.client.folders.batch_listing_and_hashing import release_of  # imported here for a faster start
-
     drive = route.running or RunningDrive(by_node=True)
     is_settable = bool(route.link) and drive.by_node and release_of(route.version) >= _SAVES_URL_RELEASE
     return is_settable and route.address != drive.public_url
