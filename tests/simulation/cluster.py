@@ -38,7 +38,7 @@ from dfs_core.server.databases.db_repair import DatabaseRepairs, restart_cause
 from dfs_core.server.node import Node
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.quorum_recovery import force_quorum
-from dfs_core.server.quorum_recovery.force_quorum import Plan
+from dfs_core.server.quorum_recovery.force_quorum import ForcePlan
 from dfs_core.server.recovery.rejoin import next_identity, replace_member
 from dfs_core.store import blocking_io
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage
@@ -421,7 +421,7 @@ class SimCluster:
         Returns the plan, or None if the call only finished an interrupted one.
         """
 
-        async def command() -> Plan | None:
+        async def command() -> ForcePlan | None:
             environment, names = self._environment(node), [str(each.node_id)[:12] for each in destroyed]
             with DataDir.open(node.data_dir) as directory:
                 if force_quorum.finish_interrupted(directory):

@@ -21,7 +21,7 @@ from dfs_core.util.format import counted, short_id
 
 if TYPE_CHECKING:
     from dfs_core.model.ids import NodeId
-    from dfs_core.server.quorum_recovery.force_quorum import ForceResult, Plan
+    from dfs_core.server.quorum_recovery.force_quorum import ForcePlan, ForceResult
 
 REPEAT_REVOCATIONS = (
     "warning: the lost changes may include revocations: repeat any recent 'access revoke', 'remove' or 'rotate'"
@@ -78,7 +78,7 @@ def _ids(nodes: Iterable[NodeId]) -> str:
     return ", ".join(short_id(node) for node in nodes)
 
 
-def _describe_plan(plan: Plan) -> list[str]:
+def _describe_plan(plan: ForcePlan) -> list[str]:
     """Return lines that describe the effects of forcing a quorum, for the confirmation prompt."""
     files = [
         f"no reachable copy: {printable(each.key)}"

@@ -21,7 +21,7 @@ from dfs_core.client.connections.connection import is_node_unreachable
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.folder_transfer import unfinished_move
-from dfs_core.client.operations.transfer import Pair, Transfer, TransferPlan, plan_transfer
+from dfs_core.client.operations.transfer import Pair, PairTransfer, TransferPlan, plan_transfer
 from dfs_core.client.operations.warning_types import Overwrite
 from dfs_core.client.texts.unfinished_move_text import finish_advice
 from dfs_core.model.ids import slash_error
@@ -170,7 +170,7 @@ def _report_several(plan: TransferPlan, outcome: Outcome) -> None:
             say(warning.text)
 
 
-def _report_folder(folder: Transfer, done: set[str], outcome: Outcome, *, move: bool) -> None:
+def _report_folder(folder: PairTransfer, done: set[str], outcome: Outcome, *, move: bool) -> None:
     names = f"from {printable(folder.source)}/ to {printable(folder.target)}/"
     files = [key for key in folder.keys if not is_folder_key(key)]
     if folder.source in outcome.completed:

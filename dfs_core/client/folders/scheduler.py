@@ -44,7 +44,7 @@ _REPEATS_MAX = 2  # how often a transfer is repeated because its file changed, b
 _TRANSFERS = (SyncAction.STORE, SyncAction.RETRIEVE)
 
 
-class Transfer(Protocol):
+class BatchRunner(Protocol):
     """Carries out a batch with a client, and returns whether a file changed meanwhile (`Synchroniser.transfer`)."""
 
     async def __call__(self, batch: Batch, client: Client, *, may_repeat: bool) -> bool: ...
@@ -53,7 +53,7 @@ class Transfer(Protocol):
 class Scheduler:
     """Delays the steps of one continuously synced folder. A pass calls the public methods in the order given here."""
 
-    def __init__(self, client: Client, changes: PendingChanges, transfer: Transfer, rest_unit_s: float) -> None:
+    def __init__(self, client: Client, changes: PendingChanges, transfer: BatchRunner, rest_unit_s: float) -> None:
         self._changes, self._transfer = changes, transfer
         self._changing = ChangingFiles(rest_unit_s)
         self._queue = TransferQueue(client, self._transfer_batch, self._batch_ended)

@@ -51,7 +51,7 @@ class KeyTransfer(NamedTuple):
     replaces: int
 
 
-class Transfer(NamedTuple):
+class PairTransfer(NamedTuple):
     """The keys of one file or folder, by their old names. `is_resumed` marks an interrupted folder move."""
 
     source: str
@@ -70,7 +70,7 @@ class TransferPlan:
     With `is_pinned`, the planned versions are transferred, and not those that are current by then.
     """
 
-    transfers: list[Transfer]
+    transfers: list[PairTransfer]
     move: bool
     numbers: dict[str, int]
     is_pinned: bool = False
@@ -99,7 +99,7 @@ class TransferPlan:
 
             await outcome.run_each(keys, one)
 
-        async def transfer_whole(folder: Transfer) -> None:
+        async def transfer_whole(folder: PairTransfer) -> None:
             def begin(client: Client) -> Awaitable[None]:
                 return stack.enter_async_context(transfer_folder(client, folder.source, folder.target, move=self.move))
 
@@ -194,7 +194,7 @@ async def plan_transfer(
     return plan
 
 
-async def _plan_pair(client: Client, pair: Pair, *, move: bool, version: int) -> Transfer:
+async def _plan_pair(client: Client, pair: Pair, *, move: bool, version: int) -> PairTransfer:
     source, target = check_key(pair.source), check_key(pair.target)
     if pair.recursive and (folder := await _plan_folder(client, source, target, move=move)):
         return folder
@@ -202,7 +202,7 @@ async def _plan_pair(client: Client, pair: Pair, *, move: bool, version: int) ->
         raise InvalidInput("nothing to move: source and target are the same key")
     entry = None if version else await current_entry(client, source)
     entry = entry or (await client.stat(source, version, holders=False)).entry  # this raises the node's own error
-    return Transfer(source, target, {source: KeyTransfer(entry.version, target, await _version_of(client, target))})
+    return PairTransfer(source, target, {source: KeyTransfer(entry.version, target, await _version_of(client, target))})
 
 
 async def _version_of(client: Client, target: str) -> int:
@@ -211,12 +211,12 @@ async def _version_of(client: Client, target: str) -> int:
     return existing.version if existing and existing.key == target else 0  # not the other Unicode normal form
 
 
-async def _plan_folder(client: Client, source: str, target: str, *, move: bool) -> Transfer | None:
+async def _plan_folder(client: Client, source: str, target: str, *, move: bool) -> PairTransfer | None:
     """Return the transfer of the folder `source`, or None if there is no such folder, nor an unfinished move of it."""
     entries = await _entries_below(client, source)
     resumed = await unfinished_move(client, source, target) if move else None
     if not entries:  # a move can be interrupted after its last file
-        return Transfer(resumed.source, resumed.target, {}, is_folder=True, is_resumed=True) if resumed else None
+        return PairTransfer(resumed.source, resumed.target, {}, is_folder=True, is_resumed=True) if resumed else None
     source = "/".join(next(iter(entries)).split("/")[: source.count("/") + 1])  # it may be in another normal form
     targets, existing = target_keys(source, target, entries), await _entries_below(client, target)
     older = {key: one.version for key, one in existing.items() if not resumed or one.stored_ms < resumed.started_ms}
@@ -226,14 +226,16 @@ async def _plan_folder(client: Client, source: str, target: str, *, move: bool) 
     if move and any(map(bucket_of_entry, entries)):
         is_renamed = "/" not in target and (not existing or await was_renamed(client, source, target))
         ending = await ending_settings(client, source, is_renamed=is_renamed)
-    return Transfer(source, target, keys, is_folder=True, is_resumed=resumed is not None, merges=merges, ending=ending)
+    return PairTransfer(
+        source, target, keys, is_folder=True, is_resumed=resumed is not None, merges=merges, ending=ending
+    )
 
 
 async def _entries_below(client: Client, folder: str) -> dict[str, KeyEntry]:
     return {entry.key: entry async for page in pages(client, f"{folder}/") for entry in page.entries}
 
 
-def _check_conflicts(transfers: Sequence[Transfer], *, move: bool) -> None:
+def _check_conflicts(transfers: Sequence[PairTransfer], *, move: bool) -> None:
     """Raise InvalidInput if the result would depend on the order of the keys, which are transferred concurrently."""
     sources: dict[str, str] = {}  # by target
     seen: set[str] = set()

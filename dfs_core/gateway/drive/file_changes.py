@@ -15,7 +15,7 @@ from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.operations.folder_transfer import target_keys, transfer_folder, unfinished_move
 from dfs_core.client.operations.quota_lookup import largest_recent_size, quotas_by_folder
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
-from dfs_core.client.operations.transfer import KeyTransfer, Pair, Transfer, TransferPlan, plan_transfer
+from dfs_core.client.operations.transfer import KeyTransfer, Pair, PairTransfer, TransferPlan, plan_transfer
 from dfs_core.gateway.drive.editor_saves import merge_backup
 from dfs_core.gateway.drive.errors import DriveError, drive_error
 from dfs_core.gateway.drive.files import Files, Item
@@ -104,7 +104,7 @@ class FileChanges:
             async with transfer_folder(self._client, item.path, target, move=move):
                 with _in_steps("moved" if move else "copied"):
                     async for steps in self._steps(item.path, target, move=move):
-                        page = Transfer(item.path, target, steps)
+                        page = PairTransfer(item.path, target, steps)
                         await self._execute(TransferPlan([page], move, {}, is_pinned=True, is_conditional=True))
 
     async def copy_empty(self, target: str, replaced: Item | None, *, overwrite: bool) -> None:

@@ -76,7 +76,7 @@ Progress = Callable[[int, int], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class ForcePlan:
     """The changes that forcing the quorum would make, shown to the user for confirmation."""
 
     node: NodeId
@@ -104,7 +104,7 @@ class Plan:
 class ForceResult:
     """The result of `force_quorum`. `plan` is None if the call only finished an earlier, interrupted one."""
 
-    plan: Plan | None
+    plan: ForcePlan | None
     awaited: tuple[NodeId, ...] = ()  # surviving voters that may not have abandoned the old log yet
 
 
@@ -124,7 +124,7 @@ def force_quorum(
     data_dir: Path,
     destroyed: Sequence[str],
     *,
-    agree: Callable[[Plan], bool],
+    agree: Callable[[ForcePlan], bool],
     last_voter: bool = False,
     progress: Progress = lambda done, chunks: None,
 ) -> ForceResult:
@@ -155,7 +155,7 @@ async def make_plan(
     *,
     last_voter: bool = False,
     progress: Progress = lambda done, chunks: None,
-) -> Plan:
+) -> ForcePlan:
     """Survey the other nodes, prepare the new catalog in tmp/, and return the plan. Changes neither log nor catalog.
 
     `destroyed` must identify every other voter that does not respond, by name, id or id prefix. `last_voter` lets this
@@ -200,7 +200,7 @@ async def make_plan(
         reports = dict(survey.reports)
     survivors = tuple(each.node for each in layout.members if each.holds_secrets and each.node not in {me, *named})
     voters = {*log.voters, *map(NodeId, snapshot_place(path / _NEXT_CATALOG).configuration.voters)}
-    return Plan(
+    return ForcePlan(
         node=me,
         generation=generation,
         index=index,
@@ -376,7 +376,7 @@ def _can_rejoin(version: str) -> bool:
 # -- Carrying out the plan
 
 
-def begin_generation(data_dir: Path, plan: Plan, token: Callable[[int], bytes]) -> None:
+def begin_generation(data_dir: Path, plan: ForcePlan, token: Callable[[int], bytes]) -> None:
     """Start the new log with the catalog that `make_plan` has prepared. The data directory must still be locked."""
     base_index, me = first_free_index(plan.index) + plan.missed * GAP, plan.node.digest
     generation = BeginGeneration(token(16), plan.generation, token(16))
@@ -456,7 +456,7 @@ def _switch_to_next_log(data_dir: Path) -> None:
     fsync_directory(data_dir)
 
 
-async def await_voters(data_dir: Path, plan: Plan, environment: Environment) -> tuple[NodeId, ...]:
+async def await_voters(data_dir: Path, plan: ForcePlan, environment: Environment) -> tuple[NodeId, ...]:
     """Run the node until the surviving voters have rejoined, and return those that have not within REJOIN_WAIT_S.
 
     Does nothing if no other voter has survived.

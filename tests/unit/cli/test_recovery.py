@@ -18,7 +18,7 @@ from dfs_core.encoding.admin_messages import GetSecretEpochs, SecretEpochEntry, 
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.quorum_recovery import force_quorum
-from dfs_core.server.quorum_recovery.force_quorum import ForceResult, Plan
+from dfs_core.server.quorum_recovery.force_quorum import ForcePlan, ForceResult
 from dfs_core.server.quorum_recovery.quorum_survey import UnreadableFile
 from dfs_core.server.recovery.restore import DrillResult, LostVersion, RestoreResult, SnapshotSummary
 from tests.support.virtual_time import advance_until
@@ -152,7 +152,7 @@ def test_a_restore_says_whether_a_vault_connects_or_must_rejoin(run, tmp_path, m
 
 LOST, SURVIVOR = (NodeId(letter * 32) for letter in (b"l", b"f"))
 UNREADABLE = UnreadableFile("film", 7, True, (LOST,))
-PLAN = Plan(NodeId(b"m" * 32), 1, 1234, 5, lost=(LOST,), survivors=(SURVIVOR,), unreadable=(UNREADABLE,))
+PLAN = ForcePlan(NodeId(b"m" * 32), 1, 1234, 5, lost=(LOST,), survivors=(SURVIVOR,), unreadable=(UNREADABLE,))
 
 
 @pytest.mark.parametrize(
