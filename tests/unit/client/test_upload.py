@@ -2,14 +2,29 @@
 
 import asyncio
 import os
+import sys
 from pathlib import Path
 
 import pytest
 
-from dfs_core.client import FileChanged, FileStored, FileUnusable, KeyDetail, NotEnoughCopies, SmallFile
+from dfs_core.client import (
+    Client,
+    FileChanged,
+    FileStored,
+    FileUnusable,
+    KeyDetail,
+    NodeNotRunning,
+    NotEnoughCopies,
+    SmallFile,
+    VersionLock,
+    repeated_requests,
+)
+from dfs_core.client.api import upload_calls
+from dfs_core.client.connections import connection
 from dfs_core.client.local_files.upload_sources import open_file, open_found
 from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.client.tree import Walked, stat_path
+from dfs_core.encoding.admin_messages import LockKeyVersion
 from dfs_core.encoding.control_messages import FilesStored, SettleStore, StatKey, StoreFile, StoreFiles
 from dfs_core.errors import FileDamaged, NoMajority, OutcomeUnknown, PeerUnreachable, StoreFull
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB
@@ -245,3 +260,34 @@ def test_upload_ids_are_unique_and_sort_by_time(monkeypatch):
         found.append(new_upload_id())
     assert found[:4] == sorted(found[:4])
     assert (len(set(found)), {len(store_id) for store_id in found}) == (5, {VersionId.size})
+
+
+@pytest.mark.parametrize("client", [False], ids=["sent"], indirect=True)
+async def test_an_upload_that_cannot_reconnect_reports_that_the_file_was_not_stored(
+    client, world, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(connection, "RECONNECT_DELAYS_S", (0.0,) * 6)
+    path, socket = tmp_path / "file", tmp_path / "s"
+    path.write_bytes(bytes(32 * MIB))  # more than is sent ahead, so the outcome is certain without asking the node
+    socket.symlink_to(world.control)
+
+    def end_node(request):
+        socket.unlink()
+        return world.lose_link(request)
+
+    async with Client.connect(socket, timeout_s=0.2) as stranded:
+        world.answers[StoreFile] = end_node
+        with repeated_requests(), pytest.raises(PeerUnreachable, match="was not stored") as raised:
+            await stranded.store_path(path, "k")
+    assert isinstance(raised.value.__cause__, NodeNotRunning)
+
+
+@pytest.mark.parametrize(("is_older", "hold", "requests"), [(True, True, 1), (True, False, 0), (False, True, 0)])
+async def test_only_an_older_node_gets_the_lock_of_an_upload_in_a_second_request(
+    own_world, monkeypatch, is_older, hold, requests
+):
+    if is_older:
+        monkeypatch.setattr(upload_calls, "NODE_LOCKS_PROTOCOL", sys.maxsize)
+    stored = await own_world.client.store("k", b"x", lock=VersionLock(hold=hold))
+    assert len(own_world.asked(LockKeyVersion)) == requests
+    assert (await own_world.client.find_lock(stored.version)).hold == hold
