@@ -18,10 +18,10 @@ from dfs_core.client import (
     confirmed_reads,
 )
 from dfs_core.client.filename_key_mapping import to_nfc
+from dfs_core.client.texts.release_numbers import release_of
 from dfs_core.gateway.http.urls import Reach, reach_of
 from dfs_core.gateway.s3.key_mapping import can_be_bucket
 from dfs_core.gateway.share_links import running_peers, served_path, signing_key, unheld_warning
-from dfs_core.model.release_numbers import release_of
 from dfs_core.model.shared_links import check_validity as check_validity
 
 _LINKS_RELEASE = (0, 13)

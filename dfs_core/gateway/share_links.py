@@ -17,10 +17,10 @@ from dfs_core.client import (
     confirmed_reads,
 )
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.texts.release_numbers import release_of
 from dfs_core.gateway.http.urls import Reach, reach_of, with_host
 from dfs_core.gateway.s3.key_mapping import SIGNER, TOP_LEVEL, can_be_bucket, dfs_key, object_key
 from dfs_core.gateway.s3.signing import EXPIRES_MAX_S, presigned
-from dfs_core.model.release_numbers import release_of
 from dfs_core.problems.cluster_kinds import ADDRESS_UNHELD
 from dfs_core.util.host_names import is_loopback
 

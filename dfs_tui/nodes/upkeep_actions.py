@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from dfs_core.client import DiskReport
-from dfs_core.model.release_numbers import release_of
+from dfs_core.client.texts.release_numbers import release_of
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand, Outcome
 from dfs_tui.cluster.shared_value_types import Level

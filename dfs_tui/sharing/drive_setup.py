@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlsplit
 
 from dfs_core.client import RunningDrive
-from dfs_core.model.release_numbers import release_of
+from dfs_core.client.texts.release_numbers import release_of
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.nodes.state import RESPONDING, node_rows
