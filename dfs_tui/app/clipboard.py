@@ -14,12 +14,12 @@ from dfs_tui.logs.state import LogLine
 from dfs_tui.nodes.state import NodeRow
 from dfs_tui.peers.state import PeerLink
 from dfs_tui.sharing.state import Gateway, Grant
-from dfs_tui.transfers.state import Transfer
+from dfs_tui.transfers.state import TransferRow
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.shell_commands import operands, with_node_options
 
-Copyable = ActivityEntry | Gateway | Grant | KeyEntry | KeyRow | LogLine | NodeRow | PeerLink | Transfer
+Copyable = ActivityEntry | Gateway | Grant | KeyEntry | KeyRow | LogLine | NodeRow | PeerLink | TransferRow
 UNKNOWN_HASH = "\0"  # the id of the item for a hash that must first be fetched; no value has this character
 _COMMANDS = ("Command", "Metadata", "Revoke")  # the labels of the items that are commands
 
@@ -69,7 +69,7 @@ def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str]]:
         case PeerLink():
             ends = f"{row.seen_by} > {row.name}"
             return [("Connection", ends), ("Address", row.address), ("Error", row.peer.error)]
-        case Transfer():
+        case TransferRow():
             return [("Name", row.name), ("Path", row.path or row.place), ("Outcome", row.text)]
         case LogLine():
             return [

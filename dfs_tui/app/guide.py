@@ -9,7 +9,7 @@ from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.state import GONE, NodeState, is_creating_nodes, node_rows
 from dfs_tui.repair.render import is_unreadable
-from dfs_tui.transfers.state import Transfer
+from dfs_tui.transfers.state import TransferRow
 from dfs_tui.widgets.cells import Cell
 
 STORE, KILL, RETRIEVE, START, CLOSING = range(1, 6)
@@ -87,7 +87,7 @@ class Guide(msgspec.Struct, frozen=True):
             return not view_model.view.can_store
         return self.step != START and not view_model.view.live
 
-    def _transfers(self, view_model: ViewModel) -> list[Transfer]:
+    def _transfers(self, view_model: ViewModel) -> list[TransferRow]:
         """Return the transfers that can complete the current step."""
         own = (each for each in view_model.transfers.values() if each.own and each.id not in self.earlier)
         return [each for each in own if each.direction is _DIRECTIONS.get(self.step)]

@@ -25,7 +25,7 @@ from dfs_tui.widgets.text_dialog import TextDialog
 
 if TYPE_CHECKING:
     from dfs_tui.files.preview_dialog import ReadPreview
-    from dfs_tui.files.undo import Step
+    from dfs_tui.files.undo import UndoStep
     from dfs_tui.files.versions_dialog import VersionRequest
 
 KEYS_NAMED = 6  # keys listed by name in a confirmation dialog; the rest are only counted
@@ -135,7 +135,7 @@ class KeyActions(Controller):
         self.run(self.bridge.files.verify(keys), "verify")
         self.app.lists.unmark()
 
-    def ask_remove(self, keys: Sequence[str], folders: Sequence[str] = (), again: Step | None = None) -> None:
+    def ask_remove(self, keys: Sequence[str], folders: Sequence[str] = (), again: UndoStep | None = None) -> None:
         """Ask the user to confirm the deletion of `keys`, then delete them.
 
         The dialog lists each of `folders` as one line instead of naming its keys. `again` is an undone step that the
@@ -372,7 +372,7 @@ class KeyActions(Controller):
         else:
             self.show_message(f"There is nothing to undo; {KEY_OF['history']} shows a file's history.", Level.WARNING)
 
-    async def _offer_undo(self, step: Step) -> None:
+    async def _offer_undo(self, step: UndoStep) -> None:
         """Ask whether to undo a step, unless a purge has made that impossible."""
         self.show_message(f"Checking whether the {step.description} can be undone ...")
         try:
@@ -388,7 +388,7 @@ class KeyActions(Controller):
             self.app.status.notices.end_information()
             self._ask_undo(step, revertible)
 
-    def _ask_undo(self, step: Step, revertible: Step) -> None:
+    def _ask_undo(self, step: UndoStep, revertible: UndoStep) -> None:
         steps = self.bridge.steps
 
         def undo() -> None:

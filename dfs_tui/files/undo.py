@@ -68,7 +68,7 @@ def _is_creation(group: Group) -> bool:
     return all(change.now and not change.over for change in group.values())
 
 
-class Step(NamedTuple):
+class UndoStep(NamedTuple):
     """One entry of the undo or redo stack. `description` names the action in messages, as in "move of a.txt".
 
     `folders` has the old and new name of each folder that the step moved. `at` is when it ended (monotonic).
@@ -84,7 +84,7 @@ class Step(NamedTuple):
     def keys(self) -> tuple[str, ...]:
         return tuple(key for group in self.changes for key in group)
 
-    def rest(self, left: Sequence[Group]) -> Step:
+    def rest(self, left: Sequence[Group]) -> UndoStep:
         """Return the step of which only the changes `left` remain, after the others were reverted."""
         is_whole = len(left) == len(self.changes) or self.description.startswith(_REST)
         return self._replace(description=self.description if is_whole else _REST + self.description, changes=left)
@@ -101,7 +101,7 @@ class Step(NamedTuple):
 
 
 class Reversal:
-    """Reverts the changes of one `Step`. It records its own changes in `changes`, so that they can be reverted in
+    """Reverts the changes of one `UndoStep`. It records its own changes in `changes`, so that they can be reverted in
     turn.
     """
 
@@ -227,7 +227,7 @@ class Reversal:
             return []
         return plan
 
-    def renumber(self, steps: Sequence[Step]) -> None:
+    def renumber(self, steps: Sequence[UndoStep]) -> None:
         """Update the version numbers that the earlier `steps` expect, so that they can still be undone.
 
         Reverting a step stores the old content under a new version number. Without this update, the earlier steps would
@@ -329,12 +329,12 @@ async def _revert_key(client: Client, key: str, before: KeyEntry | None, now: in
     return made(stored.version, now)
 
 
-def upload_step(names: str, made: Mapping[str, int], over: Mapping[str, int]) -> Step:
+def upload_step(names: str, made: Mapping[str, int], over: Mapping[str, int]) -> UndoStep:
     """Return the step for an upload, whose files `names` describes in messages.
 
     `made` maps the keys to their new versions, and `over` to the versions that they replaced.
     """
-    return Step(f"upload of {names}", _UploadChanges(made, over))
+    return UndoStep(f"upload of {names}", _UploadChanges(made, over))
 
 
 class _UploadChanges(UserList[Group]):
@@ -360,8 +360,8 @@ class UndoStack:
 
     def __init__(self, bridge: Bridge) -> None:
         self.bridge = bridge
-        self._steps: list[Step] = []
-        self._undone: list[Step] = []
+        self._steps: list[UndoStep] = []
+        self._undone: list[UndoStep] = []
         self._running: list[str] = []
         self.is_last_action = False  # whether the user has done nothing else since the last step or reversal
 
@@ -383,7 +383,7 @@ class UndoStack:
     def record_changes(self, description: str, folders: Sequence[tuple[str, str]] = ()) -> Iterator[list[Group]]:
         """Record an action as one undoable step. The `with` block appends its changes to the yielded list.
 
-        The changes made so far can be undone even if the block fails. The arguments are those of `Step`.
+        The changes made so far can be undone even if the block fails. The arguments are those of `UndoStep`.
         """
         done: list[Group] = []
         with self.running(f"The {description} is still running; press {KEY_OF['undo']} when it is done."):
@@ -391,15 +391,15 @@ class UndoStack:
                 yield done
             finally:
                 if done:
-                    self.push(Step(description, done, folders))
+                    self.push(UndoStep(description, done, folders))
 
-    def push(self, step: Step) -> None:
+    def push(self, step: UndoStep) -> None:
         self._steps.append(step._replace(at=self.bridge.now()))
         self.is_last_action = True
         del self._steps[:-UNDO_MAX]
         self._undone.clear()
 
-    def joined(self, earlier: Step | None, step: Step) -> Step:
+    def joined(self, earlier: UndoStep | None, step: UndoStep) -> UndoStep:
         """Return the upload `step` together with its `earlier` attempt, if that can be undone, and unstack the latter.
 
         Of a key that someone has changed between the two, only the later upload can be undone.
@@ -419,7 +419,7 @@ class UndoStack:
         """Return the keys that `undo` would change, or an empty tuple if there is nothing to undo."""
         return self._steps[-1].keys if self._steps else ()
 
-    def unexpected_undo(self) -> Step | None:
+    def unexpected_undo(self) -> UndoStep | None:
         """Return the step that `undo` would revert if the user must confirm that, or else None.
 
         That is so if files would be deleted, if the step is old, or if an action that cannot be undone has followed it.
@@ -430,7 +430,7 @@ class UndoStack:
         is_recent = self.is_last_action and self.bridge.now() - step.at <= RECENT_S
         return step if step.new_files or not is_recent else None
 
-    async def drop_if_purged(self, step: Step) -> bool:
+    async def drop_if_purged(self, step: UndoStep) -> bool:
         """Remove `step` from the undo stack if no version that it would restore is kept, and return whether it was.
 
         Any client can purge versions, and they expire, so only a node knows. Raises SourceError if none responds.
@@ -441,12 +441,12 @@ class UndoStack:
         self._steps[:] = [each for each in self._steps if each is not step]
         return True
 
-    async def revertible(self, step: Step) -> Step:
+    async def revertible(self, step: UndoStep) -> UndoStep:
         """Return `step` without the keys that have changed since, which an undo leaves alone. Raises SourceError."""
         changed = await self.bridge.source.call(partial(_changed_keys, groups=step.changes), wait_s=None)
         return step._replace(changes=[group for group in step.changes if changed.isdisjoint(group)])
 
-    def next_redo(self) -> Step | None:
+    def next_redo(self) -> UndoStep | None:
         """Return the step that `redo` would repeat, or None if there is nothing to redo."""
         return self._undone[-1] if self._undone else None
 
@@ -459,7 +459,7 @@ class UndoStack:
         """Undo the last step. Changes that fail but can be retried, as when nodes are offline, stay on the stack."""
         await self._revert(self._steps, self._undone, ":undo", "Undid the {}", f"{KEY_OF['redo']} redoes it")
 
-    async def redo(self, step: Step | None = None) -> None:
+    async def redo(self, step: UndoStep | None = None) -> None:
         """Redo the step that was undone last, without uploading any data.
 
         If `step` is given and is no longer the next one to redo, only log a warning.
@@ -471,7 +471,7 @@ class UndoStack:
             return
         await self._revert(self._undone, self._steps, ":redo", "Redid the {}", f"{KEY_OF['undo']} undoes it")
 
-    async def _revert(self, steps: list[Step], others: list[Step], line: str, message: str, hint: str) -> None:
+    async def _revert(self, steps: list[UndoStep], others: list[UndoStep], line: str, message: str, hint: str) -> None:
         """Pop the last step from the stack `steps`, revert it, and push the opposite step onto the stack `others`.
 
         Only one reversal runs at a time. Each creates new versions, so a concurrent one would expect outdated version

@@ -24,7 +24,7 @@ from dfs_tui.files.state import KeyIndex, parent_of
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import MACHINE
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
-from dfs_tui.transfers.upload_plan import Conflict, Plan
+from dfs_tui.transfers.upload_plan import Conflict, PlannedUpload
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -77,7 +77,9 @@ class PaneCopy(Controller):
     async def _scan(self, bridge: Bridge, paths: Sequence[str], folder: str) -> None:
         """Scan the local `paths` and upload them to `folder`. If any of their keys exist, ask the user first."""
         with self.app.local_pane.notify_if_slow(paths[0]):
-            found = await bridge.result_or_error(bridge.own_transfers.preview(Preview(Plan(tuple(paths), folder))))
+            found = await bridge.result_or_error(
+                bridge.own_transfers.preview(Preview(PlannedUpload(tuple(paths), folder)))
+            )
         if isinstance(found, str):
             self.show_message(found, Level.ERROR)
             return

@@ -39,7 +39,7 @@ from dfs_tui.transfers.opened_file import OpenedFile
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.render import STATE_FILTERS, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
-from dfs_tui.transfers.state import DownloadRequest, PendingUpload, Transfer, UploadRequest, in_order
+from dfs_tui.transfers.state import DownloadRequest, PendingUpload, TransferRow, UploadRequest, in_order
 from dfs_tui.transfers.sync_problems import folders_with_problems, problem_lines
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.transfers.temp_dirs import PrivateTempDir, mark_opened, mark_stored, mtime_ns
@@ -344,7 +344,7 @@ class TransferActions(Controller):
             there = (transfer for transfer in self.bridge.transfers.values() if transfer.path)
             self._open_file_of(next(iter(in_order(there)), None))
 
-    def _open_file_of(self, transfer: Transfer | None) -> None:
+    def _open_file_of(self, transfer: TransferRow | None) -> None:
         if transfer is None or not transfer.path:
             self.show_message("Only files that were retrieved completely can be opened.", Level.WARNING)
             return
@@ -465,13 +465,15 @@ class TransferActions(Controller):
         lines = transfer_lines(transfer, self.bridge.now(), self.glyphs, node_names(view), width)
         self.show_dialog(TextDialog("Transfer", lines, self.glyphs))
 
-    def _selected(self) -> list[Transfer]:
+    def _selected(self) -> list[TransferRow]:
         listed = self.app.view_name == "transfers"
         rows = self.app.lists.selected_rows() if listed else [self.app.pane.selected_transfer()]
         known = self.bridge.transfers
         return [known[row] for row in rows if row in known]
 
-    def _apply_to_own(self, transfers: list[Transfer], what: str, operation: Callable[[str], bool]) -> list[Transfer]:
+    def _apply_to_own(
+        self, transfers: list[TransferRow], what: str, operation: Callable[[str], bool]
+    ) -> list[TransferRow]:
         """Call `operation` with the id of each transfer, and return the transfers for which it returned True.
 
         `operation` returns False for a transfer that this dashboard did not start. If no transfer is affected, show a
@@ -488,7 +490,7 @@ class TransferActions(Controller):
         self.app.draw()  # `wait_note` changes without an event
         return affected
 
-    def _selected_unfinished(self) -> list[Transfer]:
+    def _selected_unfinished(self) -> list[TransferRow]:
         return [transfer for transfer in self._selected() if not transfer.ended]
 
     def _selected_own(self, *, running: bool) -> list[OwnJob]:

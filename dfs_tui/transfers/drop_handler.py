@@ -27,7 +27,7 @@ from dfs_tui.transfers.actions import dropped_paths
 from dfs_tui.transfers.drop_parser import BurstGuard, KeyDecision
 from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.upload import UploadRunner
-from dfs_tui.transfers.upload_plan import Plan
+from dfs_tui.transfers.upload_plan import PlannedUpload
 from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX, Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Question
@@ -200,7 +200,7 @@ class DropHandler(Controller):
         if await local_fs.is_directory(paths[0]):  # scanning a directory takes time, and the dialog shows that
             return None
         folder = self.app.folders.current
-        preview = Preview(Plan(tuple(paths), folder))
+        preview = Preview(PlannedUpload(tuple(paths), folder))
         found = await self.bridge.result_or_error(self.bridge.own_transfers.preview(preview))
         if isinstance(found, str) or found.needs_dialog(self.app.transfers.room_for_files()):
             return None

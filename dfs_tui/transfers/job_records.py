@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from dfs_core.client.progress.job_progress import Job
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload_history import NOT_OWN, UploadHistory
-from dfs_tui.transfers.upload_plan import Conflict, Plan, PlannedFile
+from dfs_tui.transfers.upload_plan import Conflict, PlannedFile, PlannedUpload
 
 Work = UploadRequest | list[DownloadRequest] | None  # None if the user must start the job again
 
@@ -117,7 +117,7 @@ def _request_of(recorded: dict[str, Any]) -> UploadRequest:
     return request
 
 
-def _with_choices(plan: Plan, recorded: dict[str, Any]) -> Plan:
+def _with_choices(plan: PlannedUpload, recorded: dict[str, Any]) -> PlannedUpload:
     """Return a plan of release 0.11.0, which lists its files but not all the user's choices, with those choices."""
     files = msgspec.convert(recorded.get("files"), tuple[PlannedFile, ...])
     paths = [file.path for file in files] + [one.path for one in plan.skipped if one.unread]

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.progress.job_progress import Job
 from dfs_core.client.progress.jobs import RunningJob
-from dfs_tui.files.undo import Step
+from dfs_tui.files.undo import UndoStep
 from dfs_tui.transfers.job_records import JobRecord, Work
 from dfs_tui.transfers.pause_gate import PauseGate
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
@@ -43,7 +43,7 @@ class OwnJob:
     is_cancelled: bool = False  # by the user, and not by the end of the dashboard
     until_end: ExitStack = field(default_factory=ExitStack)  # closed when the job has ended
     history: UploadHistory = field(default_factory=UploadHistory)
-    undo: Step | None = None  # for the files that its attempts in this dashboard have stored
+    undo: UndoStep | None = None  # for the files that its attempts in this dashboard have stored
     text: str = ""  # the outcome as its row shows it
     hint: str = ""  # what the user can do here about its failure; other dashboards and the exit do not show it
     path: str = ""  # what a download of one file or folder has written

@@ -61,7 +61,7 @@ if TYPE_CHECKING:
     from dfs_core.client.progress.jobs import RunningJob
     from dfs_tui.transfers.own_job import OwnJob
     from dfs_tui.transfers.state import DownloadRequest, UploadRequest
-    from dfs_tui.transfers.upload_plan import Plan
+    from dfs_tui.transfers.upload_plan import PlannedUpload
 
 SOURCE = "dashboard"  # the program's name in the reports of its jobs, which other dashboards show
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]  # kinds of errors, each with a template
@@ -131,7 +131,7 @@ class UploadTracker:
         self._partial_bytes = 0  # bytes that the current attempt has sent of files that are not done yet
         self.set_plan(request.plan)
 
-    def set_plan(self, plan: Plan) -> None:
+    def set_plan(self, plan: PlannedUpload) -> None:
         """Take the totals of `plan`, and count the paths that it skips."""
         self._skipped = {one.path: one.why for one in plan.skipped if not one.unread}
         self._vanished = VanishedFiles(plan)

@@ -1,13 +1,13 @@
 """Render transfers: table rows, the summary line, the details dialog, and the dock (a short list below other views).
 
-The functions turn a `Transfer` (`state.py`) into cells, and have no side effects. A cell is a tuple of (text, tone)
+The functions turn a `TransferRow` (`state.py`) into cells, and have no side effects. A cell is a tuple of (text, tone)
 spans, so () is an empty line. A row maps column names to cells (`widgets/cells.py`). A cell under ">name" runs from
 that column to the end of the row, and one under "=name" is not drawn, but used for filtering and sorting.
 
 Most rows stand for a job, and `job.source` then names the program that runs it. A row with `is_source` stands for a
 *source*: a program without jobs, such as the S3 gateway, of which only the rate and the last file are known.
 
-Bars and percentages measure *work*: bytes, plus an allowance for each file (`Transfer.total_work`).
+Bars and percentages measure *work*: bytes, plus an allowance for each file (`TransferRow.total_work`).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dfs_core.natural_order import sorted_naturally
 from dfs_core.util.rate_estimator import SETTLED_S, format_file_rate
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
-from dfs_tui.transfers.state import Summary, Transfer, done_word, in_order, may_have_stored_more, summarise
+from dfs_tui.transfers.state import Summary, TransferRow, done_word, in_order, may_have_stored_more, summarise
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import (
@@ -69,7 +69,7 @@ STATE_FILTERS = {"all": "", **{word: f"is:{word}" for word in ("active", "queued
 
 
 def transfer_cells(
-    transfer: Transfer, now: float, glyphs: Glyphs, *, name_width: int = 0, names: Mapping[str, str] | None = None
+    transfer: TransferRow, now: float, glyphs: Glyphs, *, name_width: int = 0, names: Mapping[str, str] | None = None
 ) -> Row:
     """Return the cells of one row of the transfer list.
 
@@ -98,7 +98,7 @@ def transfer_cells(
     }
 
 
-def _name_cell(transfer: Transfer, node: str, width: int, glyphs: Glyphs) -> Cell:
+def _name_cell(transfer: TransferRow, node: str, width: int, glyphs: Glyphs) -> Cell:
     """Return an arrow for the direction, the transfer's name, and its node. A `width` of 0 means unlimited."""
     arrows = {Direction.STORE: glyphs.store, Direction.RETRIEVE: glyphs.retrieve, Direction.REPAIR: glyphs.repair}
     arrow = f"{arrows[transfer.direction]} "
@@ -119,7 +119,7 @@ def _shorten(name: str, via: str, width: int, glyphs: Glyphs, *, is_source: bool
     return fmt.clip_middle(name, name_width, glyphs.ellipsis), via
 
 
-def with_amount_inline(transfer: Transfer, row: Row) -> Row:
+def with_amount_inline(transfer: TransferRow, row: Row) -> Row:
     """Return `row` for a table with INLINE_HEADINGS.
 
     The progress is followed by the rate and the time left if the transfer is active, and otherwise by its size.
@@ -137,26 +137,26 @@ def with_amount_inline(transfer: Transfer, row: Row) -> Row:
     return {**row, ">progress": (*row["progress"], (padding, ""), *details)}
 
 
-def _has_known_size(transfer: Transfer) -> bool:
+def _has_known_size(transfer: TransferRow) -> bool:
     return transfer.size_bytes >= 0
 
 
-def _node_name(transfer: Transfer, names: Mapping[str, str]) -> str:
+def _node_name(transfer: TransferRow, names: Mapping[str, str]) -> str:
     """Return the name of the node that another program's transfer goes through, or "" for an own one."""
     node = transfer.job.node
     return fmt.printable(names.get(node, fmt.short_id(node))) if node else ""
 
 
-def _source_status(source: Transfer, now: float) -> Cell:
+def _source_status(source: TransferRow, now: float) -> Cell:
     rate = _source_rate(source, now).ljust(PROGRESS_CELLS + GAP)
     return (rate, "dim" if source.ended else "accent"), ("last ", "dim"), (fmt.printable(source.job.current), "")
 
 
-def _source_rate(source: Transfer, now: float) -> str:
+def _source_rate(source: TransferRow, now: float) -> str:
     return f"idle for {fmt.age(now - source.ended_at)}" if source.ended else fmt.rate(source.rate.per_s)
 
 
-def failure_line(transfer: Transfer) -> str:
+def failure_line(transfer: TransferRow) -> str:
     """Return the line for the log about another program's job that has failed or stopped."""
     kind = "upload" if transfer.direction is Direction.STORE else "download"
     if transfer.job.syncs:
@@ -165,18 +165,18 @@ def failure_line(transfer: Transfer) -> str:
     return f"{kind} of {transfer.name} {transfer.state} ({transfer.job.source}): {reason}"
 
 
-def _place(transfer: Transfer) -> str:
+def _place(transfer: TransferRow) -> str:
     """Return the text for FROM / TO: the local path if this dashboard runs the job, and otherwise the job's program."""
     return fmt.printable(transfer.place if transfer.own else transfer.job.source)
 
 
-def _state_group(transfer: Transfer) -> str:
+def _state_group(transfer: TransferRow) -> str:
     if transfer.ended:
         return "failed" if transfer.is_incomplete else "done"
     return "queued" if transfer.state is TransferState.QUEUED else "active"
 
 
-def _progress(transfer: Transfer, glyphs: Glyphs) -> Cell:
+def _progress(transfer: TransferRow, glyphs: Glyphs) -> Cell:
     if transfer.state is TransferState.QUEUED:
         is_being_scanned = transfer.own and not _has_known_size(transfer)
         return cell(f"{glyphs.queued} {'reading' if is_being_scanned else 'queued'}", "dim")
@@ -188,12 +188,12 @@ def _progress(transfer: Transfer, glyphs: Glyphs) -> Cell:
     return (*_bar(transfer, min(share, ALMOST_FULL), glyphs), (f" {percent_done(transfer):>4}", ""))
 
 
-def percent_done(transfer: Transfer) -> str:
+def percent_done(transfer: TransferRow) -> str:
     """Return the progress of an unfinished transfer, such as "51%", or "" if its size is unknown."""
     return fmt.percent(transfer.work_done, transfer.total_work)
 
 
-def _bar(transfer: Transfer, share: float, glyphs: Glyphs) -> Cell:
+def _bar(transfer: TransferRow, share: float, glyphs: Glyphs) -> Cell:
     """Return the progress bar. For an upload it has three layers: fully replicated, durable and sent bytes."""
     if transfer.direction is not Direction.STORE or not transfer.size_bytes:
         return charts.bar(share, BAR_CELLS, glyphs)
@@ -206,7 +206,7 @@ def _bar(transfer: Transfer, share: float, glyphs: Glyphs) -> Cell:
     return charts.stacked_bar(shares, BAR_CELLS, glyphs)
 
 
-def _done_of_size(transfer: Transfer) -> str:
+def _done_of_size(transfer: TransferRow) -> str:
     amount = amount_text(transfer.job)
     if has_many_files(transfer.job):
         return amount if transfer.files < MANY_FILES else amount.removesuffix(" files")
@@ -217,17 +217,17 @@ def _done_of_size(transfer: Transfer) -> str:
     return amount
 
 
-def _rate(transfer: Transfer, now: float) -> str:
+def _rate(transfer: TransferRow, now: float) -> str:
     return fmt.rate(transfer.rate.per_s) if transfer.is_moving(now) and transfer.done_bytes else ""
 
 
-def file_rate(transfer: Transfer, now: float) -> str:
+def file_rate(transfer: TransferRow, now: float) -> str:
     """Return a text such as "190 files/s", or "" if the transfer does not finish at least one file per second."""
     is_shown = has_many_files(transfer.job) and transfer.is_moving(now)
     return format_file_rate(transfer.job_progress.file_rate.per_s) if is_shown else ""
 
 
-def activity_line(transfer: Transfer, now: float, glyphs: Glyphs, width: int) -> Cell:
+def activity_line(transfer: TransferRow, now: float, glyphs: Glyphs, width: int) -> Cell:
     """Return the files per second and the current file of a running transfer of several files, or else ()."""
     if transfer.state is not TransferState.ACTIVE or not has_many_files(transfer.job) or not transfer.job.current:
         return ()
@@ -237,7 +237,7 @@ def activity_line(transfer: Transfer, now: float, glyphs: Glyphs, width: int) ->
     return (label, "dim"), (current_file, "")
 
 
-def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
+def time_left(transfer: TransferRow, now: float, glyphs: Glyphs) -> Cell:
     """Return the TIME LEFT cell: the estimated time, or a status such as "stalled".
 
     Once all bytes are transferred, an upload shows "confirming" and a download shows "checking".
@@ -256,7 +256,7 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
     return cell(glyphs.dash, "dim") if is_estimate_due else ()
 
 
-def _outcome_cells(transfer: Transfer, glyphs: Glyphs) -> Row:
+def _outcome_cells(transfer: TransferRow, glyphs: Glyphs) -> Row:
     """Return the cells of a finished transfer. The reason for a failure or a skip takes the rest of the row."""
     if transfer.state is TransferState.FAILED:
         return {">progress": _failure_cell(transfer, glyphs)}
@@ -272,13 +272,13 @@ def _outcome_cells(transfer: Transfer, glyphs: Glyphs) -> Row:
     return {**cells, "place": cell(_place(transfer), "dim")}
 
 
-def _failure_cell(transfer: Transfer, glyphs: Glyphs) -> Cell:
+def _failure_cell(transfer: TransferRow, glyphs: Glyphs) -> Cell:
     elapsed_s = transfer.ended_at - transfer.begun_at
     after = f" after {fmt.duration(elapsed_s)}" if elapsed_s >= DURATION_SHOWN_MIN_S else ""
     return cell(f"{glyphs.down} failed{after}: ", "bad") + cell(fmt.printable(transfer.text), "bad")
 
 
-def _done_cells(transfer: Transfer, glyphs: Glyphs) -> dict[str, Cell]:
+def _done_cells(transfer: TransferRow, glyphs: Glyphs) -> dict[str, Cell]:
     if transfer.job.files_skipped:
         outcome = cell(f"{glyphs.attention} {fmt.count(transfer.job.files_skipped)} skipped", "warn")
     else:
@@ -287,7 +287,7 @@ def _done_cells(transfer: Transfer, glyphs: Glyphs) -> dict[str, Cell]:
     return {"progress": outcome, "size": cell(_total_size(transfer)), "rate": cell(mean_rate)}
 
 
-def _interrupted_cells(transfer: Transfer, glyphs: Glyphs) -> dict[str, Cell]:
+def _interrupted_cells(transfer: TransferRow, glyphs: Glyphs) -> dict[str, Cell]:
     """Return the cells of a transfer that was cancelled or has stopped."""
     is_progress_known = transfer.done_bytes > 0 or transfer.state is TransferState.CANCELLED
     percent = percent_done(transfer) if is_progress_known else ""
@@ -297,7 +297,7 @@ def _interrupted_cells(transfer: Transfer, glyphs: Glyphs) -> dict[str, Cell]:
     }
 
 
-def _total_size(transfer: Transfer) -> str:
+def _total_size(transfer: TransferRow) -> str:
     size = fmt.size(transfer.size_bytes) if _has_known_size(transfer) else "?"
     return f"{fmt.plural(transfer.files, 'file')}, {size}" if transfer.files > 1 else size
 
@@ -343,7 +343,7 @@ def summary_line(summary: Summary, glyphs: Glyphs, width: int) -> Cell:
 
 
 def transfer_lines(
-    transfer: Transfer,
+    transfer: TransferRow,
     now: float,
     glyphs: Glyphs,
     names: Mapping[str, str],
@@ -385,7 +385,7 @@ def transfer_lines(
     return lines
 
 
-def _problem_lines(transfer: Transfer, width: int, problems_max: int | None) -> list[Cell]:
+def _problem_lines(transfer: TransferRow, width: int, problems_max: int | None) -> list[Cell]:
     """Return the detail lines that name the first failed and skipped files, after an empty line."""
     job = transfer.job
     listed = job.problems[:problems_max]
@@ -407,7 +407,7 @@ def problem_text(problem: JobProblem) -> str:
     return problem.why if names_file else f"{problem.name}: {problem.why}"
 
 
-def _file_counts(transfer: Transfer) -> str:
+def _file_counts(transfer: TransferRow) -> str:
     """Return what has become of each file of a job, as in "8 of 12 (3 unchanged), 1 failed, 3 not reached"."""
     job = transfer.job
     text = fmt.count(job.files_done)
@@ -428,7 +428,7 @@ def _file_counts(transfer: Transfer) -> str:
     return text
 
 
-def _size_fields(transfer: Transfer) -> list[Cell]:
+def _size_fields(transfer: TransferRow) -> list[Cell]:
     """Return the detail lines for the bytes transferred and, for a running upload, the durable and replicated bytes."""
     size = fmt.size(transfer.size_bytes) if _has_known_size(transfer) else "an unknown length"
     if transfer.state is TransferState.DONE or transfer.state is TransferState.QUEUED:
@@ -443,7 +443,7 @@ def _size_fields(transfer: Transfer) -> list[Cell]:
     return lines
 
 
-def _time_fields(transfer: Transfer, now: float, glyphs: Glyphs) -> list[Cell]:
+def _time_fields(transfer: TransferRow, now: float, glyphs: Glyphs) -> list[Cell]:
     if transfer.state in (TransferState.QUEUED, TransferState.PAUSED):
         return []
     elapsed = fmt.duration((transfer.ended_at or now) - transfer.begun_at)
@@ -468,7 +468,7 @@ ACTIVITY_INDENT = "   "  # the line below a row starts under the name, after the
 
 
 def dock_lines(
-    transfers: Sequence[Transfer], now: float, glyphs: Glyphs, width: int, names: Mapping[str, str] | None = None
+    transfers: Sequence[TransferRow], now: float, glyphs: Glyphs, width: int, names: Mapping[str, str] | None = None
 ) -> list[Cell]:
     """Return the lines of the transfer dock: a summary and DOCK_ROWS rows, or [] if all transfers have finished.
 

@@ -1,6 +1,6 @@
 """The rows of the list of transfers: their progress, rate, remaining time and result.
 
-A row is a `Transfer`, and has one of three origins:
+A row is a `TransferRow`, and has one of three origins:
 
 - An *own* job was started by this dashboard, which counts its bytes itself (`tasks.py`). A *job* is all that a user has
   asked for at once, such as one drop or one command.
@@ -35,7 +35,7 @@ from dfs_core.util.traffic_meter import ClientTraffic
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ENDED, Direction, TransferState
 from dfs_tui.files.state import leaf_of
-from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Plan
+from dfs_tui.transfers.upload_plan import NO_EXCLUDES, PlannedUpload
 
 
 class _Replicated(NamedTuple):
@@ -80,7 +80,7 @@ REPORTED_S = 5.0  # a node's first report of an own transfer may arrive this lon
 ENDED_MAX = 500  # finished transfers to keep; the oldest are removed first
 
 
-class Transfer(msgspec.Struct, frozen=True):
+class TransferRow(msgspec.Struct, frozen=True):
     """One row: a job, or a source without jobs. `begun_at` and `ended_at` are monotonic times."""
 
     id: str
@@ -184,7 +184,7 @@ class Transfer(msgspec.Struct, frozen=True):
         return self.state is TransferState.ACTIVE and self.work_rate.stalled_s(now) is None
 
 
-Transfers = Mapping[str, Transfer]
+Transfers = Mapping[str, TransferRow]
 
 
 def apply_event(transfers: Transfers, event: events.TransferEvent, now: float) -> Transfers:
@@ -222,12 +222,12 @@ def _without(transfers: Transfers, row_id: str) -> Transfers:
     return {row.id: row for row in transfers.values() if row.id != row_id}
 
 
-def _queued(event: events.TransferQueued, now: float) -> Transfer:
+def _queued(event: events.TransferQueued, now: float) -> TransferRow:
     job = event.job or Job(event.id, event.direction, event.name, event.place, files=event.files, size=event.size_bytes)
-    return Transfer(event.id, JobProgress.begin(job, now), TransferState.QUEUED, now, own=True, keys=event.keys)
+    return TransferRow(event.id, JobProgress.begin(job, now), TransferState.QUEUED, now, own=True, keys=event.keys)
 
 
-def _advanced(transfer: Transfer, event: events.TransferAdvanced, now: float) -> Transfer:
+def _advanced(transfer: TransferRow, event: events.TransferAdvanced, now: float) -> TransferRow:
     """Return `transfer` updated with a progress event. The first such event makes it active and starts its clock."""
     if transfer.state is TransferState.PAUSED:
         return transfer
@@ -243,12 +243,12 @@ def _advanced(transfer: Transfer, event: events.TransferAdvanced, now: float) ->
     return replace(transfer, job_progress=transfer.job_progress.observe(job, now))
 
 
-def _restarted(transfer: Transfer, state: TransferState, now: float) -> Transfer:
+def _restarted(transfer: TransferRow, state: TransferState, now: float) -> TransferRow:
     """Return `transfer` in the new `state`, with rates that are measured from `now`."""
     return replace(transfer, state=state, job_progress=JobProgress.begin(transfer.job, now))
 
 
-def _ended(transfer: Transfer, event: events.TransferEnded, now: float) -> Transfer:
+def _ended(transfer: TransferRow, event: events.TransferEnded, now: float) -> TransferRow:
     """Return `transfer` marked as ended. A successful one is shown as complete; any other keeps its last progress."""
     job = event.job or transfer.job
     if event.job is None and event.state is TransferState.DONE:
@@ -295,15 +295,15 @@ def _apply_job(transfers: Transfers, link: str, job: Job, now: float) -> Transfe
     return _updated(transfers, row)
 
 
-def _new_job_row(job: Job, state: TransferState, now: float) -> Transfer:
+def _new_job_row(job: Job, state: TransferState, now: float) -> TransferRow:
     """Return the row for the first report of another program's job."""
     begun_at = now - job.elapsed_s  # measure from the job's real start, so that the row has a rate at once
     at_start = replace(job, bytes_done=0, files_done=0, files_failed=0)
     job_progress = JobProgress.begin(at_start, begun_at).observe(job, now)
-    return Transfer(_job_row_id(job.id), job_progress, state, begun_at, own=False)
+    return TransferRow(_job_row_id(job.id), job_progress, state, begun_at, own=False)
 
 
-def _is_continued_by(row: Transfer, job: Job) -> bool:
+def _is_continued_by(row: TransferRow, job: Job) -> bool:
     """Return whether `job` repeats the unfinished command in `row`, and so takes its place."""
     if row.own or not row.is_incomplete or job.syncs:
         return False
@@ -349,7 +349,7 @@ def purged_rows(transfers: Transfers, keys: Collection[str]) -> tuple[str, ...]:
     return tuple(row.id for row in ended if purged.hides(row.job) or (row.is_source and row.job.current in keys))
 
 
-def new_failure(before: Transfers, after: Transfers, job_id: str) -> Transfer | None:
+def new_failure(before: Transfers, after: Transfers, job_id: str) -> TransferRow | None:
     """Return the row of another program's job if it has just failed or stopped, unless `before` has the same failure.
 
     A synced folder repeats its failure with every pass.
@@ -363,7 +363,7 @@ def new_failure(before: Transfers, after: Transfers, job_id: str) -> Transfer | 
     return None if is_repeated else row
 
 
-def row_of_request(transfers: Transfers, report: NodeTransfer, now: float) -> Transfer | None:
+def row_of_request(transfers: Transfers, report: NodeTransfer, now: float) -> TransferRow | None:
     """Return the row of the job to which a request belongs, or None if there is none."""
     if report.source and not report.job:  # the request of a source, such as the S3 gateway
         return None
@@ -391,7 +391,9 @@ def apply_sources(transfers: Transfers, link: str, traffic: Mapping[str, ClientT
             byte_rate = replace(Rate.begin(now), per_s=each.bytes_s)
             job_progress = JobProgress(job, byte_rate, file_rate=Rate())
             begun_at = transfers[row_id].begun_at if row_id in transfers else now
-            row = Transfer(row_id, job_progress, TransferState.ACTIVE, begun_at, own=False, link=link, is_source=True)
+            row = TransferRow(
+                row_id, job_progress, TransferState.ACTIVE, begun_at, own=False, link=link, is_source=True
+            )
             transfers = _updated(transfers, row)
             busy.add(row_id)
     for row in transfers.values():
@@ -415,14 +417,14 @@ def stop_lost_transfers(transfers: Transfers, link: str, now: float) -> Transfer
     return {**transfers, **lost} if lost else transfers
 
 
-def _unreported(row: Transfer, now: float) -> Transfer:
+def _unreported(row: TransferRow, now: float) -> TransferRow:
     """Return `row` as ended, because no node reports it any more."""
     if row.is_source:
         return replace(row, state=TransferState.IDLE, ended_at=now)
     return replace(row, state=TransferState.STOPPED, ended_at=now, text=NODE_LOST)
 
 
-def _match_own_transfer(transfers: Iterable[Transfer], report: NodeTransfer, now: float) -> Transfer | None:
+def _match_own_transfer(transfers: Iterable[TransferRow], report: NodeTransfer, now: float) -> TransferRow | None:
     """Return this dashboard's transfer that `report` is about, or None if it is about another client's transfer.
 
     Another client may transfer the same keys later. So a report of a running transfer matches only a transfer that is
@@ -440,7 +442,7 @@ def _match_own_transfer(transfers: Iterable[Transfer], report: NodeTransfer, now
     return None
 
 
-def _recently_active(transfer: Transfer, now: float) -> bool:
+def _recently_active(transfer: TransferRow, now: float) -> bool:
     """Return whether `transfer` is active, or was queued, paused, resumed or ended within the last REPORTED_S.
 
     Queueing, pausing and resuming each restart the rate measurement, so `rate.begun_at` gives their time.
@@ -471,7 +473,7 @@ def _have_common_folder(keys: frozenset[str]) -> bool:
     return all(key.startswith(top_folder) for key in keys)
 
 
-def _updated(transfers: Transfers, changed: Transfer) -> Transfers:
+def _updated(transfers: Transfers, changed: TransferRow) -> Transfers:
     """Return `transfers` with the transfer `changed`, and without the oldest finished ones beyond ENDED_MAX."""
     result = {**transfers, changed.id: changed}
     if changed.ended and len(result) > ENDED_MAX:
@@ -485,7 +487,7 @@ _RANK = {TransferState.ACTIVE: 0, TransferState.PAUSED: 0, TransferState.QUEUED:
 _RANK_OF_FINISHED = 2
 
 
-def in_order(transfers: Iterable[Transfer]) -> list[Transfer]:
+def in_order(transfers: Iterable[TransferRow]) -> list[TransferRow]:
     """Sort transfers for display: active and paused by start time, then queued, then finished.
 
     Finished transfers are sorted newest first.
@@ -493,7 +495,7 @@ def in_order(transfers: Iterable[Transfer]) -> list[Transfer]:
     return sorted(transfers, key=_sort_key)
 
 
-def _sort_key(transfer: Transfer) -> tuple[int, float, str]:
+def _sort_key(transfer: TransferRow) -> tuple[int, float, str]:
     rank = _RANK.get(transfer.state, _RANK_OF_FINISHED)
     time = -transfer.ended_at if transfer.ended else transfer.begun_at
     return rank, time, transfer.id
@@ -523,7 +525,7 @@ class Summary(msgspec.Struct, frozen=True):
         return self.active + self.queued + self.paused
 
 
-def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
+def summarise(transfers: Iterable[TransferRow], now: float) -> Summary:
     """Add up the counts and bytes of `transfers`. The rates include only active transfers that are not stalled."""
     rows = list(transfers)
     states = Counter(map(attrgetter("state"), rows))
@@ -545,7 +547,7 @@ def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
     )
 
 
-def _remaining_s(moving: Collection[Transfer], work_left: int, now: float) -> float | None:
+def _remaining_s(moving: Collection[TransferRow], work_left: int, now: float) -> float | None:
     """Estimate how long the `moving` transfers need for `work_left`. Returns None if there is no estimate yet."""
     rate = sum(row.work_rate.per_s for row in moving if row.size_bytes >= 0)
     has_steady_rate = any(row.rate.settled(now) for row in moving)
@@ -562,7 +564,7 @@ class UploadRequest(msgspec.Struct, frozen=True):
     It is saved in the records of unfinished jobs, so do not rename the fields.
     """
 
-    plan: Plan
+    plan: PlannedUpload
     origin: str  # the local path that was chosen, or "" if there were several
     folder: str = ""  # the destination as typed
     excluded: Excluded = NO_EXCLUDES

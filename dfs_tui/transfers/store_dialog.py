@@ -34,7 +34,7 @@ from dfs_tui.files.key_row import KeyRow
 from dfs_tui.transfers.file_list_dialog import FileListDialog
 from dfs_tui.transfers.retrieve_dialog import option_line
 from dfs_tui.transfers.state import PendingUpload, UploadRequest
-from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Conflict, Plan, SkippedPath
+from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Conflict, PlannedUpload, SkippedPath
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell
@@ -124,7 +124,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._left_out: frozenset[str] = frozenset()  # the files that the user has deselected in the file list
         self._complete_scan: Preview | None = None  # the last scan that has succeeded
         self._scan_task: asyncio.Future[Preview | str] | None = None  # runs `_started_scan`; None once it has ended
-        self._started_scan = Preview(Plan(()))  # the scan that was started last; its counts grow while it runs
+        self._started_scan = Preview(PlannedUpload(()))  # the scan that was started last; its counts grow while it runs
         self._is_recount = False  # whether that scan is a recount
         self._is_list_requested = False  # ctrl+l was pressed during the scan, so the file list opens when the scan ends
         self._samples: asyncio.Future[Path] | None = None  # the directory of samples, while it is being made
@@ -192,7 +192,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._scan_task.add_done_callback(lambda scan_task: self.call_later(self._after_scan, scan_task))
 
     def _new_preview(self) -> Preview:
-        return Preview(Plan(self._paths, self._destination(), left_out=self._left_out), self._excluded)
+        return Preview(PlannedUpload(self._paths, self._destination(), left_out=self._left_out), self._excluded)
 
     def _destination(self) -> str:
         """Return the destination that the user has typed.
@@ -383,7 +383,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     def _request(self, preview: Preview, typed: str) -> UploadRequest:
         return self._request_for(preview.plan(self._cluster_keys, typed=typed, conflict=self._conflict), typed)
 
-    def _request_for(self, plan: Plan, typed: str) -> UploadRequest:
+    def _request_for(self, plan: PlannedUpload, typed: str) -> UploadRequest:
         origin = self._paths[0] if len(self._paths) == 1 else ""
         return UploadRequest(plan, origin, typed, self._excluded)
 
@@ -408,7 +408,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._scan_task = None
         self._samples = None
         names = fmt.names_or_count([self._root_name(path) for path in self._paths] or [_SAMPLES], "paths")
-        plan = Plan(self._paths, typed, conflict=self._conflict, left_out=self._left_out)
+        plan = PlannedUpload(self._paths, typed, conflict=self._conflict, left_out=self._left_out)
         unscanned = self._request_for(plan, typed) if self._paths else None
         self.dismiss(PendingUpload(names, asyncio.ensure_future(request()), unscanned))
 

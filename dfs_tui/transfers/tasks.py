@@ -27,7 +27,7 @@ from dfs_core.client.progress.jobs import RunningJob
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.files.undo import Step
+from dfs_tui.files.undo import UndoStep
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.transfers.download import DownloadRunner
 from dfs_tui.transfers.job_records import JobRecord, JobRecords, RecordedJob
@@ -363,7 +363,7 @@ class OwnTransfers:
             self.bridge.receive(events.FinishedCleared((row,)))
             self._withdraw([job_id])
 
-    def keep_undo(self, own_job: OwnJob, step: Step) -> None:
+    def keep_undo(self, own_job: OwnJob, step: UndoStep) -> None:
         """Put `step` on the undo stack. Undoing it also removes the job's row."""
         own_job.undo = step._replace(on_undone=partial(self._forget_undone, own_job.row, own_job.state.id))
         self.bridge.steps.push(own_job.undo)

@@ -26,7 +26,7 @@ from dfs_tui.transfers.own_job import FAILURES_LOGGED_MAX, OwnJob
 from dfs_tui.transfers.progress import CHANGED_BY_OTHERS, RETRY_HINT, UPLOAD_ADVICE, UploadTracker, hint_for, with_hint
 from dfs_tui.transfers.state import PendingUpload, UploadRequest, failure_text
 from dfs_tui.transfers.upload_history import UploadHistory
-from dfs_tui.transfers.upload_plan import Conflict, Plan
+from dfs_tui.transfers.upload_plan import Conflict, PlannedUpload
 from dfs_tui.transfers.upload_preview import Preview
 from dfs_tui.widgets import format as fmt
 
@@ -214,7 +214,7 @@ async def _make_continuable(bridge: Bridge, own_job: OwnJob, unscanned: UploadRe
             await asyncio.to_thread(own_job.save_work)
 
 
-def _log_plan(bridge: Bridge, plan: Plan) -> None:
+def _log_plan(bridge: Bridge, plan: PlannedUpload) -> None:
     """Log the totals and the skipped files, which the dialog was closed too early to show."""
     totals = f"{fmt.plural(plan.file_count, 'file')}, {fmt.size(plan.size_bytes)}"
     existing = f"; {fmt.count(plan.existing)} already in the cluster" if plan.existing else ""

@@ -50,7 +50,7 @@ class Conflict(StrEnum):
     RENAME = "rename"
 
 
-class Plan(msgspec.Struct, frozen=True):
+class PlannedUpload(msgspec.Struct, frozen=True):
     """What the user has chosen to upload, with the totals of its last `Preview`.
 
     The records of unfinished jobs contain plans, so the fields keep the names that they have had in a release.

@@ -4,9 +4,9 @@
 grow. Afterwards, `problem` says whether the upload can start, and `plan` returns what to upload. A *root* is a file or
 directory that the user has chosen.
 
-A `Plan` is both the input and the result. As the input (`choices`), it needs only what the user has chosen: the paths
-(`roots`), the destination as `typed`, the deselected files (`left_out`), and what to do with existing keys. `plan` adds
-the keys and the totals. `placed` gives the roots their keys at a destination.
+A `PlannedUpload` is both the input and the result. As the input (`choices`), it needs only what the user has chosen:
+the paths (`roots`), the destination as `typed`, the deselected files (`left_out`), and what to do with existing keys.
+`plan` adds the keys and the totals. `placed` gives the roots their keys at a destination.
 
 A preview keeps only a packed path and a size for each file, so that it stays small for very many files.
 """
@@ -33,8 +33,8 @@ from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
 from dfs_tui.transfers.upload_plan import (
     NO_EXCLUDES,
     Conflict,
-    Plan,
     PlannedFile,
+    PlannedUpload,
     SkippedPath,
     local_roots,
     placed,
@@ -69,7 +69,7 @@ class Preview:
     The keys in `own_keys` do not count as existing, because a job that continues has stored them itself.
     """
 
-    def __init__(self, choices: Plan, excluded: Excluded = NO_EXCLUDES, own_keys: Container[str] = ()) -> None:
+    def __init__(self, choices: PlannedUpload, excluded: Excluded = NO_EXCLUDES, own_keys: Container[str] = ()) -> None:
         self.choices = replace(choices, roots=tuple(str(Path(path).absolute()) for path in choices.roots))
         self.excluded = excluded
         self.roots: list[Root] = []  # the usable ones of `choices.roots`; their keys lack the destination
@@ -237,7 +237,7 @@ class Preview:
             return "all files are excluded"
         return self._error or self.why_nothing
 
-    def plan(self, taken_keys: Container[str] = (), **changes: object) -> Plan:
+    def plan(self, taken_keys: Container[str] = (), **changes: object) -> PlannedUpload:
         """Return the plan to upload, after applying `changes` to the fields of `choices`. There must be no `problem`.
 
         A single file that is to be renamed gets a numbered key that is not among `taken_keys`.

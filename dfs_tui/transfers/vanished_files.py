@@ -17,13 +17,13 @@ from dfs_core.client.filename_key_mapping import key_part
 
 if TYPE_CHECKING:
     from dfs_core.client import Problem, Root
-    from dfs_tui.transfers.upload_plan import Plan
+    from dfs_tui.transfers.upload_plan import PlannedUpload
 
 
 class VanishedFiles:
     """Compares the files that `plan` has counted with those that the upload reaches."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: PlannedUpload) -> None:
         self._plan = plan
         self._reached = array("q")  # hashes of paths, which stay small for any number of files
 

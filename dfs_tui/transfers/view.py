@@ -24,7 +24,7 @@ from dfs_tui.transfers.render import (
     unseen_note,
     with_amount_inline,
 )
-from dfs_tui.transfers.state import ENDED_MAX, Transfer, in_order, summarise
+from dfs_tui.transfers.state import ENDED_MAX, TransferRow, in_order, summarise
 from dfs_tui.transfers.sync_problems import folders_with_problems, problem_cells, problem_lines
 from dfs_tui.transfers.traffic_graphs import traffic_lines
 from dfs_tui.widgets.cells import Cell, Row
@@ -41,7 +41,7 @@ ACTIVITY_ROW = " now"
 def list_transfers(
     table: VirtualTable,
     view_model: ViewModel,
-    shown: Iterable[Transfer],
+    shown: Iterable[TransferRow],
     empty: Sequence[Cell],
     *,
     activity: bool = False,
@@ -139,7 +139,7 @@ class TransfersPane(Pane):
         self.detail.show(partial(_selected_section, view_model, self.table.cursor_id))
         show_traffic(self.traffic, view_model)
 
-    def _hidden_amount(self, transfers: Sequence[Transfer]) -> list[str]:
+    def _hidden_amount(self, transfers: Sequence[TransferRow]) -> list[str]:
         """Return how far the selected or else the first moving job is, if the table has no room for DONE / SIZE."""
         moving = [each for each in transfers if each.state is TransferState.ACTIVE and not each.is_source]
         if not moving or self.table.column_width("size"):

@@ -13,7 +13,7 @@ from dfs_tui.transfers.actions import dropped_paths
 from dfs_tui.transfers.own_job import FAILURES_LOGGED_MAX
 from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.tasks import LARGE_CONCURRENCY, SMALL_BYTES, SMALL_CONCURRENCY
-from dfs_tui.transfers.upload_plan import Plan
+from dfs_tui.transfers.upload_plan import PlannedUpload
 from dfs_tui.widgets.cells import ASCII
 from tests.support.virtual_time import settle
 from tests.tui.generated.cluster import GeneratedCluster
@@ -63,7 +63,7 @@ def upload(tmp_path):
         for number in range(count):
             (tmp_path / name / f"f{number}").write_bytes(bytes(size_bytes))
         path, key = str(tmp_path / name), f"{name}/"
-        return UploadRequest(Plan((path,), "", key, frozenset({key}), count, count * size_bytes), path)
+        return UploadRequest(PlannedUpload((path,), "", key, frozenset({key}), count, count * size_bytes), path)
 
     return request
 

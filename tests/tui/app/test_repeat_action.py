@@ -21,7 +21,7 @@ from dfs_tui.sharing.state import NewAccessKey, Permission
 from dfs_tui.transfers.download import retrieve_again
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload import store_again
-from dfs_tui.transfers.upload_plan import Plan
+from dfs_tui.transfers.upload_plan import PlannedUpload
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
 from tests.tui.worlds import healthy
@@ -83,7 +83,7 @@ async def test_an_action_without_a_command_says_what_to_do(act, why):
 
 def storing(paths, folder="", *, origin="", excluded=None):
     name = folder + Path(paths[0]).name if paths == [origin] else f"{folder}/"
-    made = Plan(tuple(paths), folder, name, frozenset({name}))
+    made = PlannedUpload(tuple(paths), folder, name, frozenset({name}))
     return store_again(UploadRequest(made, origin, folder, excluded or Excluded()))
 
 

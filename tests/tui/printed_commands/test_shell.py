@@ -53,7 +53,7 @@ from dfs_tui.sync.state import FolderChoices, FolderWithState
 from dfs_tui.transfers.download import retrieve_line
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload import store_line
-from dfs_tui.transfers.upload_plan import Plan
+from dfs_tui.transfers.upload_plan import PlannedUpload
 from dfs_tui.widgets.shell_commands import with_node_options
 from tests.tui.app_driver import dashboard
 from tests.tui.printed_commands.templates import FIELD, assert_all_were_run, fixed, not_run, templates, templates_in
@@ -185,7 +185,7 @@ async def _transfers(user):
         Path(path).write_text("local")
     for chosen, origin in ((paths[:1], paths[0]), (paths, "")):
         keys = [f"-up/{Path(path).name}" for path in chosen]
-        made = Plan(tuple(chosen), "-up/", keys[0], frozenset(keys))
+        made = PlannedUpload(tuple(chosen), "-up/", keys[0], frozenset(keys))
         await user.run(store_line(UploadRequest(made, origin, "-up/")))
         assert made.keys <= await user.keys()
     await user.run(retrieve_line(DownloadRequest(KEY, 7, f"{user.directory}/got it")))

@@ -26,7 +26,7 @@ from dfs_tui.transfers.render import transfer_cells, transfer_lines
 from dfs_tui.transfers.state import DownloadRequest, PendingUpload, UploadRequest
 from dfs_tui.transfers.unfinished_jobs import describe
 from dfs_tui.transfers.upload import wait_for_scan
-from dfs_tui.transfers.upload_plan import Conflict, Plan
+from dfs_tui.transfers.upload_plan import Conflict, PlannedUpload
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.support.damaged_files import unlistable
 from tests.support.virtual_time import advance_until
@@ -556,7 +556,7 @@ def test_a_job_that_release_0_11_called_cancelled_is_kept_because_quitting_did_s
 async def test_an_upload_that_failed_before_its_count_continues_with_its_choices(world, tmp_path):
     await upload_of(world, tmp_path / "card", "1", "2")
     await world.put("card/1", data=b"stored")
-    choices = UploadRequest(Plan((str(tmp_path / "card"),), world.key(), conflict=Conflict.RENAME), "")
+    choices = UploadRequest(PlannedUpload((str(tmp_path / "card"),), world.key(), conflict=Conflict.RENAME), "")
     pending = PendingUpload("card/", asyncio.sleep(0, "too few nodes respond"), choices)
     first = started(world, tmp_path).own_transfers
     assert await wait_for_scan(first, pending, first.new_id(), lambda request: request) is None

@@ -16,7 +16,7 @@ from dfs_tui.transfers import state
 from dfs_tui.transfers.render import time_left
 from dfs_tui.transfers.state import (
     ENDED_MAX,
-    Transfer,
+    TransferRow,
     Transfers,
     in_order,
     summarise,
@@ -36,7 +36,7 @@ def told(state: TransferState = TransferState.ACTIVE, key: str = "x", done: int 
     return transfer_of("t1", Direction.STORE, key, state, done, 100, elapsed_s=2.0, copies={"a": 1})
 
 
-def one(book: Transfers) -> Transfer:
+def one(book: Transfers) -> TransferRow:
     (transfer,) = book.values()
     return transfer
 

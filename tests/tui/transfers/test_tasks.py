@@ -36,20 +36,22 @@ from dfs_tui.transfers.pause_gate import PauseGate
 from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, hint_for, with_hint
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload import store_line
-from dfs_tui.transfers.upload_plan import Plan
+from dfs_tui.transfers.upload_plan import PlannedUpload
 from tests.support.virtual_time import advance_until, settle
 from tests.tui.values import entry_of
 from tests.tui.worlds import RealSource, tracker_of
 
 
 def test_a_transfer_is_described_as_its_command():
-    one = UploadRequest(Plan(("/d/a b",), "x/y", "x/y", frozenset({"x/y"})), "/d/a b")
+    one = UploadRequest(PlannedUpload(("/d/a b",), "x/y", "x/y", frozenset({"x/y"})), "/d/a b")
     assert store_line(one) == "dfs-core put '/d/a b' --key x/y"
     home = str(Path.home())
-    many = UploadRequest(Plan((f"{home}/d",)), f"{home}/d")
+    many = UploadRequest(PlannedUpload((f"{home}/d",)), f"{home}/d")
     assert store_line(many) == "dfs-core put -r ~/d"
-    assert store_line(UploadRequest(Plan(("/a", "/disk/b")), "")) == "dfs-core put -r /a /disk/b --prefix /"
-    some = UploadRequest(Plan((f"{home}/d",), "x/"), f"{home}/d", "x/", Excluded(("*.tmp", "!a b"), caches=True))
+    assert store_line(UploadRequest(PlannedUpload(("/a", "/disk/b")), "")) == "dfs-core put -r /a /disk/b --prefix /"
+    some = UploadRequest(
+        PlannedUpload((f"{home}/d",), "x/"), f"{home}/d", "x/", Excluded(("*.tmp", "!a b"), caches=True)
+    )
     assert store_line(some) == "dfs-core put -r ~/d --prefix x --exclude '*.tmp' --exclude '!a b' --exclude-caches"
     assert retrieve_line(DownloadRequest("a b", 1, "/x/")) == "dfs-core get 'a b' -o /x/ --if-exists number"
     older = DownloadRequest("a", 1, "/x", version=4, if_exists=IfExists.REPLACE)

@@ -16,7 +16,7 @@ from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.transfers.upload import store_line
-from dfs_tui.transfers.upload_plan import Conflict, Plan
+from dfs_tui.transfers.upload_plan import Conflict, PlannedUpload
 from dfs_tui.transfers.upload_preview import INSTANT_BYTES_MAX, Preview
 from dfs_tui.widgets.path_completion import free_name
 from tests.support.damaged_files import unlistable
@@ -47,7 +47,7 @@ async def upload(world, request):
 
 
 async def previewed(world, *paths, typed="", excluded=Excluded(), **choices):  # noqa: B008 - immutable
-    preview = Preview(Plan(tuple(map(str, paths)), typed, **choices), excluded)
+    preview = Preview(PlannedUpload(tuple(map(str, paths)), typed, **choices), excluded)
     await preview.run(world.client)
     return preview
 
@@ -313,6 +313,6 @@ async def test_the_preview_names_a_chosen_file_that_may_not_be_read(world, tmp_p
         (tmp_path / name).touch(0o600 if name == "open" else 0)
     if os.geteuid() == 0:  # permissions would not stop root
         monkeypatch.setattr(os, "access", lambda path, mode: mode == os.F_OK or path.endswith("open"))
-    preview = Preview(Plan((str(tmp_path),), world.key(), left_out=frozenset({str(tmp_path / "deselected")})))
+    preview = Preview(PlannedUpload((str(tmp_path),), world.key(), left_out=frozenset({str(tmp_path / "deselected")})))
     await preview.run(world.client)
     assert [(one.path, one.unread) for one in preview.skipped] == [(str(tmp_path / "shut"), True)]
