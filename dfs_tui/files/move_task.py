@@ -55,7 +55,7 @@ class MoveTask:
             f" then choose Move or Duplicate in the menu ({KEY_OF['file_actions']})."
         )
         again = f":{self._command} {shell_word(old)} to {shell_word(new)}" if one else again
-        folders: list[tuple[str, str]] = []  # those that an undo moves back, as in `Step`
+        folders: list[tuple[str, str]] = []  # those that an undo moves back, as in `UndoStep`
         with (
             bridge.steps.record_changes(f"{'move' if self._moves else 'copy'} of {what}", folders) as changes,
             bridge.track_action(self._command_line(), f"{what} {was} not {self._did}", again) as action,
