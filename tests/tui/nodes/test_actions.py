@@ -193,6 +193,17 @@ async def test_the_commands_for_draining_and_undraining_are_distinct(drive):
     await drive.sees("Stop draining n2?")
 
 
+async def test_a_removal_that_would_leave_one_node_offers_to_add_another(drive):
+    refused = preview_of(0, 0, 20, 10, storing_after=1, removal_refused="only one node would store chunks")
+    drive.answer(preview_layout=mock.AsyncMock(return_value=refused))
+    await drive.command("node remove n2")
+    await drive.sees("n2 cannot be removed yet")
+    assert "Force it" in drive.text
+    assert "Check again" not in drive.text
+    await drive.press("enter")
+    await drive.sees("dfs-core local add")
+
+
 async def test_a_question_names_what_would_be_lost_and_needs_a_preview(drive):
     asked = mock.AsyncMock(return_value=preview_of(5, 10, 20, 10, at_risk_chunks=3, lost_chunks=2))
     drive.answer(preview_layout=asked)

@@ -57,6 +57,14 @@ def test_the_details_show_each_disk_and_the_row_names_a_lost_one():
     assert "disk /a leaving 1.00 KiB of 4.00 KiB, 2.00 KiB free, 1.00 KiB to move disk /b missing not mounted" in text
 
 
+def test_a_node_whose_storage_has_failed_does_not_look_well():
+    first, *others = report("n1").peers
+    failed = replace(first, storage="failed", storage_reason="read-only")
+    view = reduce(healthy(), events.NodeReported("n1", replace(report("n1"), peers=[failed, *others])), 1.0)
+    assert row(view, "n1").note == "storage failed: read-only"
+    assert text_of(node_cells(row(view, "n1"), ASCII)["state"]) == "! bad disk"
+
+
 def test_a_removed_node_does_not_come_back_when_all_others_are_stopped():
     view = reduce(healthy(), events.LocalNodesListed((local("n1"), local("n2"))), 1.0)
     view = reduce(view, events.LinkDropped("n3"), 1.0)

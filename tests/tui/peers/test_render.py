@@ -78,6 +78,13 @@ def test_a_network_split_is_shown_as_groups():
     assert "n1, n2 | n3" in text_of(reachability_lines(reach, ASCII, (80, 20))[0])
 
 
+def test_the_matrix_is_left_out_unless_it_fits():
+    reach = reachability_of(healthy())
+    assert len(reachability_lines(reach, ASCII, (16, 5))) == 5
+    assert len(reachability_lines(reach, ASCII, (15, 5))) == 1
+    assert len(reachability_lines(reach, ASCII, (16, 4))) == 1
+
+
 def test_a_one_way_connection_is_named():
     view = reduce(healthy(), events.NodeReported("n1", report("n1", n2="down")), 0.0)
     said = [text_of(line) for line in reachability_lines(reachability_of(view), ASCII, (80, 20))]

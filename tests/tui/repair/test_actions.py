@@ -139,6 +139,8 @@ async def test_commands_change_workers_and_name_unknown_ones(drive):
     assert "There is no worker nothing; choose from audit, collect, resync, scrub." in drive.message
     await drive.command("scrub n9")
     assert "Node n9 is unknown" in drive.message
+    await drive.command("scrub n2")
+    await drive.sees("n2 is scrubbing its chunks")
 
 
 async def hurt(drive: Drive) -> None:

@@ -100,6 +100,13 @@ def test_too_few_nodes_for_the_copies_are_named_instead_of_the_limit():
     assert outlook(picture_of(healthy())) == [], "there is nothing to limit"
 
 
+def test_a_locked_node_gets_no_advice_to_start_it():
+    locked = LocalNodesListed((local("n1"), local("n2"), local("n3", ProcessState.LOCKED)))
+    short = replace(report("n1", n3="down"), under_chunks=7)
+    view = reduce(reduce(healthy(), locked, 1.0), NodeReported("n1", short), 1.0)
+    assert outlook(picture_of(view)) == []
+
+
 def test_keys_with_the_fewest_copies_come_first_and_uncounted_ones_are_omitted():
     index = index_of(*(entry_of(name, 1, 5, 0.0, copies) for name, copies in zip("abcd", (2, 1, 3, -1), strict=True)))
     weakest, picture = UnderReplicatedKeys(), picture_of(healthy(), index)

@@ -112,6 +112,20 @@ def test_no_pattern_takes_long(pattern):
     assert not parsed.matches("/".join(["a" * 200] * 20), is_folder=False)
 
 
+@pytest.mark.parametrize(
+    ("pattern", "lines"),
+    [
+        ("!*.o", ["!*.o"]),
+        ("a/b/", ["/b/"]),
+        ("**/a/b", ["/**/a/b", "/b"]),
+        ("/a", []),
+        ("other/b/c", []),
+    ],
+)
+def test_a_pattern_is_restated_for_a_subdirectory(pattern, lines):
+    assert Pattern.parse(pattern).lines_below(["a"]) == lines
+
+
 PATTERN_PARTS = st.sampled_from(
     [
         *("a", "b", "*", "?b", "**", "***", "*.b", "a*", "a**", "#", "\\a", "\\"),
