@@ -19,13 +19,7 @@ from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import BOARD
 from dfs_tui.nodes.new_node_form import AddRequested
-from dfs_tui.nodes.render import (
-    Consequences,
-    consequences,
-    it_or_them,
-    log_line,
-    names_of,
-)
+from dfs_tui.nodes.render import Consequences, consequences, is_or_are, it_or_them, log_line, names_of
 from dfs_tui.nodes.state import NodeRow, NodeState, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -59,47 +53,55 @@ class NodeActions(Controller):
 
     def selected(self) -> list[NodeRow]:
         """Return the selected nodes, and show a warning if there are none."""
-        found = self.chosen()
-        if not found:
+        rows = self.chosen()
+        if not rows:
             self.show_message("No node is selected.", Level.WARNING)
-        return found
+        return rows
 
     def _local(self, rows: Sequence[NodeRow]) -> list[NodeRow]:
         """Return those of `rows` whose processes this dashboard controls."""
-        return [row for row in rows if row.local and row.wish is None and self.bridge.view.can_run_nodes]
+        return [row for row in rows if row.local and not row.creation_failed and self.bridge.view.can_run_nodes]
 
-    def _selected_local(
-        self, verb: str, *, gone: bool | None = None, among: Sequence[NodeRow] | None = None
-    ) -> list[NodeRow]:
-        """Return the selected nodes whose processes this dashboard controls, or show a warning if there are none.
+    def _local_or_warn(self, rows: Sequence[NodeRow], verb: str) -> list[NodeRow]:
+        """Return those of `rows` whose processes this dashboard controls. If it controls none of them, show why.
 
-        `verb` names the action in the warning. `gone` restricts the result to stopped nodes (True) or running nodes
-        (False). If `among` is given, those nodes are used instead of the selection.
+        `verb` names the action in the warning.
         """
-        found = self.selected() if among is None else among
-        local = self._local(found)
-        matching = [row for row in local if gone is None or row.has_ended is gone]
-        one = len(found) == 1
-        if found and all(row.wish is not None for row in found):
-            was, what = "was" if one else "were", it_or_them(found)
+        local = self._local(rows)
+        if local or not rows:
+            return local
+        is_one = len(rows) == 1
+        if all(row.creation_failed for row in rows):
+            was = "was" if is_one else "were"
             message = (
-                f"{names_of(found)} {was} never created: press {KEY_OF['add']} to edit and retry {what},"
-                f" or {KEY_OF['actions']} to discard {what}."
+                f"{names_of(rows)} {was} never created: press {KEY_OF['add']} to edit and retry {it_or_them(rows)},"
+                f" or {KEY_OF['actions']} to discard {it_or_them(rows)}."
             )
-            self.show_message(message, Level.WARNING)
-        elif found and not local:
-            verb_be, where = ("is", "it where it runs") if one else ("are", "them where they run")
-            self.show_message(f"{names_of(found)} {verb_be} not in the local cluster: {verb} {where}.", Level.WARNING)
-        elif local and not matching:
-            does = ("is" if one else "are") + (" already running" if gone else " not running")
-            self.show_message(f"{names_of(local)} {does}.", Level.WARNING)
-        return matching
+        else:
+            where = "it where it runs" if is_one else "them where they run"
+            message = f"{names_of(rows)} {is_or_are(rows)} not in the local cluster: {verb} {where}."
+        self.show_message(message, Level.WARNING)
+        return []
 
-    def _run_node(self, what: str, name: str) -> None:
-        self.run(run_node(self.bridge, what, name), what, "nodes")
+    def _selected_running(self, verb: str) -> list[NodeRow]:
+        """Return the selected local nodes that run, or show why there are none. `verb` names the action."""
+        rows = self.selected()
+        local = self._local_or_warn(rows, verb)
+        running = [row for row in local if not row.has_ended]
+        if local and not running:
+            self.show_message(f"{names_of(local)} {is_or_are(rows)} not running.", Level.WARNING)
+        return running
+
+    def _show_why_none_can_start(self, rows: Sequence[NodeRow]) -> None:
+        local = self._local_or_warn(rows, "start")
+        if local and not any(row.has_ended for row in local):
+            self.show_message(f"{names_of(local)} {is_or_are(rows)} already running.", Level.WARNING)
+
+    def _run_node(self, operation: str, name: str) -> None:
+        self.run(run_node(self.bridge, operation, name), operation, "nodes")
 
     def _one_by_one(
-        self, what: str, rows: Sequence[NodeRow], action: Callable[[Bridge, NodeRow], Awaitable[object]]
+        self, operation: str, rows: Sequence[NodeRow], action: Callable[[Bridge, NodeRow], Awaitable[object]]
     ) -> None:
         """Run `action` on each node in turn, in the background. Each call reports its own result.
 
@@ -111,13 +113,13 @@ class NodeActions(Controller):
             for row in rows:
                 await action(bridge, row)
 
-        self.run(go_through(), what, "nodes")
+        self.run(go_through(), operation, "nodes")
         self.app.lists.unmark()
 
-    def _run_nodes(self, what: str, rows: Sequence[NodeRow]) -> None:
-        """Run the operation `what` (see `run_node`) on all `rows` concurrently. Each reports its own result."""
+    def _run_nodes(self, operation: str, rows: Sequence[NodeRow]) -> None:
+        """Run `operation` (see `run_node`) on all `rows` concurrently. Each reports its own result."""
         for row in rows:
-            self._run_node(what, row.id)
+            self._run_node(operation, row.id)
         self.app.lists.unmark()
 
     def bring_up(self, words: Sequence[str]) -> None:
@@ -125,25 +127,29 @@ class NodeActions(Controller):
         ones. Without N, start the nodes that exist.
         """
         local = self.bridge.view.local
-        existing = sum(node.wish is None for node in local.values())
-        wanted = int(words[0]) if words and words[0].isdecimal() else (0 if words else existing or NODES_DEFAULT)
-        stopped = [name for name, node in local.items() if node.state in NOT_RUNNING and node.wish is None]
+        existing = {name: node for name, node in local.items() if node.wish is None}  # the others were never created
+        if not words:
+            wanted = len(existing) or NODES_DEFAULT
+        elif words[0].isdecimal():
+            wanted = int(words[0])
+        else:
+            wanted = 0  # refused below
+        stopped = [name for name, node in existing.items() if node.state in NOT_RUNNING]
         running = sum(node.state not in NOT_RUNNING for node in local.values())
         if self.app.read_only:
             self.show_message("Cannot start nodes: this dashboard was opened with --read-only.", Level.WARNING)
         elif not self.bridge.view.can_run_nodes:
             self.show_message("This is not the local cluster: start its nodes where they run.", Level.WARNING)
-        elif not 1 <= wanted <= max(NODES_MAX, existing) or len(words) > 1:
+        elif not 1 <= wanted <= max(NODES_MAX, len(existing)) or len(words) > 1:
             self.show_message(f"Give the number of nodes to run, such as ':up 5' (at most {NODES_MAX}).", Level.WARNING)
         elif running >= wanted:
-            more = "; ':node stop' or ':node rm' reduces the number" if running > wanted else ""
-            self.show_message(
-                f"{running} {'node is' if running == 1 else 'nodes are'} already running{more}.", Level.WARNING
-            )
+            nodes_are = "node is" if running == 1 else "nodes are"
+            advice = "; ':node stop' or ':node rm' reduces the number" if running > wanted else ""
+            self.show_message(f"{running} {nodes_are} already running{advice}.", Level.WARNING)
         else:
-            starts = stopped[: wanted - running]
-            work = bring_up(self.bridge, wanted, starts, wanted - running - len(starts))
-            self.run(work, "up", "nodes")
+            missing = wanted - running
+            to_start = stopped[:missing]
+            self.run(bring_up(self.bridge, wanted, to_start, new=missing - len(to_start)), "up", "nodes")
 
     def can_start(self) -> bool:
         if self.app.own_node.is_selected:
@@ -158,7 +164,7 @@ class NodeActions(Controller):
             if self.app.pane.part in NODE_VIEWS:
                 self.app.lists.unmark()
         elif selection := self._selection_in_any_view():
-            self._selected_local("start", gone=True, among=selection)  # shows why none of them can be started
+            self._show_why_none_can_start(selection)
         else:
             self.show_message("No node is selected.", Level.WARNING)
 
@@ -196,58 +202,56 @@ class NodeActions(Controller):
     can_kill = can_restart = can_stop
 
     def do_stop(self) -> None:
-        found = self._selected_local("stop", gone=False)
-        if not found:
+        rows = self._selected_running("stop")
+        if not rows:
             return
-        after = self._consequences(found)
-        one = len(found) == 1
-        ends = "stops cleanly and keeps its data" if one else "stop cleanly and keep their data"
-        text = [
-            f"{names_of(found)} {ends}. {KEY_OF['start']} starts {it_or_them(found)} again.",
-            *(("", *after.lines) if after.grave else ()),
-        ]
-        stop = Answer(f"Stop {it_or_them(found)}", lambda: self._run_nodes("stop", found))
-        self.confirm(f"Stop {names_of(found)}?", text, stop, danger=after.grave)
+        effects = self._consequences(rows)
+        stops = "stops cleanly and keeps its data" if len(rows) == 1 else "stop cleanly and keep their data"
+        text = [f"{names_of(rows)} {stops}. {KEY_OF['start']} starts {it_or_them(rows)} again."]
+        if effects.grave:
+            text += ["", *effects.lines]
+        stop = Answer(f"Stop {it_or_them(rows)}", lambda: self._run_nodes("stop", rows))
+        self.confirm(f"Stop {names_of(rows)}?", text, stop, danger=effects.grave)
 
     def do_kill(self) -> None:
-        found = self._selected_local("kill", gone=False)
-        if not found:
+        rows = self._selected_running("kill")
+        if not rows:
             return
-        after = self._consequences(found)
-        one = len(found) == 1
-        keeps, counts = ("keeps its data", "its copies") if one else ("keep their data", "their copies")
+        effects = self._consequences(rows)
+        names = names_of(rows)
+        them = it_or_them(rows)
+        if len(rows) == 1:
+            processes, keep_data, copies = "process", "keeps its data", "its copies"
+        else:
+            processes, keep_data, copies = "processes", "keep their data", "their copies"
         text = [
-            f"The process{'' if one else 'es'} of {names_of(found)} will end abruptly, as in a crash.",
+            f"The {processes} of {names} will end abruptly, as in a crash.",
             "",
-            *after.lines,
-            (
-                f"{names_of(found)} {keeps}: {KEY_OF['start']} restarts {it_or_them(found)},"
-                f" and {counts} are available again immediately."
-            ),
+            *effects.lines,
+            f"{names} {keep_data}: {KEY_OF['start']} restarts {them}, and {copies} are available again immediately.",
         ]
-        kill = partial(self._run_nodes, "kill", found)
-        if after.grave:  # data would become unreadable, or the cluster would stop
-            self.ask(ask_name(" ".join(row.name for row in found), text, self.glyphs, verb="Kill"), lambda _: kill())
+        kill = partial(self._run_nodes, "kill", rows)
+        if effects.grave:  # data would become unreadable, or the cluster would stop
+            names_to_type = " ".join(row.name for row in rows)
+            self.ask(ask_name(names_to_type, text, self.glyphs, verb="Kill"), lambda _: kill())
             return
-        drain = Answer(
-            f"Drain {it_or_them(found)} instead", partial(self.app.removal.ask_drain, found, undo=False), harmless=True
-        )
-        answer = Answer(f"Kill {it_or_them(found)}", kill, key="x")
-        self.confirm(f"Kill {names_of(found)}?", text, answer, drain, danger=True)
+        drain = partial(self.app.removal.ask_drain, rows, undo=False)
+        answers = (Answer(f"Kill {them}", kill, key="x"), Answer(f"Drain {them} instead", drain, harmless=True))
+        self.confirm(f"Kill {names}?", text, *answers, danger=True)
 
     def do_restart(self) -> None:
-        found = self._selected_local("restart")
-        if not found:
+        rows = self._local_or_warn(self.selected(), "restart")
+        if not rows:
             return
-        if len(found) == 1:
-            text = [f"{found[0].name} stops cleanly and starts again with its data. It takes a few seconds."]
+        if len(rows) == 1:
+            text = [f"{rows[0].name} stops cleanly and starts again with its data. It takes a few seconds."]
         else:
-            text = [f"{names_of(found)} stop cleanly and start again with their data, one after the other."]
+            text = [f"{names_of(rows)} stop cleanly and start again with their data, one after the other."]
 
         def restart() -> None:
-            self._one_by_one("restart", found, lambda bridge, row: run_node(bridge, "restart", row.id))
+            self._one_by_one("restart", rows, lambda bridge, row: run_node(bridge, "restart", row.id))
 
-        self.confirm(f"Restart {names_of(found)}?", text, Answer(f"Restart {it_or_them(found)}", restart))
+        self.confirm(f"Restart {names_of(rows)}?", text, Answer(f"Restart {it_or_them(rows)}", restart))
 
     def can_node_log(self) -> bool:
         rows = [row for row in node_rows(self.bridge.view) if row.id == self.app.pane.selected_node()]
@@ -259,11 +263,10 @@ class NodeActions(Controller):
             self.app.own_node.open_log()
             return
         rows = [row for row in node_rows(self.bridge.view) if row.id == self.app.pane.selected_node()]
-        found = self._selected_local("read the log of", among=rows)
-        if found:
-            self.run(self._show_log(found[0].id), "log")
-        elif not rows:
+        if not rows:
             self.show_message("No node is selected.", Level.WARNING)
+        elif local := self._local_or_warn(rows, "read the log of"):
+            self.run(self._show_log(local[0].id), "log")
 
     async def _show_log(self, name: str) -> None:
         log = await node_log(self.bridge, name)
@@ -284,19 +287,19 @@ class NodeActions(Controller):
         if self.app.pane.selected_transfer():
             self.ask_action("Transfer", self.menu_items("hold", "cancel"), self.app.do)
             return
-        found = self.selected()
-        if not found:
+        rows = self.selected()
+        if not rows:
             return
-        items = self.menu_items("unlock") if any(row.state is NodeState.LOCKED for row in found) else []
-        if any(row.has_ended for row in found):
+        items = self.menu_items("unlock") if any(row.state is NodeState.LOCKED for row in rows) else []
+        if any(row.has_ended for row in rows):
             items += self.menu_items("start")
         items += self.menu_items("node_log", "add", "stop", "restart", "kill", "drain", "remove_node")
-        if len(found) == 1 and found[0].node:
+        if len(rows) == 1 and rows[0].node:
             items += self.menu_items("disks", "autolock", "rename_node")
         if self.app.key_context == BOARD:
             items += self.menu_items("limit_less", "limit_more")
         items += self.menu_items("settings", "alerts", "recovery", "drill", "doctor", "operators")
-        self.ask_action(f"What to do with {names_of(found)}, or the cluster", items, self.app.do)
+        self.ask_action(f"What to do with {names_of(rows)}, or the cluster", items, self.app.do)
 
     def open_add(self, new: NewNode, error: str = "") -> None:
         """Open the dialog for adding a node, prefilled from `new`. `error` is the reason why an earlier attempt
@@ -345,10 +348,11 @@ async def run_node(bridge: Bridge, what: str, name: str) -> None:
         "kill": (lambda nodes: nodes.kill(name), f"Killed {name}", f"{name} was not killed"),
         "forget": (lambda nodes: nodes.remove(name), f"Discarded {name}: it was never created", f"{name} was kept"),
     }
-    operation, done, error_prefix = operations[what]
-    with bridge.track_action(f":node {'remove' if what == 'forget' else what} {name}", error_prefix) as action:
+    operation, success_message, error_prefix = operations[what]
+    command = "remove" if what == "forget" else what
+    with bridge.track_action(f":node {command} {name}", error_prefix) as action:
         await bridge.source.manage(operation)
-        action.message = done
+        action.message = success_message
         action.stops = "" if what == "start" else name
         if what == "kill":
             action.advice = f"{KEY_OF['start']} starts it again"
@@ -379,22 +383,23 @@ async def add_node(bridge: Bridge, wanted: AddRequested) -> None:
 async def bring_up(bridge: Bridge, wanted: int, stopped: Sequence[str], new: int) -> None:
     """Start the nodes in `stopped`, then add `new` more, so that `wanted` are running. Stops at the first failure."""
     bridge.announce(f"Starting nodes: {_describe_bring_up(stopped, new)} ...")
-    done: list[str] = []
+    started: list[str] = []
 
     async def start(nodes: Supervisor) -> None:
         for name in stopped:
             await nodes.start(name)
-            done.append(name)
+            started.append(name)
         for _ in range(new):
-            done.append(await nodes.add(NewNode()))
-            bridge.announce(f"Added {done[-1]}")
+            started.append(await nodes.add(NewNode()))
+            bridge.announce(f"Added {started[-1]}")
 
     with bridge.track_action(f":up {wanted}", "not all nodes are up") as action:
         try:
             await bridge.source.manage(start)
         except SourceError as error:
-            raise SourceError(f"started {some_names(done)}, then failed: {error}" if done else str(error)) from error
-        action.message = f"{some_names(done)} {'is' if len(done) == 1 else 'are'} now running"
+            message = f"started {some_names(started)}, then failed: {error}" if started else str(error)
+            raise SourceError(message) from error
+        action.message = f"{some_names(started)} {'is' if len(started) == 1 else 'are'} now running"
 
 
 async def node_log(bridge: Bridge, name: str) -> tuple[str, ...] | str:
@@ -405,18 +410,25 @@ async def node_log(bridge: Bridge, name: str) -> tuple[str, ...] | str:
 async def list_operators(bridge: Bridge) -> tuple[OperatorStatus, ...] | str:
     """Return the operators, and post them as an `OperatorsListed` event. On failure, return the error message."""
 
-    async def named(client: Client) -> tuple[OperatorStatus, ...]:
-        found, peers = await client.operators(), await client.peers()
-        names = {peer.node: peer.name for peer in peers} | {one.node: one.name for one in found}
-        return tuple(replace(one, invited_by=names.get(one.invited_by, fmt.short_id(one.invited_by))) for one in found)
+    async def fetch_with_names_of_inviters(client: Client) -> tuple[OperatorStatus, ...]:
+        statuses = await client.operators()
+        names = {peer.node: peer.name for peer in await client.peers()}
+        names |= {operator.node: operator.name for operator in statuses}
+        return tuple(
+            replace(operator, invited_by=names.get(operator.invited_by, fmt.short_id(operator.invited_by)))
+            for operator in statuses
+        )
 
-    operators = await bridge.result_or_error(bridge.source.call(named))
+    operators = await bridge.result_or_error(bridge.source.call(fetch_with_names_of_inviters))
     if not isinstance(operators, str):
         bridge.receive(OperatorsListed(operators))
     return operators
 
 
 def _describe_bring_up(stopped: Sequence[str], new: int) -> str:
-    parts = [f"start {some_names(stopped)}"] if stopped else []
-    parts += [f"add {fmt.plural(new, 'node')}"] if new else []
-    return " and ".join(parts)
+    steps = []
+    if stopped:
+        steps.append(f"start {some_names(stopped)}")
+    if new:
+        steps.append(f"add {fmt.plural(new, 'node')}")
+    return " and ".join(steps)

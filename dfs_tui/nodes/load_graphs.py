@@ -25,6 +25,7 @@ _LABEL_WIDTH, _LABEL_WIDTH_BRIEF = 13, 11  # width of the numbers next to a grap
 _GRAPH_WIDTH_MIN = 10  # minimum width of a graph; below that, the brief numbers are used
 _NAME_WIDTH = 14
 _LINES_MAX, _LINES_MAX_ALONE = 5, 9  # maximum lines per machine, with several machines and with only one
+_OVERLOADS_MAX = 3  # the summary names no more than these
 _NOT_REPORTED = "not reported: the node just started, or runs an older release"
 _UNKNOWN = Load()
 
@@ -48,14 +49,19 @@ def machines(rows: Sequence[NodeRow]) -> list[Machine]:
     Only nodes that listen on the loopback interface are treated as sharing a machine. An equal address is no proof,
     because machines behind one NAT router share it.
     """
-    found: dict[str, list[NodeRow]] = {}
+    nodes_by_machine: dict[str, list[NodeRow]] = {}
     for row in running(rows):
-        shared = row.address.startswith(("127.", "[::1]"))
-        found.setdefault("" if shared else row.id, []).append(row)
+        is_on_loopback = row.address.startswith(("127.", "[::1]"))
+        machine_id = "" if is_on_loopback else row.id
+        nodes_by_machine.setdefault(machine_id, []).append(row)
     return [
         Machine("this machine" if len(nodes) > 1 else nodes[0].name, tuple(nodes), _combine(row.load for row in nodes))
-        for nodes in found.values()
+        for nodes in nodes_by_machine.values()
     ]
+
+
+def _is_reported(load: Load) -> bool:
+    return load.processor >= 0
 
 
 def _combine(loads: Iterable[Load]) -> Load:
@@ -64,10 +70,11 @@ def _combine(loads: Iterable[Load]) -> Load:
     They all report the same values except for the disk, because their data directories may be on different disks. The
     busiest disk is used, since that is the one that slows the cluster down.
     """
-    reported = [load for load in loads if load.processor >= 0]
+    reported = [load for load in loads if _is_reported(load)]
     if not reported:
         return _UNKNOWN
-    first, busiest = reported[0], max(reported, key=lambda load: load.disk)
+    first = reported[0]
+    busiest = max(reported, key=lambda load: load.disk)
     if busiest is first:
         return first
     return replace(first, disk=busiest.disk, read_bytes_s=busiest.read_bytes_s, written_bytes_s=busiest.written_bytes_s)
@@ -150,14 +157,15 @@ def overload_summary(rows: Sequence[NodeRow]) -> str:
 
     A busy CPU is normal whenever a machine works, so only the graphs show it.
     """
-    found = [
+    overloads = [
         f"{fmt.printable(name)}: {measure.name} {round(measure.value(load))} %"
         for machine in _by_load(machines(rows))
         for measure in MEASURES
         if measure.name != "CPU"
         for name, load in _at_limit(measure, machine)
     ]
-    return ", ".join(found[:3]) + (" and more" if len(found) > 3 else "")
+    summary = ", ".join(overloads[:_OVERLOADS_MAX])
+    return f"{summary} and more" if len(overloads) > _OVERLOADS_MAX else summary
 
 
 def _at_limit(measure: _Measure, machine: Machine) -> list[tuple[str, Load]]:
@@ -169,34 +177,44 @@ def _at_limit(measure: _Measure, machine: Machine) -> list[tuple[str, Load]]:
     if not _is_full(measure, machine.load):
         return []
     full = [(row.name, row.load) for row in machine.nodes if _is_full(measure, row.load)]
-    return full if measure.differs and len(full) < len(machine.nodes) else [(machine.name, machine.load)]
+    if measure.differs and len(full) < len(machine.nodes):
+        return full
+    return [(machine.name, machine.load)]
 
 
 def _is_full(measure: _Measure, load: Load) -> bool:
     return measure.is_share and measure.value(load) >= FULL
 
 
-def _by_load(found: Iterable[Machine]) -> list[Machine]:
+def _by_load(unsorted: Iterable[Machine]) -> list[Machine]:
     """Return the machines sorted by load, busiest first."""
-    return sorted(found, key=lambda machine: machine.busiest, reverse=True)
+    return sorted(unsorted, key=lambda machine: machine.busiest, reverse=True)
 
 
-def _lines_each(shown: Sequence[Machine], height: int) -> tuple[int, bool]:
-    """Return how many of the `height` lines each machine gets, and whether a machine's last line is left blank."""
-    count = max(len(shown), 1)
-    max_lines = _LINES_MAX if count > 1 else _LINES_MAX_ALONE
-    max_lines = max(max_lines, *(len(machine.nodes) + 1 + (count > 1) for machine in shown), 0)
-    spaced = min(height // count, max_lines)  # no blank line after the last machine
-    if count > 1 and spaced > 2:
-        return spaced, True
-    return max(min((height - 1) // count, max_lines), 1), False
+def _lines_per_machine(shown: Sequence[Machine], height: int) -> tuple[int, int]:
+    """Share out `height` lines. Return the height of a machine's graphs, and the number of blank lines below them.
+
+    One line is for the heading. Where blank lines separate the machines, it takes the place of the last one.
+    """
+    most_nodes = max((len(machine.nodes) for machine in shown), default=0)
+    name_lines = 1 + most_nodes  # a line for the machine, and one for each of its nodes
+    if len(shown) <= 1:
+        max_lines = max(_LINES_MAX_ALONE, name_lines)
+        return max(min(height - 1, max_lines), 1), 0
+    max_lines = max(_LINES_MAX, name_lines + 1)  # with the blank line
+    graph_lines = min(height // len(shown), max_lines) - 1
+    if graph_lines >= 2:
+        return graph_lines, 1
+    return max(min((height - 1) // len(shown), max_lines), 1), 0
 
 
 def height_for(rows: Sequence[NodeRow], max_height: int) -> int:
     """Return the number of lines that `load_lines` needs for these nodes, at most `max_height`."""
-    found = machines(rows)
-    each, blank = _lines_each(found, max_height)
-    return min(1 + max(len(found), 1) * each - blank, max_height)
+    shown = machines(rows)
+    graph_lines, blank_lines = _lines_per_machine(shown, max_height)
+    count = max(len(shown), 1)
+    needed = 1 + count * graph_lines + (count - 1) * blank_lines  # with the heading
+    return min(needed, max_height)
 
 
 def load_lines(
@@ -213,41 +231,50 @@ def load_lines(
     if len(shown) > height - 1:
         heading = f"TOP {height - 1} OF {len(shown)}"
         shown = _by_load(shown)[: height - 1]
-    each, blank = _lines_each(shown, height)
-    slot_width = (width - _NAME_WIDTH) // len(MEASURES)
-    brief = slot_width < _LABEL_WIDTH + _GRAPH_WIDTH_MIN + _GAP
-    label_width = _LABEL_WIDTH_BRIEF if brief else _LABEL_WIDTH
+    graph_lines, blank_lines = _lines_per_machine(shown, height)
+    slot_width = (width - _NAME_WIDTH) // len(MEASURES)  # for one graph with its numbers
     heads: list[Span] = [(heading.ljust(_NAME_WIDTH), "dim")]
     for measure in MEASURES:
         heads.append((measure.name.upper().ljust(slot_width), "dim"))
     lines: list[Cell] = [tuple(heads)]
-    found = _samples(shown, history, now, slot_width)
-    top = _network_scale(found)
-    for machine, samples in zip(shown, found, strict=True):
-        names = _names(machine, each - blank, glyphs)
-        if machine.load.processor < 0:
-            lines += [(names[0], (_NOT_REPORTED, "dim")), *[()] * (each - 1)]
-            continue
-        spans: list[list[Span]] = [[name] for name in names]
-        for measure in MEASURES:
-            labels = _labels(measure, machine, glyphs, brief=brief)
-            size = (max(slot_width - label_width - _GAP, 1), len(spans))
-            curves = _curves(measure, samples, machine.load, top, size, glyphs)
-            first = _tone(measure, machine.load)
-            for at, (line, curve) in enumerate(zip(spans, curves, strict=True)):
-                label = labels[at] if at < len(labels) else ""
-                line += [(label.ljust(label_width), "dim" if at else first), *curve, (" " * _GAP, "")]
-        lines += map(tuple, spans)
-        lines += [()] * blank
+    samples_of_all = _samples(shown, history, now, slot_width)
+    network_scale = _network_scale(samples_of_all)
+    for machine, samples in zip(shown, samples_of_all, strict=True):
+        lines += _machine_lines(machine, samples, network_scale, slot_width, graph_lines, glyphs)
+        lines += [()] * blank_lines
     return lines[:height]
+
+
+def _machine_lines(
+    machine: Machine, samples: Sequence[Load], network_scale: float, slot_width: int, height: int, glyphs: Glyphs
+) -> list[Cell]:
+    """Return `height` lines with a machine's name and its graphs side by side, each after its numbers."""
+    names = _names(machine, height, glyphs)
+    if not _is_reported(machine.load):
+        empty_lines: list[Cell] = [()] * (height - 1)
+        return [(names[0], (_NOT_REPORTED, "dim")), *empty_lines]
+    brief = slot_width < _LABEL_WIDTH + _GRAPH_WIDTH_MIN + _GAP
+    label_width = _LABEL_WIDTH_BRIEF if brief else _LABEL_WIDTH
+    graph_width = max(slot_width - label_width - _GAP, 1)
+    lines: list[list[Span]] = [[name] for name in names]
+    for measure in MEASURES:
+        labels = _labels(measure, machine, glyphs, brief=brief)
+        curves = _curves(measure, samples, machine.load, network_scale, (graph_width, height), glyphs)
+        for index, (line, curve) in enumerate(zip(lines, curves, strict=True)):
+            label = labels[index] if index < len(labels) else ""
+            tone: Tone = _label_tone(measure, machine.load) if index == 0 else "dim"
+            line += [(label.ljust(label_width), tone), *curve, (" " * _GAP, "")]
+    return [tuple(line) for line in lines]
 
 
 def _names(machine: Machine, count: int, glyphs: Glyphs) -> list[Span]:
     """Return the name column for `count` lines: the machine's name, then its nodes' names if it has several."""
-    names = [machine.name, *(f"  {row.name}" for row in machine.nodes if len(machine.nodes) > 1)]
+    names = [machine.name]
+    if len(machine.nodes) > 1:
+        names += [f"  {row.name}" for row in machine.nodes]
     clipped = [fmt.clip(fmt.printable(name), _NAME_WIDTH - 2, glyphs.ellipsis) for name in names[:count]]
     clipped += [""] * (count - len(clipped))
-    return [(fmt.pad(name, _NAME_WIDTH), "dim" if at else "strong") for at, name in enumerate(clipped)]
+    return [(fmt.pad(name, _NAME_WIDTH), "strong" if index == 0 else "dim") for index, name in enumerate(clipped)]
 
 
 def _labels(measure: _Measure, machine: Machine, glyphs: Glyphs, *, brief: bool) -> list[str]:
@@ -255,14 +282,15 @@ def _labels(measure: _Measure, machine: Machine, glyphs: Glyphs, *, brief: bool)
 
     If the machine has several nodes, the first line is for the machine, and each further line is for one node.
     """
-    if len(machine.nodes) > 1:
-        own = measure.own or (lambda _: "")
-        first = measure.brief(machine.load)
-        return [first, *(own(row.load) if row.load.processor >= 0 else "" for row in machine.nodes)]
-    return [measure.brief(machine.load)] if brief else [*measure.labels(machine.load, glyphs)]
+    if len(machine.nodes) == 1 and not brief:
+        return list(measure.labels(machine.load, glyphs))
+    labels = [measure.brief(machine.load)]
+    if len(machine.nodes) > 1 and measure.own is not None:
+        labels += [measure.own(row.load) if _is_reported(row.load) else "" for row in machine.nodes]
+    return labels
 
 
-def _tone(measure: _Measure, load: Load) -> Tone:
+def _label_tone(measure: _Measure, load: Load) -> Tone:
     return "bad" if _is_full(measure, load) else ""
 
 
@@ -272,12 +300,13 @@ def node_load_lines(
     """Return the four load graphs for one node's machine, one below the other."""
     if not running([row]):
         return [cell("The node is away, so its load is not known.", "dim")]
-    if row.load.processor < 0:
+    if not _is_reported(row.load):
         return [cell(_NOT_REPORTED.capitalize(), "dim")]
     [samples] = _samples([Machine(row.name, (row,), row.load)], history, now, width)
-    top = _network_scale([samples])
-    each = max(height // len(MEASURES), 2)
-    blank = each > 3
+    network_scale = _network_scale([samples])
+    section_lines = max(height // len(MEASURES), 2)  # for a title, a graph and, if there is room, a blank line
+    blank_lines = 1 if section_lines > 3 else 0
+    graph_lines = section_lines - 1 - blank_lines
     lines: list[Cell] = []
     for measure in MEASURES:
         current, *others = measure.labels(row.load, glyphs)
@@ -285,14 +314,14 @@ def node_load_lines(
         while len("  ".join([title + current, *others])) > width and others:
             others.pop()
         lines.append(((title, "dim"), (current, "strong"), ("  ".join(["", *others]), "dim")))
-        lines += _curves(measure, samples, row.load, top, (width, each - 1 - blank), glyphs)
-        lines += [()] * blank
+        lines += _curves(measure, samples, row.load, network_scale, (width, graph_lines), glyphs)
+        lines += [()] * blank_lines
     return lines[:height]
 
 
 def load_summary(load: Load, glyphs: Glyphs) -> str:
     """Summarise a machine's load in one line, for windows that are too narrow for graphs."""
-    if load.processor < 0:
+    if not _is_reported(load):
         return _NOT_REPORTED
     processor, memory, disk, network = (measure.labels(load, glyphs) for measure in MEASURES)
     return f"CPU {processor[0]}, memory {memory[0]}, disk {disk[0]}, {', '.join(network)}"
@@ -304,33 +333,41 @@ def _samples(shown: Sequence[Machine], history: LoadHistory, now: float, max_sam
     All lists have the same length, so that the graphs line up in time. Missing samples are `_UNKNOWN`, which is drawn
     as a gap.
     """
-    found: list[list[Load]] = []
+    samples_of_all: list[list[Load]] = []
     for machine in shown:
-        reported = [reversed(history.samples(row.node, now, max_samples)) for row in machine.nodes]
-        combined = [_combine(loads) for loads in zip_longest(*reported, fillvalue=_UNKNOWN)]
-        found.append([*dropwhile(lambda load: load.processor < 0, reversed(combined))])
-    longest = max(map(len, found), default=0)
-    return [[_UNKNOWN] * (longest - len(samples)) + samples for samples in found]
+        # The nodes' histories all end now, but may differ in length, so they are lined up from the end.
+        newest_first = [reversed(history.samples(row.node, now, max_samples)) for row in machine.nodes]
+        combined = [_combine(loads) for loads in zip_longest(*newest_first, fillvalue=_UNKNOWN)]
+        since_first_report = dropwhile(lambda load: not _is_reported(load), reversed(combined))
+        samples_of_all.append(list(since_first_report))
+    longest = max(map(len, samples_of_all), default=0)
+    return [[_UNKNOWN] * (longest - len(samples)) + samples for samples in samples_of_all]
 
 
-def _network_scale(samples: Iterable[Sequence[Load]]) -> float:
+def _network_scale(samples_of_all: Iterable[Sequence[Load]]) -> float:
     """Return the highest network rate of any machine, so that all network graphs can use the same scale."""
-    return max((_network_rate(load) for found in samples for load in found), default=0)
+    return max((_network_rate(load) for samples in samples_of_all for load in samples), default=0)
 
 
 def _curves(
-    measure: _Measure, samples: Sequence[Load], load: Load, top: float, size: tuple[int, int], glyphs: Glyphs
+    measure: _Measure, samples: Sequence[Load], load: Load, network_scale: float, size: tuple[int, int], glyphs: Glyphs
 ) -> list[Cell]:
     """Return the lines of one graph, top line first. A percentage graph changes its colour near the limit.
 
     While there are few samples, each is stretched, so that the graph fills its width from the start.
     """
     width = size[0]
-    values = [measure.value(each) if each.processor >= 0 else -1 for each in samples[-width:]]
+    values = [measure.value(sample) if _is_reported(sample) else -1 for sample in samples[-width:]]
     if 0 < len(values) < width:
-        values = [values[at * len(values) // width] for at in range(width)]
-    current = measure.value(load)
-    tone: Tone = (
-        "accent" if not measure.is_share else "bad" if current >= FULL else "warn" if current > HIGH else "calm"
-    )
-    return columns(values, size, 100.0 if measure.is_share else top, glyphs, tone)
+        values = [values[column * len(values) // width] for column in range(width)]
+    if measure.is_share:
+        return columns(values, size, 100.0, glyphs, _graph_tone(measure.value(load)))
+    return columns(values, size, network_scale, glyphs, "accent")
+
+
+def _graph_tone(percent: float) -> Tone:
+    if percent >= FULL:
+        return "bad"
+    if percent > HIGH:
+        return "warn"
+    return "calm"

@@ -1,14 +1,18 @@
 """Drain nodes and remove them from the cluster, with the previews and warnings of the command line.
 
-Nothing is offered without a preview, or against its refusal. Removal is confirmed separately for each node. For an
-absent machine, the user says whether it may be stolen; `stolen` is None until then.
+Nothing is offered without a preview, or against its refusal. Nodes are removed one at a time, each in these steps:
+
+1. `_preview_removal` fetches the effects.
+2. If the preview refuses the removal, `_show_refusal` offers a remedy and, where that is allowed, to force it.
+3. `_ask_name` asks whether an absent machine may be stolen, and then has the user type the node's name.
+4. `_remove` removes the node, and starts again with the next one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import LayoutPreviewed, MemberChange
 from dfs_core.client.texts.lasting_invitations import lasting_after_theft
@@ -21,7 +25,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import ClusterView, node_names
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.actions import run_node
-from dfs_tui.nodes.render import SHARES_MAX, it_or_them, names_of, preview_lines
+from dfs_tui.nodes.render import SHARES_MAX, is_or_are, it_or_them, names_of, preview_lines
 from dfs_tui.nodes.state import RESPONDING, NodeRow, full_node_besides, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -33,24 +37,33 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
 HEIGHT_FOR_SHARES = 30  # in a window with fewer lines, the preview omits how much each node would store
-_READABLE = "The files on its disk stay readable for the thief, unless autolock protects them."
+_THIEF_CAN_READ = "The files on its disk stay readable for the thief, unless autolock protects them."
+
+
+class _Removal(NamedTuple):
+    """The previewed removal of one node, which is passed from one dialog to the next."""
+
+    row: NodeRow
+    preview: RemovalPreview
+    next_rows: Sequence[NodeRow]  # the nodes to ask about once this one is removed
+    stolen: bool | None  # whether somebody else may have the machine; None until the user has said so
 
 
 class RemovalActions(Controller):
     """The controller that drains and removes nodes. A new preview cancels one that is still running."""
 
     def _members(self, rows: Sequence[NodeRow]) -> list[NodeRow]:
-        found = [row for row in rows if row.node]
-        if not found:
+        members = [row for row in rows if row.node]
+        if not members:
             self.show_message("Select a node that has joined the cluster.", Level.WARNING)
-        return found
+        return members
 
-    def _preview_lines(self, found: LayoutPreviewed, *, is_drain: bool = False) -> list[Cell]:
+    def _preview_lines(self, layout: LayoutPreviewed, *, is_drain: bool = False) -> list[Cell]:
         view = self.bridge.view
         repair_rate = max((sample.repair for sample in self.bridge.view_model(self.glyphs).samples), default=0.0)
-        shares = SHARES_MAX if self.app.size.height >= HEIGHT_FOR_SHARES else 0
-        held = {row.node: row.size_bytes for row in node_rows(view) if row.size_bytes >= 0}
-        return preview_lines(found, node_names(view), repair_rate, shares, held, is_drain=is_drain)
+        shares_max = SHARES_MAX if self.app.size.height >= HEIGHT_FOR_SHARES else 0
+        bytes_by_node = {row.node: row.size_bytes for row in node_rows(view) if row.size_bytes >= 0}
+        return preview_lines(layout, node_names(view), repair_rate, shares_max, bytes_by_node, is_drain=is_drain)
 
     # -- draining
 
@@ -69,14 +82,19 @@ class RemovalActions(Controller):
 
         If `undo` is None, toggle: cancel if all the nodes are already draining, and otherwise drain the rest.
         """
-        found = self._members(rows)
+        members = self._members(rows)
+        if not members:
+            return
+        draining = [row for row in members if row.is_draining]
+        not_draining = [row for row in members if not row.is_draining]
         if undo is None:
-            undo = all(row.is_draining for row in found)
-        if chosen := [row for row in found if row.is_draining == undo]:
-            self.run(self._preview_drain(self.bridge, chosen, undo=undo), "preview", "preview", exclusive=True)
-        elif found:
-            message = f"{'is' if len(found) == 1 else 'are'} {'not being drained' if undo else 'already being drained'}"
-            self.show_message(f"{names_of(found)} {message}.", Level.WARNING)
+            undo = len(draining) == len(members)
+        to_change = draining if undo else not_draining
+        if to_change:
+            self.run(self._preview_drain(self.bridge, to_change, undo=undo), "preview", "preview", exclusive=True)
+        else:
+            state = "not being drained" if undo else "already being drained"
+            self.show_message(f"{names_of(members)} {is_or_are(members)} {state}.", Level.WARNING)
 
     async def _preview_drain(self, bridge: Bridge, rows: list[NodeRow], *, undo: bool) -> None:
         changes = _drain_changes(rows, undo=undo)
@@ -85,53 +103,56 @@ class RemovalActions(Controller):
             await client.check_layout(changes)
             return await client.preview_layout(changes)
 
-        found = await bridge.result_or_error(bridge.source.call(fetch))
-        if isinstance(found, str) or found.refused:
-            why = found if isinstance(found, str) else found.refused
-            self.show_message(f"{_drain_failure(rows, undo=undo)}: {why}", Level.WARNING)
-            return
+        layout = await bridge.result_or_error(bridge.source.call(fetch))
+        if isinstance(layout, str):  # the message of an error
+            self.show_message(f"{_drain_failure(rows, undo=undo)}: {layout}", Level.WARNING)
+        elif layout.refused:
+            self.show_message(f"{_drain_failure(rows, undo=undo)}: {layout.refused}", Level.WARNING)
+        else:
+            self._confirm_drain(bridge, rows, layout, undo=undo)
 
+    def _confirm_drain(self, bridge: Bridge, rows: list[NodeRow], layout: LayoutPreviewed, *, undo: bool) -> None:
         def begin() -> None:
-            self.run(drain_nodes(bridge, rows, found.revision, undo=undo), "drain", "nodes")
+            self.run(drain_nodes(bridge, rows, layout.revision, undo=undo), "drain", "nodes")
             self.app.lists.unmark()
 
         names = names_of(rows)
-        preview = self._preview_lines(found, is_drain=not undo)
+        effects = self._preview_lines(layout, is_drain=not undo)
         if undo:
-            again = f"New copies go to {names} again."
-            self.confirm(
-                f"Stop draining {names}?", [again, "", *preview], Answer("Stop draining", begin, harmless=True)
-            )
+            summary = f"New copies go to {names} again."
+            answer = Answer("Stop draining", begin, harmless=True)
+            self.confirm(f"Stop draining {names}?", [summary, "", *effects], answer)
         else:
-            moves = f"Each copy on {names} is deleted once another node has taken it over."
-            later = f"Nodes shows the progress. Press {KEY_OF['drain']} again to cancel."
-            self.confirm(
-                f"Drain {names}?", [moves, "", *preview, "", later], Answer(f"Drain {it_or_them(rows)}", begin)
-            )
+            summary = f"Each copy on {names} is deleted once another node has taken it over."
+            hint = f"Nodes shows the progress. Press {KEY_OF['drain']} again to cancel."
+            answer = Answer(f"Drain {it_or_them(rows)}", begin)
+            self.confirm(f"Drain {names}?", [summary, "", *effects, "", hint], answer)
 
     # -- permanent removal
 
     def can_remove_node(self) -> bool:
-        """Without a majority, it leads to the ways to get one back."""
-        return any(row.wish is not None or row.node for row in self.app.nodes.chosen())
+        """The action is also offered without a majority, and then leads to the ways to get one back."""
+        return any(row.creation_failed or row.node for row in self.app.nodes.chosen())
 
     def label_remove_node(self) -> str:
         rows = self.app.nodes.chosen()
-        return "Discard" if rows and all(row.wish is not None for row in rows) else ""
+        return "Discard" if rows and all(row.creation_failed for row in rows) else ""
 
     def do_remove_node(self) -> None:
-        chosen = self.app.nodes.selected()
-        unmade = [row for row in chosen if row.wish is not None]
-        for row in unmade:
+        rows = self.app.nodes.selected()
+        never_created = [row for row in rows if row.creation_failed]
+        for row in never_created:
             self.run(run_node(self.bridge, "forget", row.id), "forget", "nodes")
-        if len(unmade) < len(chosen):
-            self.ask_remove(self._members(chosen))
+        if len(never_created) < len(rows):
+            self.ask_remove(self._members(rows))
 
     def ask_remove(self, rows: Sequence[NodeRow], *, stolen: bool | None = None) -> None:
         """Ask to confirm the removal of the first node in `rows`. Once it is removed, continue with the next."""
-        if rows and not self.app.to_do.divert_without_majority(f"remove {names_of(rows)}"):
-            preview = self._preview_removal(self.bridge, rows[0], rows[1:], stolen)
-            self.run(preview, "preview", "preview", exclusive=True)
+        if not rows:
+            return
+        if self.app.to_do.divert_without_majority(f"remove {names_of(rows)}"):
+            return
+        self.run(self._preview_removal(self.bridge, rows, stolen), "preview", "preview", exclusive=True)
 
     def ask_if_stolen(self, name: str, then: Callable[[bool], object]) -> None:
         text = ["If it is stolen or lost, or you are not sure, To do leads you through the steps after a theft."]
@@ -139,9 +160,10 @@ class RemovalActions(Controller):
         safe = Answer("Destroyed, or with me", partial(then, False), key="d")
         self.confirm(f"May somebody else have {name}?", text, stolen, safe)
 
-    async def _preview_removal(
-        self, bridge: Bridge, row: NodeRow, rest: Sequence[NodeRow], stolen: bool | None
-    ) -> None:
+    async def _preview_removal(self, bridge: Bridge, rows: Sequence[NodeRow], stolen: bool | None) -> None:
+        """Preview the removal of the first node in `rows`, and open the dialog that the result calls for."""
+        row = rows[0]
+
         async def fetch(client: Client) -> RemovalPreview:
             for peer in await client.peers():
                 if peer.node == row.node:
@@ -149,79 +171,110 @@ class RemovalActions(Controller):
             raise SourceError("it is no longer a member")
 
         self.show_message(f"Checking which files need {row.name} ...")
-        found = await bridge.result_or_error(bridge.source.call(fetch, _link_besides(bridge.view, row), wait_s=None))
+        link = _link_besides(bridge.view, row)
+        preview = await bridge.result_or_error(bridge.source.call(fetch, link, wait_s=None))
         self.app.status.notices.end_information()
-        if isinstance(found, str):
-            self.show_message(f"{row.name} cannot be removed: {found}", Level.WARNING)
-        elif found.peer.liveness == "self":
-            command = remove_command(row.node, stolen=bool(stolen))._replace(
-                machine=full_node_besides(bridge.view, row.node)
-            )
-            text = "A node cannot remove itself. The dashboard of another full node can."
-            self.app.terminal.offer(f"Remove {row.name} from another node", [text], command)
-        elif found.refusal:
-            self._show_refusal(row, found, rest, stolen)
+        if isinstance(preview, str):  # the message of an error
+            self.show_message(f"{row.name} cannot be removed: {preview}", Level.WARNING)
+            return
+        removal = _Removal(row, preview, next_rows=rows[1:], stolen=stolen)
+        if preview.peer.liveness == "self":
+            self._offer_command(bridge.view, removal)
+        elif preview.refusal:
+            self._show_refusal(removal)
         else:
-            self._ask_name(row, found, rest, stolen)
+            self._ask_name(removal)
 
-    def _show_refusal(self, row: NodeRow, found: RemovalPreview, rest: Sequence[NodeRow], stolen: bool | None) -> None:
+    def _offer_command(self, view: ClusterView, removal: _Removal) -> None:
+        """Show the command that removes the node, to be run on another machine."""
+        row = removal.row
+        command = remove_command(row.node, stolen=bool(removal.stolen))
+        command = command._replace(machine=full_node_besides(view, row.node))
+        text = "A node cannot remove itself. The dashboard of another full node can."
+        self.app.terminal.offer(f"Remove {row.name} from another node", [text], command)
+
+    def _show_refusal(self, removal: _Removal) -> None:
         """Show why the node cannot be removed. Advice that the dashboard can follow becomes an answer."""
-        can_be_moved = row.state in RESPONDING and any(item.copies for item in found.layout.lost_files)
-        needs_node = found.layout.storing_after == 1 and not (found.layout.lost_files or found.layout.lost_unknown)
-        text = decode_message(found.refusal).problem
-        remedy = Answer("Check again", partial(self.ask_remove, [row, *rest], stolen=stolen), harmless=True)
-        if not found.can_force or not (can_be_moved or needs_node):
-            text = found.refusal
-        elif needs_node:
-            remedy = Answer(self.app.label_of("add"), partial(self.app.machines.add, "node"), harmless=True)
-        elif not row.is_draining:
-            remedy = Answer("Drain it first", partial(self.ask_drain, [row], undo=False), harmless=True)
-        force = [Answer("Force it", partial(self._ask_name, row, found, rest, stolen))] if found.can_force else []
-        lines = [cell(fmt.sentence(text), "warn"), (), *self._preview_lines(found.layout)]
-        self.confirm(f"{row.name} cannot be removed yet", lines, remedy, *force)
+        row = removal.row
+        preview = removal.preview
+        layout = preview.layout
+        can_be_drained = row.state in RESPONDING and any(file.copies for file in layout.lost_files)
+        may_lose_files = layout.lost_files or layout.lost_unknown
+        needs_new_node = layout.storing_after == 1 and not may_lose_files
+        problem_without_advice = decode_message(preview.refusal).problem
+        ask_again = partial(self.ask_remove, [row, *removal.next_rows], stolen=removal.stolen)
+        check_again = Answer("Check again", ask_again, harmless=True)
 
-    def _ask_name(self, row: NodeRow, found: RemovalPreview, rest: Sequence[NodeRow], stolen: bool | None) -> None:
+        if preview.can_force and needs_new_node:
+            reason = problem_without_advice
+            remedy = Answer(self.app.label_of("add"), partial(self.app.machines.add, "node"), harmless=True)
+        elif preview.can_force and can_be_drained and row.is_draining:
+            reason = problem_without_advice
+            remedy = check_again
+        elif preview.can_force and can_be_drained:
+            reason = problem_without_advice
+            remedy = Answer("Drain it first", partial(self.ask_drain, [row], undo=False), harmless=True)
+        else:
+            reason = preview.refusal  # with its advice, which the dashboard cannot follow
+            remedy = check_again
+
+        answers = [remedy]
+        if preview.can_force:
+            answers.append(Answer("Force it", partial(self._ask_name, removal)))
+        lines = [cell(fmt.sentence(reason), "warn"), (), *self._preview_lines(layout)]
+        self.confirm(f"{row.name} cannot be removed yet", lines, *answers)
+
+    def _ask_name(self, removal: _Removal) -> None:
+        """Have the user confirm the removal by typing the node's name. For an absent machine, ask about theft first."""
+        row = removal.row
         if self.refuse_without_majority(f"remove {row.name}"):
             return
-        if stolen is None and not row.local and found.peer.liveness != "up":
-            self.ask_if_stolen(row.name, partial(self._ask_name, row, found, rest))
+        is_absent_machine = not row.local and removal.preview.peer.liveness != "up"
+        if is_absent_machine and removal.stolen is None:
+            self.ask_if_stolen(row.name, lambda stolen: self._ask_name(removal._replace(stolen=stolen)))
             return
-        text: list[str | Cell] = []
-        if found.refusal:
-            text.append(cell(fmt.sentence(f"this is forced: {decode_message(found.refusal).problem}"), "bad"))
-        if row.local:
-            text.append(f"{row.name} leaves the cluster permanently: it is stopped, and its data directory is deleted.")
-        elif stolen:
-            text.append(f"{row.name} is locked out permanently. To do then leads you through the steps after a theft.")
-            if row.role == "full":
-                text.append(cell(_READABLE, "warn"))
-        else:
-            text.append(f"{row.name} leaves the cluster permanently; {found.aftermath}.")
-            if found.old_disk_warning:
-                text.append(cell(fmt.sentence(found.old_disk_warning), "warn"))
-        if row.safe and not found.refusal:
-            text.append(cell("It is empty: safe to remove.", "good"))
-        text += ["", *self._preview_lines(found.layout)]
-        if rest:
-            text += ["", f"Next, you will be asked about {names_of(rest)}."]
+        text: list[str | Cell] = [*_fate_of_node(removal), "", *self._preview_lines(removal.preview.layout)]
+        if removal.next_rows:
+            text += ["", f"Next, you will be asked about {names_of(removal.next_rows)}."]
         dialog = ask_name(row.name, text, self.glyphs)
-        self.ask(
-            dialog, lambda _: self.run(self._remove(self.bridge, row, found, rest, bool(stolen)), "remove", "nodes")
-        )
+        self.ask(dialog, lambda _: self.run(self._remove(self.bridge, removal), "remove", "nodes"))
 
-    async def _remove(
-        self, bridge: Bridge, row: NodeRow, found: RemovalPreview, rest: Sequence[NodeRow], stolen: bool
-    ) -> None:
-        if not rest:
+    async def _remove(self, bridge: Bridge, removal: _Removal) -> None:
+        if not removal.next_rows:
             self.app.lists.unmark()
-        is_removed = await remove_node(bridge, row, found, stolen=stolen)
-        if is_removed and rest:  # an earlier preview would still count on this node
-            await self._preview_removal(bridge, rest[0], rest[1:], None)
+        is_removed = await remove_node(bridge, removal.row, removal.preview, stolen=bool(removal.stolen))
+        if is_removed and removal.next_rows:  # an earlier preview would still count on this node
+            await self._preview_removal(bridge, removal.next_rows, stolen=None)
+
+
+def _fate_of_node(removal: _Removal) -> list[str | Cell]:
+    """Return the lines of the confirmation that say what becomes of the node and its disk."""
+    row = removal.row
+    preview = removal.preview
+    text: list[str | Cell] = []
+    if preview.refusal:
+        text.append(cell(fmt.sentence(f"this is forced: {decode_message(preview.refusal).problem}"), "bad"))
+    if row.local:
+        text.append(f"{row.name} leaves the cluster permanently: it is stopped, and its data directory is deleted.")
+    elif removal.stolen:
+        text.append(f"{row.name} is locked out permanently. To do then leads you through the steps after a theft.")
+        if row.role == "full":
+            text.append(cell(_THIEF_CAN_READ, "warn"))
+    else:
+        text.append(f"{row.name} leaves the cluster permanently; {preview.aftermath}.")
+        if preview.old_disk_warning:
+            text.append(cell(fmt.sentence(preview.old_disk_warning), "warn"))
+    if row.safe and not preview.refusal:
+        text.append(cell("It is empty: safe to remove.", "good"))
+    return text
 
 
 def remove_command(member: str, *, stolen: bool = False) -> CoreCommand:
     """Return the command that removes a member. Its id comes from a node, so only hex digits are passed on."""
-    return CoreCommand(("remove", fmt.short_id(bytes.fromhex(member).hex()), *["--stolen"] * stolen))
+    short_id = fmt.short_id(bytes.fromhex(member).hex())
+    if stolen:
+        return CoreCommand(("remove", short_id, "--stolen"))
+    return CoreCommand(("remove", short_id))
 
 
 def _link_besides(view: ClusterView, row: NodeRow) -> str:
@@ -245,13 +298,13 @@ async def drain_nodes(bridge: Bridge, rows: Sequence[NodeRow], revision: int, *,
     line = f":node {'undrain' if undo else 'drain'} {' '.join(row.name for row in rows)}"
     with bridge.track_action(line, _drain_failure(rows, undo=undo)) as action:
         await bridge.source.call(lambda client: client.change_layout(_drain_changes(rows, undo=undo), revision))
-        subject = f"{names_of(rows)} {'is' if len(rows) == 1 else 'are'}"
+        subject = f"{names_of(rows)} {is_or_are(rows)}"
         action.message = f"{subject} no longer draining" if undo else f"{subject} draining"
 
 
-async def remove_node(bridge: Bridge, row: NodeRow, found: RemovalPreview, *, stolen: bool = False) -> bool:
+async def remove_node(bridge: Bridge, row: NodeRow, preview: RemovalPreview, *, stolen: bool = False) -> bool:
     """Remove a node, with force if the confirmed preview has a refusal. Return whether it was removed."""
-    force = bool(found.refusal)
+    force = bool(preview.refusal)
     with bridge.track_action(f":node remove {row.name}", f"{row.name} was not removed") as action:
         action.message = f"Removed {row.name} permanently"
         action.stops = row.name
@@ -259,10 +312,13 @@ async def remove_node(bridge: Bridge, row: NodeRow, found: RemovalPreview, *, st
             await bridge.source.manage(lambda nodes: nodes.remove(row.id, force=force))
         elif stolen:
             link = _link_besides(bridge.view, row)
-            is_noted = await bridge.source.call(
+            has_saved_steps = await bridge.source.call(
                 lambda client: remove_stolen(client, row.node, force), link, wait_s=None
             )
-            action.message += f". {KEY_OF['to_do']} shows the next step" if is_noted else f"; {STEPS_NOT_REMEMBERED}"
+            if has_saved_steps:
+                action.message += f". {KEY_OF['to_do']} shows the next step"
+            else:
+                action.message += f"; {STEPS_NOT_REMEMBERED}"
             report = bridge.view.reference
             remaining = [peer for peer in report.peers if peer.node != row.node] if report else []
             action.message = ". ".join((action.message, *lasting_after_theft(remaining)))
@@ -270,7 +326,7 @@ async def remove_node(bridge: Bridge, row: NodeRow, found: RemovalPreview, *, st
         else:
             link = _link_besides(bridge.view, row)
             await bridge.source.call(lambda client: client.remove_member(row.node, force), link, wait_s=None)
-            if found.old_disk_warning:
-                action.message += f"; {found.old_disk_warning}"
+            if preview.old_disk_warning:
+                action.message += f"; {preview.old_disk_warning}"
                 action.level = Level.WARNING
     return not action.failed

@@ -17,7 +17,7 @@ from dfs_tui.nodes.metrics_history import NodeRates
 from dfs_tui.nodes.state import GONE, NodeRow, NodeState
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell, widen_column
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Span, Tone, cell, widen_column
 
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
@@ -60,7 +60,7 @@ NODE_COLUMNS_WIDE = (
     Column("up", "UP FOR", 9, align="right", priority=15),
     Column("pid", "PID", 7, align="right", priority=16, optional=True),
 )
-_OWN = " (here)"  # follows the name of this machine's node
+
 STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of the state's glyph, and its tone
     NodeState.UP: ("up", "good"),
     NodeState.STARTING: ("starting", "accent"),
@@ -81,8 +81,14 @@ STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of the state's glyph, 
 
 def fit_names(columns: Sequence[Column], rows: Sequence[NodeRow], name_max: int) -> tuple[Column, ...]:
     """Return `columns` widened to fit the nodes' addresses, and their names up to `name_max` cells."""
-    columns = widen_column(columns, "node", [f"{row.name}{_OWN * row.is_own}  " for row in rows], name_max)
+    names = [f"{row.name}{_own_mark(row)}  " for row in rows]  # with room for the leader's mark
+    columns = widen_column(columns, "node", names, name_max)
     return widen_column(columns, "address", [row.address for row in rows], len("255.255.255.255:65535"))
+
+
+def _own_mark(row: NodeRow) -> str:
+    """Return the text that follows the name of this machine's node, or "" for any other node."""
+    return " (here)" if row.is_own else ""
 
 
 def names_of(rows: Sequence[NodeRow]) -> str:
@@ -91,6 +97,10 @@ def names_of(rows: Sequence[NodeRow]) -> str:
 
 def it_or_them(rows: Sequence[NodeRow]) -> str:
     return "it" if len(rows) == 1 else "them"
+
+
+def is_or_are(rows: Sequence[NodeRow]) -> str:
+    return "is" if len(rows) == 1 else "are"
 
 
 def state_label(row: NodeRow, glyphs: Glyphs) -> tuple[str, Tone]:
@@ -116,17 +126,18 @@ def node_cells(
     direction of the arrow next to its chunk count.
     """
     chunks = fmt.count(row.chunks) if row.chunks >= 0 else glyphs.dash
-    row_tone: Tone = "dim" if row.stale or row.state in GONE else ""
-    state, tone = state_label(row, glyphs)
+    is_present = row.state not in GONE
+    row_tone: Tone = "dim" if row.stale or not is_present else ""  # if set, it overrides the tones of the cells
+    state, state_tone = state_label(row, glyphs)
     peers_tone: Tone = row_tone or ("warn" if 0 <= row.peers_up < row.peers else "")
     return {
         "node": (
             (fmt.printable(row.name), row_tone or "strong"),
             (f" {glyphs.leader}" if row.leader else "", row_tone or "accent"),
-            (_OWN * row.is_own, "dim"),
+            (_own_mark(row), "dim"),
         ),
         "=id": cell(row.node),  # not shown, but filters can match it
-        "state": ((state, "dim" if row.stale else tone),),
+        "state": ((state, "dim" if row.stale else state_tone),),
         **_address(row, row_tone, changeable=changeable),
         "release": cell(fmt.printable(row.version) or glyphs.dash, row_tone),
         "autolock": cell(row.autolock or glyphs.dash, row_tone),
@@ -134,14 +145,12 @@ def node_cells(
         "=chunks": cell(chunks),
         "bytes": cell(fmt.size(row.size_bytes) if row.size_bytes >= 0 else glyphs.dash, row_tone),
         "fill": fill_bar(row, FILL_WIDTH, glyphs),
-        "free": cell("full", row_tone or "warn")
-        if row.full
-        else cell(fmt.size(row.free_bytes) if row.free_bytes > 0 else glyphs.dash, row_tone or "dim"),
+        "free": _free_space(row, glyphs, row_tone),
         "peers": cell(f"{row.peers_up}/{row.peers}" if row.peers >= 0 else glyphs.dash, peers_tone),
         "role": cell(row.duty or row.role, row_tone or "dim"),
         **_speed(row, rates, glyphs, row_tone),
-        "up": cell(fmt.age(row.up_s) if row.up_s > 0 and row.state not in GONE else glyphs.dash, row_tone or "dim"),
-        "pid": cell(str(row.pid) if row.pid and row.state not in GONE else glyphs.dash, "dim"),
+        "up": cell(fmt.age(row.up_s) if row.up_s > 0 and is_present else glyphs.dash, row_tone or "dim"),
+        "pid": cell(str(row.pid) if row.pid and is_present else glyphs.dash, "dim"),
         "cpu": _share(row.load.processor, glyphs, row_tone),
         "memory": _share(row.load.memory, glyphs, row_tone),
         "disk": _share(row.load.disk, glyphs, row_tone),
@@ -150,11 +159,17 @@ def node_cells(
 
 def fill_bar(row: NodeRow, width: int, glyphs: Glyphs) -> Cell:
     """Return the bar for how full a node is. Space that other programs take on its disk does not count as free."""
-    total = row.size_bytes + row.free_bytes if row.free_bytes >= 0 else row.capacity_bytes
     if row.size_bytes < 0 or row.capacity_bytes <= 0:
         return cell(glyphs.dash, "dim")
+    total = row.size_bytes + row.free_bytes if row.free_bytes >= 0 else row.capacity_bytes
     share = row.size_bytes / total if total and not row.full else 1.0
     return charts.fill(share, width, glyphs, "dim" if row.stale or row.state in GONE else "")
+
+
+def _free_space(row: NodeRow, glyphs: Glyphs, row_tone: Tone) -> Cell:
+    if row.full:
+        return cell("full", row_tone or "warn")
+    return cell(fmt.size(row.free_bytes) if row.free_bytes > 0 else glyphs.dash, row_tone or "dim")
 
 
 def _share(percent: int, glyphs: Glyphs, row_tone: Tone) -> Cell:
@@ -187,15 +202,22 @@ def _address(row: NodeRow, row_tone: Tone, *, changeable: bool) -> Row:
     address = fmt.printable(row.address)
     if not row.note or (row.stale and row.chunks >= 0):
         return {"address": cell(address, row_tone)}
-    tone: Tone = "dim" if row.stale else "good" if row.safe else "warn"
-    text = row.note + (
-        f"; {KEY_OF['start']} starts it again" if row.local and row.state is NodeState.FAILED and changeable else ""
-    )
-    return {">address": ((f"{address}  " if address else "", "dim"), (fmt.printable(text), tone))}
+    tone: Tone = "dim" if row.stale else _note_tone(row)
+    note = row.note
+    if changeable and row.local and row.state is NodeState.FAILED:
+        note += f"; {KEY_OF['start']} starts it again"
+    return {">address": ((f"{address}  " if address else "", "dim"), (fmt.printable(note), tone))}
 
 
+def _note_tone(row: NodeRow) -> Tone:
+    return "good" if row.safe else "warn"
+
+
+# A line of the details has a name and a value.
+_NAME_WIDTH = 10
+_VALUE_WIDTH = 62
 _BAR_WIDTH = 16
-_WIDTH = 62
+_NO_NAME: Span = (" " * _NAME_WIDTH, "")  # begins a line that continues the value above it
 
 
 def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cell]:
@@ -204,26 +226,26 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
     `load` is a summary of its machine's load, for when no graph shows it.
     """
     glyphs = view_model.glyphs
-    report = next((t.report for t in view_model.view.reports.values() if t.report.node == row.node), None)
-    lines: list[Cell] = [(("state     ", "dim"), state_label(row, glyphs))]
-    if row.wish is not None:
-        why = fmt.wrap(row.failure, _WIDTH)
-        lines += [(("          ", ""), (line, "warn")) for line in why]
+    lines: list[Cell] = [(_name("state"), state_label(row, glyphs))]
+    if row.creation_failed:
+        lines += _continuation_lines(row.failure, "warn")
     elif row.note:
-        note = fmt.wrap(row.note, _WIDTH)
-        lines += [(("          ", ""), (line, "good" if row.safe else "warn")) for line in note]
-    lines += _action_hints(row) if view_model.changeable else []
+        lines += _continuation_lines(row.note, _note_tone(row))
+    if view_model.changeable:
+        lines += _action_hints(row)
     lines += _detail_line("load", load)
     if row.capacity_bytes > 0 and row.size_bytes >= 0:
         used = fill_bar(row, _BAR_WIDTH, glyphs)
         text = f"  {fmt.size(row.size_bytes)} of {fmt.size(row.capacity_bytes)}, {fmt.size(row.free_bytes)} free"
-        lines.append((("used      ", "dim"), *used, (text, "")))
+        lines.append((_name("used"), *used, (text, "")))
     if row.chunks >= 0:
         lines += _detail_line("chunks", f"{fmt.count(row.chunks)} (pieces of files)")
     for disk in row.disks:
         lines += _disk_lines(disk)
-    leads = f"; {leader_legend(glyphs)}: puts all changes in order" * row.leader
-    lines += _detail_line("role", row.role + leads)
+    role = row.role
+    if row.leader:
+        role += f"; {leader_legend(glyphs)}: puts all changes in order"
+    lines += _detail_line("role", role)
     lines += _detail_line("address", row.address)
     if row.pid and row.state not in GONE:
         lines += _detail_line("process", f"{row.pid}, up for {fmt.duration(row.up_s)}" if row.up_s else str(row.pid))
@@ -231,21 +253,38 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
     lines += _detail_line("autolock", row.autolock)
     lines += _detail_line("node id", fmt.short_id(row.node))
     lines += _detail_line("gateway", ", ".join(row.gateways))
-    return lines + (_report_lines(report) if report is not None and row.state not in GONE else [])
+    reports = (received.report for received in view_model.view.reports.values())
+    own_report = next((report for report in reports if report.node == row.node), None)
+    if own_report is not None and row.state not in GONE:
+        lines += _report_lines(own_report)
+    return lines
 
 
 def _disk_lines(disk: DiskReport) -> list[Cell]:
     tone: Tone = "warn" if disk.is_lost or disk.reason or disk.state == "full" else ""
     state = "" if disk.shown_state == "working" else f"  {disk.shown_state}"
+    lines: list[Cell] = [(_name("disk"), (fmt.printable(disk.path), ""), (state, tone))]
     sizes = "" if disk.is_lost else f"{fmt.size(disk.bytes)} of {fmt.size(disk.capacity)}, {fmt.size(disk.free)} free"
-    moving = f", {fmt.size(disk.moving_bytes)} to move" if disk.moving_bytes else ""
-    below = [*filter(None, [sizes + moving]), *(fmt.wrap(fmt.printable(disk.reason), _WIDTH) if disk.reason else ())]
-    first: Cell = (("disk      ", "dim"), (fmt.printable(disk.path), ""), (state, tone))
-    return [first, *((("          ", ""), (line, tone)) for line in below)]
+    if disk.moving_bytes:
+        sizes += f", {fmt.size(disk.moving_bytes)} to move"
+    if sizes:
+        lines.append((_NO_NAME, (sizes, tone)))
+    if disk.reason:
+        lines += _continuation_lines(fmt.printable(disk.reason), tone)
+    return lines
+
+
+def _name(name: str) -> Span:
+    return name.ljust(_NAME_WIDTH), "dim"
 
 
 def _detail_line(name: str, value: str) -> list[Cell]:
-    return [((f"{name:<10}", "dim"), (fmt.printable(value), ""))] if value else []
+    """Return a line with a name and a value, or no line if the value is empty."""
+    return [(_name(name), (fmt.printable(value), ""))] if value else []
+
+
+def _continuation_lines(text: str, tone: Tone) -> list[Cell]:
+    return [(_NO_NAME, (line, tone)) for line in fmt.wrap(text, _VALUE_WIDTH)]
 
 
 def _report_lines(report: NodeStatus) -> list[Cell]:
@@ -254,37 +293,25 @@ def _report_lines(report: NodeStatus) -> list[Cell]:
     if report.resync_length:
         lines += _detail_line("resync", f"{fmt.plural(report.resync_length, 'chunk')} to check")
     if report.damaged:
-        lines.append((("damaged   ", "dim"), (f"{fmt.plural(report.damaged, 'chunk')} quarantined", "warn")))
+        lines.append((_name("damaged"), (f"{fmt.plural(report.damaged, 'chunk')} quarantined", "warn")))
     return lines
 
 
 def _action_hints(row: NodeRow) -> list[Cell]:
+    """Return a line with the keys that help a node that is absent, or no line."""
     if row.state is NodeState.LOCKED:
-        return [
-            (
-                ("          ", ""),
-                (KEY_OF["unlock"], "accent"),
-                (" unlocks it, ", "dim"),
-                (KEY_OF["actions"], "accent"),
-                (" can remove it", "dim"),
-            )
-        ]
+        return [(_NO_NAME, *_key_hint("unlock", " unlocks it, "), *_key_hint("actions", " can remove it"))]
     if not row.local:
         return []
-    if row.wish is not None:
-        edits, discards = " edits it and tries again, ", " can discard it"
-        return [
-            (
-                ("          ", ""),
-                (KEY_OF["add"], "accent"),
-                (edits, "dim"),
-                (KEY_OF["actions"], "accent"),
-                (discards, "dim"),
-            )
-        ]
+    if row.creation_failed:
+        return [(_NO_NAME, *_key_hint("add", " edits it and tries again, "), *_key_hint("actions", " can discard it"))]
     if row.state in GONE:
-        return [(("          ", ""), (KEY_OF["start"], "accent"), (" starts it", "dim"))]
+        return [(_NO_NAME, *_key_hint("start", " starts it"))]
     return []
+
+
+def _key_hint(action: str, text: str) -> Cell:
+    return (KEY_OF[action], "accent"), (text, "dim")
 
 
 SHARES_MAX = 6
@@ -292,7 +319,7 @@ _EFFECT_WIDTH = 9
 
 
 def preview_lines(
-    found: LayoutPreviewed,
+    layout: LayoutPreviewed,
     names: Mapping[str, str],
     recent_bytes_s: float = 0.0,
     shares_max: int = SHARES_MAX,
@@ -305,30 +332,34 @@ def preview_lines(
     `recent_bytes_s` is the recent repair rate, used to estimate the duration. `shares_max` limits how many nodes are
     listed with the amount that they would store. `held` has the bytes in the nodes' rows, by node id.
     """
-    effects = effects_of(found, is_drain=is_drain)
-    if found.moved_bytes and recent_bytes_s > 0:
-        takes = f"about {fmt.age(found.moved_bytes / recent_bytes_s)} to copy, at the recent {fmt.rate(recent_bytes_s)}"
-        effects.insert(1, Effect("takes", takes))
-    shares = changed_shares(found, lambda node: names.get(node, fmt.short_id(node)), held)
+    effects = effects_of(layout, is_drain=is_drain)
+    if layout.moved_bytes and recent_bytes_s > 0:
+        duration = fmt.age(layout.moved_bytes / recent_bytes_s)
+        estimate = Effect("takes", f"about {duration} to copy, at the recent {fmt.rate(recent_bytes_s)}")
+        effects.insert(1, estimate)  # after the amount that moves
+    shares = changed_shares(layout, lambda node: names.get(node, fmt.short_id(node)), held)
     effects += shares[:shares_max]
     if 0 < shares_max < len(shares):
         effects.append(Effect("", f"and {fmt.plural(len(shares) - shares_max, 'more node')}", "dim"))
-    return [
-        _effect(fmt.clip(fmt.printable(name), _EFFECT_WIDTH - 1, "."), text, gravity) for name, text, gravity in effects
-    ]
+    return [_effect_line(effect) for effect in effects]
 
 
-def _effect(name: str, value: str, tone: Tone = "") -> Cell:
-    return ((f"{name:<{_EFFECT_WIDTH}}", "dim"), (value, tone))
+def _effect_line(effect: Effect) -> Cell:
+    name = fmt.clip(fmt.printable(effect.name), _EFFECT_WIDTH - 1, ".")
+    return ((name.ljust(_EFFECT_WIDTH), "dim"), (effect.text, effect.severity))
 
 
 _LOG_TONES: dict[str, Tone] = {"ERROR": "bad", "WARN": "warn", "INFO": "", "DEBUG": "dim"}
+_LOG_PREFIX_MAX = 60  # the level is within this many characters; later ones belong to the message
 
 
 def log_line(text: str) -> Cell:
     """Return a line of a node's log file as a cell, coloured by its log level."""
-    level = next((level for level in _LOG_TONES if level in text[:60].upper()), "")
-    return cell(fmt.printable(text), _LOG_TONES.get(level, ""))
+    prefix = text[:_LOG_PREFIX_MAX].upper()
+    for level, tone in _LOG_TONES.items():
+        if level in prefix:
+            return cell(fmt.printable(text), tone)
+    return cell(fmt.printable(text))
 
 
 class Consequences(msgspec.Struct, frozen=True):
@@ -343,32 +374,40 @@ class Consequences(msgspec.Struct, frozen=True):
 
 def consequences(view: ClusterView, *rows: NodeRow, moving: int = 0) -> Consequences:
     """Describe what would happen if the nodes `rows` stopped now. `moving` is the number of transfers in progress."""
-    if (report := view.reference) is None:
-        return Consequences((), False)
+    report = view.reference
+    if report is None:
+        return Consequences((), grave=False)
     lines: list[str] = []
     grave = False
     names = names_of(rows)
     if any(row.chunks > 0 for row in rows):
         size = fmt.size(sum(max(row.size_bytes, 0) for row in rows))
         lines.append(f"The copies on {names} ({size}) will be unavailable.")
-        alone = sum(report.copies_found[1 : len(rows) + 1])  # chunks that may have all their copies on these nodes
-        if alone:
+        chunks_at_risk = sum(report.copies_found[1 : len(rows) + 1])  # they may have all their copies on these nodes
+        if chunks_at_risk:
             grave = True
-            few = "only one copy" if len(rows) == 1 else f"{len(rows)} copies or fewer"
-            what = f"data that is {'only ' if len(rows) > 1 else ''}on {names}"
-            lines.append(f"Some data has {few}: {what} will be unreadable.")
+            if len(rows) == 1:
+                lines.append(f"Some data has only one copy: data that is on {names} will be unreadable.")
+            else:
+                few_copies = f"{len(rows)} copies or fewer"
+                lines.append(f"Some data has {few_copies}: data that is only on {names} will be unreadable.")
         elif report.copies_found:
             lines.append("Other nodes have copies too: all files stay readable.")
-    voters = [peer for peer in report.peers if peer.voter]
-    total = max(len(voters), len(report.voters))  # a node that is out or removed counts until its vote is withdrawn
-    up = [peer for peer in voters if peer.liveness in ("self", "up") and peer.node not in {row.node for row in rows}]
-    if total and 2 * len(up) <= total:
+    if _loses_majority(report, rows):
         grave = True
         lines.append("Too few nodes would be left: nothing can be stored until enough are back.")
     if moving:
-        go = "it continues via other nodes or fails" if moving == 1 else "they continue via other nodes or fail"
-        lines.append(f"{fmt.plural(moving, 'transfer')} in progress: {go}.")
+        fate = "it continues via other nodes or fails" if moving == 1 else "they continue via other nodes or fail"
+        lines.append(f"{fmt.plural(moving, 'transfer')} in progress: {fate}.")
     return Consequences(tuple(lines), grave)
+
+
+def _loses_majority(report: NodeStatus, stopping: Sequence[NodeRow]) -> bool:
+    voters = [peer for peer in report.peers if peer.voter]
+    votes = max(len(voters), len(report.voters))  # a node that is out or removed counts until its vote is withdrawn
+    stopping_ids = {row.node for row in stopping}
+    remaining = [peer for peer in voters if peer.liveness in ("self", "up") and peer.node not in stopping_ids]
+    return votes > 0 and 2 * len(remaining) <= votes
 
 
 _OPERATOR_LINES_MIN = 4  # a blank line, the heading, one operator, and the count of the rest
@@ -383,21 +422,24 @@ def operator_lines(operators: Sequence[OperatorStatus], max_lines: int) -> list[
         return []
     if max_lines < _OPERATOR_LINES_MIN:
         return [cell(f"{fmt.plural(len(operators), 'operator')}: the menu ({KEY_OF['actions']}) lists all", "dim")]
-    width = max(cell_len(fmt.printable(one.name)) for one in operators)
+    width = max(cell_len(fmt.printable(operator.name)) for operator in operators)
     lines: list[Cell] = [(), cell("Operators", "strong")]
-    shown = len(operators) if len(operators) + len(lines) <= max_lines else max(max_lines - len(lines) - 1, 1)
-    for one in operators[:shown]:
-        name = fmt.pad(fmt.printable(one.name), width + 2)
-        lines.append(((name, ""), (f"{one.can:<8}", "accent"), (operator_history(one), "dim")))
-    if left := len(operators) - shown:
-        lines.append(cell(f"and {left} more; the menu ({KEY_OF['actions']}) lists them", "dim"))
+    free_lines = max_lines - len(lines)
+    shown = operators
+    if len(operators) > free_lines:
+        shown = operators[: free_lines - 1]  # the last line counts the rest
+    for operator in shown:
+        name = fmt.pad(fmt.printable(operator.name), width + 2)
+        lines.append(((name, ""), (f"{operator.can:<8}", "accent"), (operator_history(operator), "dim")))
+    if omitted := len(operators) - len(shown):
+        lines.append(cell(f"and {omitted} more; the menu ({KEY_OF['actions']}) lists them", "dim"))
     return lines
 
 
 def operator_history(operator: OperatorStatus) -> str:
     """Return who has invited an operator, and when it was last seen."""
-    seen = "never seen" if operator.seen_s < 0 else f"seen {fmt.age(operator.seen_s)} ago"
-    return f"invited by {fmt.printable(operator.invited_by)}, {seen}" if operator.invited_by else seen
+    last_seen = "never seen" if operator.seen_s < 0 else f"seen {fmt.age(operator.seen_s)} ago"
+    return f"invited by {fmt.printable(operator.invited_by)}, {last_seen}" if operator.invited_by else last_seen
 
 
 def nodes_empty(view_model: ViewModel) -> list[Cell]:

@@ -8,7 +8,7 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
-from dfs_core.client import DiskReport, Load, PeerStatus, RunningDrive
+from dfs_core.client import DiskReport, Load, NodeStatus, PeerStatus, RunningDrive
 from dfs_core.natural_order import natural_key
 from dfs_core.problems.released_texts import without_subject
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, LocalNode, NewNode, ProcessState, address_of, with_defaults
@@ -41,7 +41,7 @@ class NodeState(StrEnum):
 
 class NodeRow(msgspec.Struct, frozen=True):
     """One row of the node table. `id` is stable for the node's lifetime: the name of a local node, or else the node
-    id.
+    id. A number is -1 if it is not known.
     """
 
     id: str
@@ -74,10 +74,15 @@ class NodeRow(msgspec.Struct, frozen=True):
     note: str = ""
     is_draining: bool = False  # also while it is offline
     safe: bool = False  # it is fully drained and safe to remove
-    stale: bool = False
+    stale: bool = False  # the dashboard has lost the cluster, so the row shows what it last knew
     wish: NewNode | None = None  # the requested settings, if creating the node failed
     failure: str = ""  # why the process of a local node has failed
     is_refused: bool = False  # it is locked, and its keepers have the key but hold it back
+
+    @property
+    def creation_failed(self) -> bool:
+        """Whether the row stands for a local node that could not be created. The user can retry or discard it."""
+        return self.wish is not None
 
     @property
     def has_ended(self) -> bool:
@@ -123,17 +128,20 @@ UNRESPONSIVE = frozenset((NodeState.SUSPECT, NodeState.DOWN, NodeState.FAILED, N
 GONE = frozenset(
     (NodeState.DOWN, NodeState.STOPPED, NodeState.KILLED, NodeState.FAILED, NodeState.OUT, NodeState.LOCKED)
 )
-_SHARED_BELOW = 0.95  # the total is measured a moment apart from the nodes' own figures
 RESPONDING = (NodeState.UP, NodeState.DRAINING)
-_last: tuple[ClusterView | None, list[NodeRow]] = (None, [])  # cache: one redraw needs the same rows seven times
+# Nodes share a disk if the cluster's total is below this part of their sum. The two are measured a moment apart.
+_SHARED_BELOW = 0.95
+_cache: tuple[ClusterView | None, list[NodeRow]] = (None, [])  # one redraw needs the same rows seven times
 
 
 def node_rows(view: ClusterView) -> list[NodeRow]:
     """Return a row for each node, in the natural order of their names. Removed members are left out."""
-    global _last
-    if _last[0] is not view:
-        _last = view, _rows_of(view)
-    return [*_last[1]]
+    global _cache
+    cached_view, rows = _cache
+    if cached_view is not view:
+        rows = _rows_of(view)
+        _cache = view, rows
+    return list(rows)
 
 
 def attention_first(rows: Iterable[NodeRow]) -> list[NodeRow]:
@@ -142,20 +150,25 @@ def attention_first(rows: Iterable[NodeRow]) -> list[NodeRow]:
 
 
 def _rows_of(view: ClusterView) -> list[NodeRow]:
-    seen = _peer_reports(view)
-    names = {local.node: name for name, local in view.local.items() if local.node}
-    local_nodes = view.local.values()
-    rows = [_local_row(view, local, seen.get(local.node)) for local in local_nodes if not _is_removed(view, local)]
-    others = {
-        node: report
-        for node, report in seen.items()
-        if node not in names and report.member_state != "removed" and not _is_being_created(view, report)
-    }
-    own = {found.report.node: (link, found) for link, found in view.reports.items()}
-    rows += [_other_row(view, report, own.get(node)) for node, report in others.items()]
+    peers = _peer_reports(view)
+    rows = [
+        _local_row(view, local, peers.get(local.node)) for local in view.local.values() if not _is_removed(view, local)
+    ]
+    local_ids = {local.node for local in view.local.values() if local.node}
+    link_by_node = {received.report.node: link for link, received in view.reports.items()}
+    for node, peer in peers.items():
+        if node in local_ids or peer.member_state == "removed" or _is_being_created(view, peer):
+            continue
+        rows.append(_other_row(view, peer, link_by_node.get(node)))
     rows.sort(key=lambda row: natural_key(row.name))
-    leader, stale = view.leader, view.connection in (ConnectionState.LOST, ConnectionState.FAILED)
-    return [replace(row, leader=row.node == leader != "" and row.state in RESPONDING, stale=stale) for row in rows]
+
+    leader = view.leader
+    is_stale = view.connection in (ConnectionState.LOST, ConnectionState.FAILED)
+
+    def is_leader(row: NodeRow) -> bool:
+        return bool(leader) and row.node == leader and row.state in RESPONDING
+
+    return [replace(row, leader=is_leader(row), stale=is_stale) for row in rows]
 
 
 def count_writable(rows: Iterable[NodeRow]) -> int:
@@ -178,15 +191,18 @@ def shared_disk_note(view: ClusterView) -> str:
         return ""
     storing = [peer for peer in report.peers if peer.role == "full" and peer.member_state == "joined"]
     summed = sum(peer.bytes + peer.free for peer in storing if peer.capacity > 0 and peer.free >= 0)
-    return "nodes share a disk's free space" if 0 < report.room.offered_bytes < summed * _SHARED_BELOW else ""
+    if 0 < report.room.offered_bytes < summed * _SHARED_BELOW:
+        return "nodes share a disk's free space"
+    return ""
 
 
 def row_id(view: ClusterView, node: str) -> str:
     """Return the row id for `node`, which is a node id, a node name, or the name of the dashboard's link to the
     node.
     """
-    reports = view.reports
-    received = reports.get(node) or next((each for each in reports.values() if each.report.name == node), None)
+    received = view.reports.get(node)
+    if received is None:
+        received = next((other for other in view.reports.values() if other.report.name == node), None)
     member = received.report.node if received is not None else node
     return next((name for name, local in view.local.items() if local.node == member), member)
 
@@ -220,19 +236,22 @@ def is_creating_nodes(view: ClusterView) -> bool:
 
 def _peer_reports(view: ClusterView) -> dict[str, PeerStatus]:
     """Return the most recent status of each member, by node id, merged from the reports of all linked nodes."""
-    found: dict[str, PeerStatus] = {}
+    statuses: dict[str, PeerStatus] = {}
     links = [link for link in view.reports if link in view.links] or view.reports  # ignore reports of removed nodes
+    # Later reports overwrite earlier ones, so the newest report of a connected node comes last.
     for link in sorted(links, key=lambda link: (view.is_up(link), view.reports[link].at)):
         report = view.reports[link].report
         for peer in report.peers:
-            previous = found.get(peer.node)
+            previous = statuses.get(peer.node)
             if previous is None or peer.version:
-                found[peer.node] = peer
+                statuses[peer.node] = peer
             else:  # a node that has just started has no numbers for an unreachable peer
-                found[peer.node] = replace(peer, chunks=previous.chunks, bytes=previous.bytes, free=previous.free)
-        if report.node not in found:
-            found[report.node] = with_defaults(PeerStatus, node=report.node, liveness="self", addresses=[report.listen])
-    return found
+                statuses[peer.node] = replace(peer, chunks=previous.chunks, bytes=previous.bytes, free=previous.free)
+        if report.node not in statuses:
+            statuses[report.node] = with_defaults(
+                PeerStatus, node=report.node, liveness="self", addresses=[report.listen]
+            )
+    return statuses
 
 
 def _local_row(view: ClusterView, local: LocalNode, peer: PeerStatus | None) -> NodeRow:
@@ -258,100 +277,140 @@ def _local_row(view: ClusterView, local: LocalNode, peer: PeerStatus | None) -> 
         note=note,
         wish=local.wish,
     )
-    return _with_numbers(view, row, received if state in RESPONDING else None, received, peer)
+    current = received if state in RESPONDING else None
+    return _with_details(view, row, current=current, last=received, peer=peer)
 
 
 def _running_state(link: Link | None, received: ReceivedReport | None) -> tuple[NodeState, str]:
+    """Return the state and the note of a local node whose process runs."""
     if link is None:
         return NodeState.STARTING, "listening"
     if not link.up:
-        return (
-            (NodeState.STARTING, link.reason)
-            if received is None
-            else (NodeState.SUSPECT, f"no response: {link.reason}")
-        )
+        if received is None:  # it has never responded
+            return NodeState.STARTING, link.reason
+        return NodeState.SUSPECT, f"no response: {link.reason}"
     if received is None or received.report.state == "starting":
         return NodeState.STARTING, "listening"
-    return (NodeState.STOPPING, "") if received.report.state == "stopping" else (NodeState.UP, "")
+    if received.report.state == "stopping":
+        return NodeState.STOPPING, ""
+    return NodeState.UP, ""
 
 
-def _other_row(view: ClusterView, peer: PeerStatus, own: tuple[str, ReceivedReport] | None) -> NodeRow:
+def _other_row(view: ClusterView, peer: PeerStatus, link_name: str | None) -> NodeRow:
+    """Return the row of a member that is not a local node. `link_name` is that of its own report, if there is one."""
+    state, note = _other_state(view, peer, link_name)
+    if not note and state in (NodeState.SUSPECT, NodeState.DOWN) and peer.seen_s >= 0:
+        note = f"last seen {fmt.duration(peer.seen_s)} ago"
+    row = NodeRow(
+        id=peer.node,
+        name=peer.name or fmt.short_id(peer.node),
+        state=state,
+        node=peer.node,
+        is_own=peer.node == view.own_node,
+        address=address_of(peer),
+        note=note,
+    )
+    if link_name is None:
+        return _with_details(view, row, current=None, last=None, peer=peer)
+    received = view.reports[link_name]
+    report = received.report
+    row = replace(row, name=report.name or row.name, address=row.address or report.listen, pid=report.pid)
+    return _with_details(view, row, current=received, last=received, peer=peer)
+
+
+def _other_state(view: ClusterView, peer: PeerStatus, link_name: str | None) -> tuple[NodeState, str]:
+    """Return the state and the note of a member that is not a local node."""
+    if link_name is not None and not view.is_up(link_name) and peer.liveness == "self":
+        # The newest status is the node's own, and the node no longer responds.
+        link = view.links.get(link_name)
+        return NodeState.UNKNOWN, link.reason if link is not None else ""
+    if peer.joining:
+        return NodeState.JOINING, "has not connected yet"
     state = _LIVENESS.get(peer.liveness, NodeState.UNKNOWN)
     if peer.member_state == "out":
         state = NodeState.OUT
     elif peer.member_state == "draining" and state is NodeState.UP:
         state = NodeState.DRAINING
-    note = without_subject(peer.error, f"{address_of(peer)}: ")  # the row shows the address before the note
-    if peer.joining:
-        state = NodeState.JOINING
-        note = "has not connected yet"
-    received = own[1] if own is not None else None
-    if own is not None and not view.is_up(own[0]) and peer.liveness == "self":
-        link = view.links.get(own[0])
-        state, note = NodeState.UNKNOWN, link.reason if link is not None else ""
-    name = (received.report.name if received is not None else "") or peer.name or fmt.short_id(peer.node)
-    if not note and state in (NodeState.SUSPECT, NodeState.DOWN) and peer.seen_s >= 0:
-        note = f"last seen {fmt.duration(peer.seen_s)} ago"
-    row = NodeRow(
-        id=peer.node,
-        name=name,
-        state=state,
-        node=peer.node,
-        is_own=peer.node == view.own_node,
-        address=address_of(peer) or (received.report.listen if received is not None else ""),
-        pid=received.report.pid if received is not None else 0,
-        note=note,
-    )
-    return _with_numbers(view, row, received, received, peer)
+    return state, without_subject(peer.error, f"{address_of(peer)}: ")  # the row shows the address before the note
 
 
-def _with_numbers(
+def _with_details(
     view: ClusterView,
     row: NodeRow,
-    live: ReceivedReport | None,
-    received: ReceivedReport | None,
+    *,
+    current: ReceivedReport | None,
+    last: ReceivedReport | None,
     peer: PeerStatus | None,
 ) -> NodeRow:
-    """Return the node's `row` with its statistics filled in.
+    """Return the node's `row` with its problems and statistics filled in.
 
-    They come from the first of these that exists: the node's current report (`live`), a peer's report about the node,
-    or the node's last report.
+    The statistics come from the first of these that exists: the node's `current` report, the status that a `peer`
+    reports about it, or the node's `last` report.
     """
-    if peer is not None and peer.locked is not None and (row.state is NodeState.LOCKED or not row.local):
-        row = replace(row, state=NodeState.LOCKED, note=peer.locked.text, is_refused=True)
-    itself = next((p for p in live.report.peers if p.liveness == "self"), None) if live is not None else peer
-    if itself is not None and itself.storage == "failed":
-        row = replace(row, storage_failed=True, note=f"storage failed: {itself.storage_reason}")
-    if itself is not None and itself.disks:
-        lost = [f"disk {disk.state}: {disk.path}" for disk in itself.disks if disk.is_lost]
-        row = replace(row, disks=tuple(itself.disks), note=row.note or ", ".join(lost))
-    drain = view.drains.get(row.node) if row.state is NodeState.DRAINING else None
-    if drain is not None:
-        row = replace(row, note=row.note or drain.text, safe=drain.safe)
-    source = live.report if live is not None else peer or (received.report if received is not None else None)
-    if source is None:
+    status = _own_status(current.report) if current is not None else peer
+    row = _with_problems(view, row, status, peer)
+    if current is not None:
+        row = _with_peer_counts(_with_statistics(row, current.report), current.report)
+    elif peer is not None:
+        row = _with_statistics(row, peer)
+    elif last is not None:
+        row = replace(_with_statistics(row, last.report), up_s=0.0)
+    else:
         return row
-    others = [p for p in live.report.peers if p.liveness != "self" and p.member_state != "removed"] if live else None
+    if peer is not None:
+        row = _with_peer_status(row, peer)
     return replace(
         row,
-        role=received.report.role if received is not None else peer.role if peer is not None else "",
-        voter=peer is not None and peer.voter,
+        role=last.report.role if last is not None else row.role,
+        full=status is not None and status.full,
+        autolock="on" if row.state is NodeState.LOCKED else _autolock_of(status),
+    )
+
+
+def _own_status(report: NodeStatus) -> PeerStatus | None:
+    """Return the entry that a node has for itself among its peers."""
+    return next((peer for peer in report.peers if peer.liveness == "self"), None)
+
+
+def _with_problems(view: ClusterView, row: NodeRow, status: PeerStatus | None, peer: PeerStatus | None) -> NodeRow:
+    """Return `row` with its lock, its disks and the progress of its drain. `status` is the node's own, if possible."""
+    may_be_locked = row.state is NodeState.LOCKED or not row.local  # the process of a local node shows whether it is
+    if may_be_locked and peer is not None and peer.locked is not None:
+        row = replace(row, state=NodeState.LOCKED, note=peer.locked.text, is_refused=True)
+    if status is not None and status.storage == "failed":
+        row = replace(row, storage_failed=True, note=f"storage failed: {status.storage_reason}")
+    if status is not None and status.disks:
+        lost_disks = [f"disk {disk.state}: {disk.path}" for disk in status.disks if disk.is_lost]
+        row = replace(row, disks=tuple(status.disks), note=row.note or ", ".join(lost_disks))
+    drain = view.drains.get(row.node)
+    if drain is not None and row.state is NodeState.DRAINING:
+        row = replace(row, note=row.note or drain.text, safe=drain.safe)
+    return row
+
+
+def _with_statistics(row: NodeRow, source: NodeStatus | PeerStatus) -> NodeRow:
+    return replace(
+        row,
         chunks=source.chunks,
         size_bytes=source.bytes,
         capacity_bytes=source.capacity,
         free_bytes=source.free,
-        full=itself is not None and itself.full,
-        up_s=source.up_s if live is not None or peer is not None else 0.0,
+        up_s=source.up_s,
         version=source.version,
-        autolock="on" if row.state is NodeState.LOCKED else _autolock_of(itself),
-        is_draining=peer is not None and peer.member_state == "draining",
-        peers=len(others) if others is not None else -1,
-        peers_up=sum(p.liveness == "up" for p in others) if others is not None else -1,
-        rtt_ms=peer.rtt_ms if peer is not None else -1.0,
-        gateways=tuple(peer.gateways) if peer is not None and row.state not in GONE else (),
-        drives=tuple(peer.drives) if peer is not None and row.state not in GONE else (),
-        load=peer.load if peer is not None and row.state not in GONE else row.load,
     )
+
+
+def _with_peer_counts(row: NodeRow, report: NodeStatus) -> NodeRow:
+    others = [peer for peer in report.peers if peer.liveness != "self" and peer.member_state != "removed"]
+    return replace(row, peers=len(others), peers_up=sum(peer.liveness == "up" for peer in others))
+
+
+def _with_peer_status(row: NodeRow, peer: PeerStatus) -> NodeRow:
+    is_draining = peer.member_state == "draining"
+    row = replace(row, role=peer.role, voter=peer.voter, is_draining=is_draining, rtt_ms=peer.rtt_ms)
+    if row.state in GONE:  # it serves nothing, and its load is outdated
+        return row
+    return replace(row, gateways=tuple(peer.gateways), drives=tuple(peer.drives), load=peer.load)
 
 
 def _autolock_of(peer: PeerStatus | None) -> str:
