@@ -16,7 +16,9 @@ from dfs_tui.repair.state import (
     ALL_WORKERS,
     WorkerAt,
     WorkerRequest,
+    WorkerRow,
     command_line_of,
+    link_of,
     pace_items,
     parse_worker_request,
     result_message,
@@ -48,17 +50,21 @@ class RepairActions(Controller):
     def _workers(self) -> dict[WorkerAt, WorkerStatus]:
         """Return the selected workers with their status. Shows a warning if there are none."""
         rows = worker_rows(self.bridge.view)
-        found = [row for row in self.app.lists.selected_rows() if row in rows]
-        if not found:
+        row_ids = [row_id for row_id in self.app.lists.selected_rows() if row_id in rows]
+        if not row_ids:
             self.show_message("No worker is selected.", Level.WARNING)
-        return {_worker_at(row, rows[row]): rows[row][1] for row in found}
+        return {_worker_at(row_id, rows[row_id]): rows[row_id].status for row_id in row_ids}
 
     def _matching_workers(self, worker: str, node: str = "") -> list[WorkerAt]:
         """Return the workers named `worker` (or all, for "all") on the node `node`, or on every node if `node` is
         empty.
         """
-        every = [_worker_at(row, entry) for row, entry in worker_rows(self.bridge.view).items()]
-        return [at for at in every if worker in (ALL_WORKERS, at.worker) and node in ("", at.node)]
+        matching = [_worker_at(row_id, row) for row_id, row in worker_rows(self.bridge.view).items()]
+        if worker != ALL_WORKERS:
+            matching = [at for at in matching if at.worker == worker]
+        if node:
+            matching = [at for at in matching if at.node == node]
+        return matching
 
     def can_pause_worker(self) -> bool:
         return self.app.pane.main_table().cursor_id in worker_rows(self.bridge.view)
@@ -67,48 +73,61 @@ class RepairActions(Controller):
 
     def label_pause_worker(self) -> str:
         rows = worker_rows(self.bridge.view) if self.app.list_name == "repair" else {}
-        found = [rows[row][1] for row in self.app.lists.selected_rows() if row in rows] if rows else []
-        return "Resume" if found and all(worker.paused for worker in found) else ""
+        if not rows:
+            return ""
+        workers = [rows[row_id].status for row_id in self.app.lists.selected_rows() if row_id in rows]
+        return "Resume" if workers and all(worker.paused for worker in workers) else ""
 
     def do_pause_worker(self) -> None:
-        found = self._workers()
-        running = [at for at, worker in found.items() if not worker.paused]
-        self._set("pause" if running else "resume", running or list(found))
+        workers = self._workers()
+        running = [at for at, worker in workers.items() if not worker.paused]
+        if running:
+            self._apply("pause", running)
+        else:
+            self._apply("resume", list(workers))
         self.app.lists.unmark()
 
     def do_pace_worker(self) -> None:
-        found = self._workers()
-        if found:
-            self._ask_pace(list(found), now=next(iter(found.values())).pace)
+        workers = self._workers()
+        if workers:
+            first = next(iter(workers.values()))
+            self._ask_pace(list(workers), current_pace=first.pace)
 
-    def _ask_pace(self, chosen: list[WorkerAt], *, now: float = -1.0, everywhere: bool = False) -> None:
-        whose = chosen[0].worker + (
-            f" on {chosen[0].node}" if len(chosen) == 1 else f" and others ({len(chosen)} in all)"
-        )
-        dialog = MenuDialog(f"Throttle {whose}: idle time / work time", pace_items(), self.glyphs, chosen=f"{now:g}")
+    def _ask_pace(self, chosen: list[WorkerAt], *, current_pace: float = -1.0, everywhere: bool = False) -> None:
+        first = chosen[0]
+        if len(chosen) == 1:
+            subject = f"{first.worker} on {first.node}"
+        else:
+            subject = f"{first.worker} and others ({len(chosen)} in all)"
+        title = f"Throttle {subject}: idle time / work time"
+        dialog = MenuDialog(title, pace_items(), self.glyphs, chosen=f"{current_pace:g}")
 
-        def after(pace: str) -> None:
-            self._set("pace", chosen, float(pace), everywhere=everywhere)
+        def set_pace(pace: str) -> None:
+            self._apply("pace", chosen, float(pace), everywhere=everywhere)
             self.app.lists.unmark()
 
-        self.ask(dialog, after)
+        self.ask(dialog, set_pace)
 
-    def _set(self, action: str, chosen: Sequence[WorkerAt], pace: float = 0.0, *, everywhere: bool = False) -> None:
+    def _apply(self, action: str, chosen: Sequence[WorkerAt], pace: float = 0.0, *, everywhere: bool = False) -> None:
         """Apply `action` to the workers `chosen`.
 
         If `everywhere` is true, this is one command for the whole cluster. Otherwise there is one command per worker.
         """
-        groups = [(chosen, "")] if everywhere and chosen else [([at], at.node) for at in chosen]
-        for group, node in groups:
-            self.run(set_workers(self.bridge, WorkerRequest(action, group[0].worker, node, pace), group), "workers")
+        if everywhere and chosen:
+            request = WorkerRequest(action, chosen[0].worker, pace=pace)
+            self.run(set_workers(self.bridge, request, chosen), "workers")
+            return
+        for at in chosen:
+            request = WorkerRequest(action, at.worker, at.node, pace)
+            self.run(set_workers(self.bridge, request, [at]), "workers")
 
     def do_worker_actions(self) -> None:
         rows = worker_rows(self.bridge.view)
-        row = self.app.pane.main_table().cursor_id
-        if row not in rows:
+        row_id = self.app.pane.main_table().cursor_id
+        if row_id not in rows:
             self.show_message("No worker is selected.", Level.WARNING)
             return
-        at = _worker_at(row, rows[row])
+        at = _worker_at(row_id, rows[row_id])
         items = self.menu_items("pause_worker", "pace_worker")
         items += worker_items(at, nodes=len(worker_nodes(self.bridge.view)))
         items += self.menu_items(*_REPAIR_ACTIONS)
@@ -116,7 +135,9 @@ class RepairActions(Controller):
         self.ask_action(title, items, lambda chosen: self._after_worker_actions(chosen, at))
 
     def _after_worker_actions(self, chosen: str, at: WorkerAt) -> None:
-        action, everywhere = chosen.removesuffix("_every"), chosen.endswith("_every")
+        """Run the menu item with the id `chosen`. An id that ends with "_every" stands for the action on all nodes."""
+        action = chosen.removesuffix("_every")
+        everywhere = chosen.endswith("_every")
         workers = self._matching_workers(at.worker) if everywhere else [at]
         if chosen in (*_REPAIR_ACTIONS, "pause_worker", "pace_worker"):
             self.app.do(chosen)
@@ -128,7 +149,7 @@ class RepairActions(Controller):
         elif action in ("collect", "free"):
             self.run_worker_command(action, ())
         else:
-            self._set(action, workers, everywhere=everywhere)
+            self._apply(action, workers, everywhere=everywhere)
 
     def run_worker_command(self, name: str, words: tuple[str, ...]) -> None:
         """Run the command `:workers ACTION WORKER [NODE]`, `:scrub [NODE]`, `:collect` or `:free`."""
@@ -139,13 +160,18 @@ class RepairActions(Controller):
         elif name == "free":
             self.app.perform("free_space", context="space")
         elif name == "scrub":
-            nodes = [node for node in worker_nodes(self.bridge.view) if not words or words[0] == node[1]]
-            if nodes:
-                self.run(scrub(self.bridge, nodes, everywhere=not words), "scrub")
-            else:
-                self.show_message(self._unknown_node_message(words[0] if words else ""), Level.WARNING)
+            self._run_scrub_command(words)
         else:
             self._run_workers_command(words)
+
+    def _run_scrub_command(self, words: tuple[str, ...]) -> None:
+        nodes = worker_nodes(self.bridge.view)
+        if words:
+            nodes = [(link, name) for link, name in nodes if name == words[0]]
+        if nodes:
+            self.run(scrub(self.bridge, nodes, everywhere=not words), "scrub")
+        else:
+            self.show_message(self._unknown_node_message(words[0] if words else ""), Level.WARNING)
 
     def _run_workers_command(self, words: tuple[str, ...]) -> None:
         request = parse_worker_request(words)
@@ -190,12 +216,13 @@ class RepairActions(Controller):
             await limit_repair(self.bridge, bytes_s)
 
     def do_limit_less(self) -> None:
-        self._limit(-1)
+        self._step_limit(-1)
 
     def do_limit_more(self) -> None:
-        self._limit(1)
+        self._step_limit(1)
 
-    def _limit(self, step: int) -> None:
+    def _step_limit(self, step: int) -> None:
+        """Change the repair limit to the next lower (`step` -1) or higher (`step` 1) one."""
         self.app.pump()  # apply pending events: the last key press may have changed the limit
         view = self.bridge.view
         report = view.reference
@@ -204,9 +231,8 @@ class RepairActions(Controller):
             return
         limit = next_limit(view.repair_limit, step, report.repair.rate)
         if limit == view.repair_limit:
-            self.show_message(
-                f"Repair cannot go {'faster' if step > 0 else 'slower'}: the limit is {format_limit(limit)}."
-            )
+            direction = "faster" if step > 0 else "slower"
+            self.show_message(f"Repair cannot go {direction}: the limit is {format_limit(limit)}.")
             return
         self.bridge.receive(RepairLimitAsked(limit))  # show it without waiting for the nodes to confirm
         self.run(self._set_limit(limit), "limit")
@@ -217,8 +243,8 @@ class RepairActions(Controller):
             await limit_repair(self.bridge, limit)
 
 
-def _worker_at(row: str, entry: tuple[str, WorkerStatus]) -> WorkerAt:
-    return WorkerAt(row.rpartition("/")[0], entry[0], entry[1].name)
+def _worker_at(row_id: str, row: WorkerRow) -> WorkerAt:
+    return WorkerAt(link=link_of(row_id), node=row.node_name, worker=row.status.name)
 
 
 # -- background tasks: each stays with the cluster (`bridge`) on which it was started, and reports its result in one
@@ -234,70 +260,73 @@ async def repair_now(bridge: Bridge) -> None:
 
 async def limit_repair(bridge: Bridge, bytes_s: int) -> None:
     """Set the cluster's repair rate limit to `bytes_s` per node. 0 means no limit."""
-    line, again = f"dfs-core settings {LIMIT_SETTING} {bytes_s}", f":repair rate {bytes_s}"
-    with bridge.track_action(line, "the repair limit was not changed", again) as action:
+    shell_command = f"dfs-core settings {LIMIT_SETTING} {bytes_s}"
+    with bridge.track_action(shell_command, "the repair limit was not changed", f":repair rate {bytes_s}") as action:
         await bridge.source.call(lambda client: client.change_setting(LIMIT_SETTING, bytes_s))
         action.message = f"Repair is limited to {fmt.rate(bytes_s)} on each node" if bytes_s else "Repair has no limit"
     if action.failed:
-        bridge.receive(RepairLimitAsked(-1))
+        bridge.receive(RepairLimitAsked(-1))  # stop showing the limit that was asked for
 
 
 async def set_workers(bridge: Bridge, request: WorkerRequest, chosen: Sequence[WorkerAt]) -> None:
     """Send `request` to the workers `chosen` concurrently, and report the result."""
     activity_id = bridge.begin(command_line_of(request))
-    failed = await _collect_failures([(at.node, _set(bridge, at, request)) for at in chosen])
-    done = [at for at in chosen if at.node not in failed]
-    _report_result(
-        bridge, activity_id, result_message(request, done) if done else "", failed, warn=request.action == "pause"
-    )
+    errors = await _collect_failures([(at.node, _set_worker(bridge, at, request)) for at in chosen])
+    changed = [at for at in chosen if at.node not in errors]
+    success = result_message(request, changed) if changed else ""
+    _report_result(bridge, activity_id, success, errors, warn=request.action == "pause")
 
 
-async def _set(bridge: Bridge, at: WorkerAt, request: WorkerRequest) -> None:
+async def _set_worker(bridge: Bridge, at: WorkerAt, request: WorkerRequest) -> None:
     await bridge.source.call(lambda client: client.set_worker(at.worker, request.action, request.pace), at.link)
 
 
 async def scrub(bridge: Bridge, nodes: Sequence[tuple[str, str]], *, everywhere: bool) -> None:
     """Start a scrub pass on each of `nodes`, which are (link name, node name) pairs, and report the result."""
-    activity_id = bridge.begin(":scrub" if everywhere else f":scrub {nodes[0][1]}")
-    failed = await _collect_failures(
-        [(name, bridge.source.call(lambda client: client.start_scrub(), link)) for link, name in nodes]
-    )
-    done = [name for _, name in nodes if name not in failed]
-    verb = "is scrubbing its chunks" if len(done) == 1 else "are scrubbing their chunks"
-    _report_result(
-        bridge,
-        activity_id,
-        f"{fmt.names_or_count(done, 'nodes')} {verb}; :repair shows the progress" if done else "",
-        failed,
-    )
+    names = [name for _, name in nodes]
+    activity_id = bridge.begin(":scrub" if everywhere else f":scrub {names[0]}")
+    calls = [(name, bridge.source.call(lambda client: client.start_scrub(), link)) for link, name in nodes]
+    errors = await _collect_failures(calls)
+    scrubbing = [name for name in names if name not in errors]
+    success = ""
+    if scrubbing:
+        verb = "is scrubbing its chunks" if len(scrubbing) == 1 else "are scrubbing their chunks"
+        success = f"{fmt.names_or_count(scrubbing, 'nodes')} {verb}; :repair shows the progress"
+    _report_result(bridge, activity_id, success, errors)
 
 
 async def collect(bridge: Bridge) -> None:
     """Run garbage collection now, freeing the unreferenced chunks whose grace period has ended."""
     with bridge.track_action("dfs-core collect", "garbage collection did not run", ":collect") as action:
-        found = await bridge.source.call(lambda client: client.collect())
-        amount = f"{fmt.plural(found.chunks, 'chunk')} ({fmt.size(found.bytes)})"
-        waiting = found.pending.chunks - found.pending.condemned_chunks
-        waits = f"; {fmt.plural(waiting, 'more')} still in the grace period" if waiting else ""
-        action.message = f"Cannot collect garbage now: {found.off}" if found.off else f"{amount} are being freed{waits}"
+        report = await bridge.source.call(lambda client: client.collect())
+        if report.off:
+            action.message = f"Cannot collect garbage now: {report.off}"
+            return
+        action.message = f"{fmt.plural(report.chunks, 'chunk')} ({fmt.size(report.bytes)}) are being freed"
+        waiting = report.pending.chunks - report.pending.condemned_chunks
+        if waiting:
+            action.message += f"; {fmt.plural(waiting, 'more')} still in the grace period"
 
 
 async def _collect_failures(calls: Sequence[tuple[str, Awaitable[object]]]) -> dict[str, str]:
     """Await the (node name, call) pairs concurrently. Return the error message of each node whose call failed."""
-    found = await asyncio.gather(*(call for _, call in calls), return_exceptions=True)
-    failed: dict[str, str] = {}
-    for (name, _), error in zip(calls, found, strict=True):
-        if isinstance(error, SourceError):
-            failed[name] = str(error)
-        elif isinstance(error, BaseException):
-            raise error
-    return failed
+    results = await asyncio.gather(*(call for _, call in calls), return_exceptions=True)
+    errors: dict[str, str] = {}
+    for (name, _), result in zip(calls, results, strict=True):
+        if isinstance(result, SourceError):
+            errors[name] = str(result)
+        elif isinstance(result, BaseException):
+            raise result
+    return errors
 
 
-def _report_result(bridge: Bridge, activity_id: str, done: str, failed: dict[str, str], *, warn: bool = False) -> None:
-    for name, why in failed.items():
-        bridge.note(Level.ERROR, f"{name}: {why}")
-    if done:
-        bridge.note(Level.WARNING if warn else Level.INFO, done)
-    first = next(iter(failed.values()), "")
-    bridge.end(activity_id, first or done, failed=bool(failed))
+def _report_result(
+    bridge: Bridge, activity_id: str, success: str, errors: dict[str, str], *, warn: bool = False
+) -> None:
+    """Report the error message of each node in `errors`, and `success` for the other nodes unless it is empty."""
+    for name, error in errors.items():
+        bridge.note(Level.ERROR, f"{name}: {error}")
+    if success:
+        bridge.note(Level.WARNING if warn else Level.INFO, success)
+    first_error = next(iter(errors.values()), "")
+    bridge.end(activity_id, first_error or success, failed=bool(errors))

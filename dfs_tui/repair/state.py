@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -24,30 +25,52 @@ WORKER_COLUMNS = (
     Column("said", "", 14, flex=1),
 )
 _TONES: dict[str, Tone] = {"busy": "accent", "resting": "", "idle": "dim", "paused": "warn", "stopped": "bad"}
+_RANKS = {"busy": 0, "paused": 1, "stopped": 1, "resting": 2, "idle": 3}  # the order of the table
+_ERROR_SHOWN_S = 600
 
 
-def worker_rows(view: ClusterView) -> dict[str, tuple[str, WorkerStatus]]:
-    """Return (node name, worker status) by row id, for all nodes that the dashboard has a link to.
+class WorkerRow(NamedTuple):
+    """One row of the worker table. Its id is "LINK/WORKER", where LINK names the dashboard's connection to the node."""
+
+    node_name: str
+    status: WorkerStatus
+
+
+def link_of(row_id: str) -> str:
+    """Return the name of the connection through which the worker in this row is reached."""
+    return row_id.rpartition("/")[0]
+
+
+def worker_rows(view: ClusterView) -> dict[str, WorkerRow]:
+    """Return the rows by their ids, for all nodes that the dashboard has a link to.
 
     Busy workers come first, and idle workers that have done nothing yet come last.
     """
     names = node_names(view)
-    found: list[tuple[str, str, WorkerStatus]] = []
+    rows: list[tuple[str, WorkerRow]] = []
     for link, workers in view.workers.items():
         received = view.reports.get(link)
-        if link not in view.links or received is None or (view.live and not view.is_up(link)):
+        if link not in view.links or received is None:
+            continue
+        if view.live and not view.is_up(link):
             continue  # the workers of a silent node are unknown; if all are silent, the whole table is marked as stale
-        name = names.get(received.report.node, link)
-        found += [(f"{link}/{worker.name}", name, worker) for worker in workers.values()]
-    rank = {"busy": 0, "paused": 1, "stopped": 1, "idle": 3}
-    found.sort(key=lambda row: (rank.get(row[2].state, 2), not row[2].done, row[2].name, natural_key(row[1])))
-    return {row: (name, worker) for row, name, worker in found}
+        node_name = names.get(received.report.node, link)
+        rows += [(f"{link}/{worker.name}", WorkerRow(node_name, worker)) for worker in workers.values()]
+    return dict(sorted(rows, key=_table_order))
+
+
+def _table_order(entry: tuple[str, WorkerRow]) -> tuple[object, ...]:
+    _, (node_name, worker) = entry
+    rank = _RANKS.get(worker.state, _RANKS["resting"])
+    has_done_nothing = not worker.done
+    return rank, has_done_nothing, worker.name, natural_key(node_name)
 
 
 def worker_nodes(view: ClusterView) -> list[tuple[str, str]]:
     """Return the (link name, node name) of every node that reports its workers."""
-    found = {row.rpartition("/")[0]: name for row, (name, _) in worker_rows(view).items()}
-    return sorted(found.items(), key=lambda node: natural_key(node[1]))
+    names_by_link = {link_of(row_id): row.node_name for row_id, row in worker_rows(view).items()}
+    links = sorted(names_by_link, key=lambda link: natural_key(names_by_link[link]))
+    return [(link, names_by_link[link]) for link in links]
 
 
 def worker_state(worker: WorkerStatus) -> str:
@@ -60,23 +83,31 @@ def worker_state(worker: WorkerStatus) -> str:
 def worker_cells(name: str, worker: WorkerStatus, glyphs: Glyphs) -> Row:
     """Return the cells of one row of the worker table. `name` is the name of the worker's node."""
     state = worker_state(worker)
-    rate = fmt.rate(worker.rate_bytes) if worker.rate_bytes > 0 else f"{worker.rate:.1f}/s" if worker.rate > 0 else ""
     return {
         "node": cell(fmt.printable(name), "strong"),
         "worker": cell(fmt.printable(worker.name)),
         "state": cell(fmt.printable(state), _TONES.get(state, "warn")),
         "waiting": cell(fmt.count(worker.waiting) if worker.waiting else glyphs.dot, "" if worker.waiting else "dim"),
         "done": cell(fmt.count(worker.done), "dim"),
-        "rate": cell(rate),
+        "rate": cell(_rate_text(worker)),
         "oldest": cell(fmt.age(worker.oldest_s) if worker.oldest_s >= 0 else "", "dim"),
         "pace": cell(f"{worker.pace:g}", "dim"),
         "said": _status_cell(worker),
     }
 
 
+def _rate_text(worker: WorkerStatus) -> str:
+    """Return the bytes per second, or the items per second for a worker that moves no data."""
+    if worker.rate_bytes > 0:
+        return fmt.rate(worker.rate_bytes)
+    if worker.rate > 0:
+        return f"{worker.rate:.1f}/s"
+    return ""
+
+
 def _status_cell(worker: WorkerStatus) -> Cell:
-    """Return the worker's last error if it is less than ten minutes old, or else the worker's status text."""
-    if worker.last_error and 0 <= worker.last_error_s < 600:
+    """Return the worker's last error if it is recent, or else the worker's status text."""
+    if worker.last_error and 0 <= worker.last_error_s < _ERROR_SHOWN_S:
         return cell(f"{fmt.duration(worker.last_error_s)} ago: {fmt.printable(worker.last_error)}", "warn")
     return cell(fmt.printable(worker.detail), "dim")
 
@@ -139,7 +170,7 @@ def parse_worker_request(words: Sequence[str]) -> WorkerRequest | str:
         try:
             pace = float(text)
         except ValueError:
-            pace = -1.0
+            pace = -1.0  # refused below
         if not 0.0 <= pace <= PACE_MAX:
             return f"Give a pace (idle time / work time) from 0 to {PACE_MAX:g}, like 'workers pace {worker} 4'."
     if len(rest) > 1:
@@ -156,17 +187,19 @@ def command_line_of(request: WorkerRequest) -> str:
 def result_message(request: WorkerRequest, chosen: Sequence[WorkerAt]) -> str:
     """Return the message that confirms that `request` was applied to the workers `chosen`."""
     names = sorted({at.worker for at in chosen})
-    many = len(names) > 1
+    are_several = len(names) > 1
     nodes = sorted_naturally({at.node for at in chosen})
-    who = f"{fmt.names_or_count(names, 'workers')} on {fmt.names_or_count(nodes, 'nodes')}"
+    subject = f"{fmt.names_or_count(names, 'workers')} on {fmt.names_or_count(nodes, 'nodes')}"
     if request.action == "pace":
-        verb, work = ("idle", "they work") if many else ("idles", "it works")
-        return f"{who} now {verb} {request.pace:g} times as long as {work}"
+        verb, work = ("idle", "they work") if are_several else ("idles", "it works")
+        return f"{subject} now {verb} {request.pace:g} times as long as {work}"
     if request.action == "resume":
-        return f"{who} {'have' if many else 'has'} resumed"
+        return f"{subject} {'have' if are_several else 'has'} resumed"
     needed_for_repair = [name for name in names if name in REPAIR_WORKERS]
-    text = f"{who} {'are' if many else 'is'} paused, even across restarts"
-    return f"{text}; repair needs {'them' if len(needed_for_repair) > 1 else 'it'}" if needed_for_repair else text
+    text = f"{subject} {'are' if are_several else 'is'} paused, even across restarts"
+    if needed_for_repair:
+        text += f"; repair needs {'them' if len(needed_for_repair) > 1 else 'it'}"
+    return text
 
 
 def worker_items(at: WorkerAt, *, nodes: int) -> list[MenuItem]:
@@ -180,7 +213,9 @@ def worker_items(at: WorkerAt, *, nodes: int) -> list[MenuItem]:
         MenuItem("collect", "Collect now", "garbage-collect unreferenced chunks"),
         MenuItem("free", "Free up", "see what can be deleted, and what you would lose"),
     ]
-    return [item for item in items if nodes > 1 or not item.id.endswith("_every")]
+    if nodes > 1:
+        return items
+    return [item for item in items if not item.id.endswith("_every")]
 
 
 def pace_items() -> list[MenuItem]:
