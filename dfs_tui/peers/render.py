@@ -29,6 +29,7 @@ PEER_COLUMNS = (
     Column("seen", "LAST SEEN", 11, align="right", priority=5),
 )
 _TONES: dict[str, Tone] = {"up": "good", "suspect": "warn", "down": "bad", "unknown": "warn"}
+_LABEL_WIDTH = 12  # of the names in the details and above the graphs
 
 
 def peer_cells(link: PeerLink, glyphs: Glyphs, round_trips: Sequence[float] = (), *, changeable: bool = True) -> Row:
@@ -36,8 +37,8 @@ def peer_cells(link: PeerLink, glyphs: Glyphs, round_trips: Sequence[float] = ()
     numbers.
     """
     signs = {"up": glyphs.up, "suspect": glyphs.suspect, "down": glyphs.down}
-    tone: Tone = "dim" if link.stale else _TONES.get(link.peer.liveness, "warn")
-    quiet: Tone = "dim" if link.stale else ""
+    sign = signs.get(link.peer.liveness, glyphs.suspect)
+    quiet: Tone = "dim" if link.stale else ""  # if set, it overrides the tones of the cells
     arrow: Cell = (
         (fmt.printable(link.seen_by), quiet or "strong"),
         (f" {glyphs.into} ", "dim"),
@@ -46,15 +47,14 @@ def peer_cells(link: PeerLink, glyphs: Glyphs, round_trips: Sequence[float] = ()
     row: dict[str, Cell] = {
         "link": arrow,
         "=id": cell(link.nodes[1]),  # not shown, but filters can match it
-        "state": cell(f"{signs.get(link.peer.liveness, glyphs.suspect)} {fmt.printable(link.peer.liveness)}", tone),
+        "state": cell(f"{sign} {fmt.printable(link.peer.liveness)}", _liveness_tone(link)),
     }
     if link.peer.banned_s:
-        message = (
-            f"{fmt.printable(link.address)}  {ban_left(link)}{'; the menu lifts it' if changeable else ''}".strip()
-        )
+        hint = "; the menu lifts it" if changeable else ""
+        message = f"{fmt.printable(link.address)}  {ban_left(link)}{hint}".strip()
         return {
             **row,
-            "state": cell(f"{glyphs.stopped} banned", "dim" if link.stale else "warn"),
+            "state": cell(f"{glyphs.stopped} banned", quiet or "warn"),
             ">address": cell(message, "warn"),
         }
     if link.peer.error and link.peer.liveness != "up":
@@ -63,11 +63,15 @@ def peer_cells(link: PeerLink, glyphs: Glyphs, round_trips: Sequence[float] = ()
         **row,
         "address": cell(fmt.printable(link.address), quiet),
         "rtt": cell(_format_rtt(link.peer.rtt_ms) or glyphs.dash, quiet),
-        "trend": cell(trend(round_trips, TREND_WIDTH, glyphs), "dim" if link.stale else "accent"),
+        "trend": cell(trend(round_trips, TREND_WIDTH, glyphs), quiet or "accent"),
         "sent": cell(fmt.size(link.peer.sent_bytes), "dim"),
         "received": cell(fmt.size(link.peer.received_bytes), "dim"),
         "seen": cell(fmt.duration(link.peer.seen_s) if link.peer.seen_s >= 0 else glyphs.dash, "dim"),
     }
+
+
+def _liveness_tone(link: PeerLink) -> Tone:
+    return "dim" if link.stale else _TONES.get(link.peer.liveness, "warn")
 
 
 def ban_left(link: PeerLink) -> str:
@@ -80,7 +84,9 @@ def trend(round_trips: Sequence[float], width: int, glyphs: Glyphs) -> str:
     samples.
     """
     shown = list(round_trips)[-width:]
-    return charts.sparks(shown, len(shown), glyphs, HIGH_MS).rjust(width) if len(shown) > 1 else ""
+    if len(shown) < 2:
+        return ""
+    return charts.sparks(shown, len(shown), glyphs, HIGH_MS).rjust(width)
 
 
 def _format_rtt(round_trip_ms: float) -> str:
@@ -110,7 +116,7 @@ def link_detail(
 ) -> list[Cell]:
     """Return the detail panel of a connection: its state in both directions, any error with advice, and statistics."""
     lines: list[Cell] = [_liveness_line(link)]
-    back = next((each for each in others if (each.seen_by, each.name) == (link.name, link.seen_by)), None)
+    back = next((other for other in others if (other.seen_by, other.name) == (link.name, link.seen_by)), None)
     if back is not None:
         lines.append(_liveness_line(back))
     lines += _problem_lines(link, back, width, changeable=changeable)
@@ -125,7 +131,8 @@ def link_detail(
 def _problem_lines(link: PeerLink, back: PeerLink | None, width: int, *, changeable: bool) -> list[Cell]:
     if link.peer.banned_s:
         message = f"{fmt.printable(link.seen_by)} refuses {fmt.printable(link.name)}: {ban_left(link)}."
-        message += f" The menu ({KEY_OF['menu']}) lifts it." if changeable else ""
+        if changeable:
+            message += f" The menu ({KEY_OF['menu']}) lifts it."
         return [cell(text, "warn") for text in fmt.wrap(message, width)]
     lines = [cell(text, "warn") for text in fmt.wrap(link.peer.error, width)] if link.peer.error else []
     return [*lines, *(cell(text, "dim") for text in fmt.wrap(_advice(link, back), width))]
@@ -133,51 +140,57 @@ def _problem_lines(link: PeerLink, back: PeerLink | None, width: int, *, changea
 
 def link_graphs(link: PeerLink, traffic: Traffic, size: tuple[int, int], glyphs: Glyphs) -> list[Cell]:
     """Return graphs of a connection's rates and round-trip time, with one column per report of its node."""
-    (width, height), (sent, received) = size, map(list, traffic.flows(*link.nodes))
-    trips = [*traffic.round_trips(*link.nodes)]
-    top = charts.round_scale(max(*sent[-width:], *received[-width:], BUSY_BYTES_S, 0))
+    width, height = size
+    sent, received = map(list, traffic.flows(*link.nodes))
+    round_trips = list(traffic.round_trips(*link.nodes))
+    rate_scale = charts.round_scale(max([*sent[-width:], *received[-width:], BUSY_BYTES_S]))
+    round_trip_scale = max([*round_trips[-width:], HIGH_MS])
     graphs: list[tuple[str, list[float], Callable[[float], str], float, Tone]] = [
-        ("sent", sent, fmt.rate, top, "accent"),
-        ("received", received, fmt.rate, top, "good"),
-        ("round trip", trips, _format_rtt, max(*trips[-width:], HIGH_MS, 0), "calm"),
+        ("sent", sent, fmt.rate, rate_scale, "accent"),
+        ("received", received, fmt.rate, rate_scale, "good"),
+        ("round trip", round_trips, _format_rtt, round_trip_scale, "calm"),
     ]
-    current = link.peer.liveness == "up" and not link.stale
-    each = max(height // len(graphs), 2)
+    is_live = link.peer.liveness == "up" and not link.stale
+    section_lines = max(height // len(graphs), 2)  # for a title, a graph and, if there is room, a blank line
+    blank_lines = 1 if section_lines > 3 else 0
+    graph_lines = section_lines - 1 - blank_lines
     lines: list[Cell] = []
-    for name, values, formatted, scale, tone in graphs:
-        now = formatted(values[-1]) if values and current else glyphs.dash
-        lines += [((f"{name:<12}", "dim"), (now, "strong"))]
-        lines += charts.columns(values, (width, each - 1 - (each > 3)), scale, glyphs, tone if current else "dim")
-        lines += [()] * (each > 3)
+    for name, values, format_value, scale, tone in graphs:
+        latest = format_value(values[-1]) if values and is_live else glyphs.dash
+        lines.append(((name.ljust(_LABEL_WIDTH), "dim"), (latest, "strong")))
+        lines += charts.columns(values, (width, graph_lines), scale, glyphs, tone if is_live else "dim")
+        lines += [()] * blank_lines
     return lines
 
 
 def _liveness_line(link: PeerLink) -> Cell:
-    tone: Tone = "dim" if link.stale else _TONES.get(link.peer.liveness, "warn")
     return (
         (f"{fmt.printable(link.seen_by)} sees {fmt.printable(link.name)} as ", "dim"),
-        (fmt.printable(link.peer.liveness), tone),
+        (fmt.printable(link.peer.liveness), _liveness_tone(link)),
         ("  (no longer reporting)" if link.stale else "", "warn"),
     )
 
 
 def _round_trip(link: PeerLink, round_trips: Sequence[float], glyphs: Glyphs, width: int) -> Cell:
     """Return the detail line with the latest round-trip time, a sparkline of the recent ones, and their range."""
-    now = _format_rtt(link.peer.rtt_ms) or glyphs.dash
-    prefix: Cell = ((f"{'round trip':<12}", "dim"), (now, ""))
+    latest = _format_rtt(link.peer.rtt_ms) or glyphs.dash
+    prefix: Cell = (("round trip".ljust(_LABEL_WIDTH), "dim"), (latest, ""))
     if len(round_trips) < 2:
         return prefix
-    span = f"  {fmt.milliseconds(min(round_trips))} to {_format_rtt(max(round_trips))}"
-    drawn = trend(round_trips, min(max(width - 12 - len(now) - 2 - len(span), 2), len(round_trips)), glyphs)
-    return (*prefix, (f"  {drawn}", "accent"), (span, "dim"))
+    gap = "  "
+    extremes = f"{gap}{fmt.milliseconds(min(round_trips))} to {_format_rtt(max(round_trips))}"
+    free_width = width - _LABEL_WIDTH - len(latest) - len(gap) - len(extremes)
+    sparkline_width = min(max(free_width, 2), len(round_trips))
+    return (*prefix, (gap + trend(round_trips, sparkline_width, glyphs), "accent"), (extremes, "dim"))
 
 
 def _detail_line(name: str, value: str) -> list[Cell]:
-    return [((f"{name:<12}", "dim"), (fmt.printable(value), ""))] if value else []
+    return [((name.ljust(_LABEL_WIDTH), "dim"), (fmt.printable(value), ""))] if value else []
 
 
 def _advice(link: PeerLink, back: PeerLink | None) -> str:
-    name, by = fmt.printable(link.name), fmt.printable(link.seen_by)
+    """Return the likely cause of a connection's fault, or "". `back` is the connection as its other end sees it."""
+    by, name = fmt.printable(link.seen_by), fmt.printable(link.name)
     if link.peer.liveness == "up":
         if back is not None and back.peer.liveness != "up" and not back.stale:
             return f"{by} reaches {name}, but {name} cannot reach {by}: check for a firewall that blocks one direction."
@@ -249,8 +262,8 @@ def _names(links: Sequence[PeerLink]) -> str:
     return ", ".join(f"{link.seen_by}>{link.name}" for link in links)
 
 
-_NAME_WIDTH = 8
-_SIGN_TONES: dict[str, Tone] = {"self": "dim", "up": "good", "suspect": "warn", "down": "bad"}
+_NAME_WIDTH, _GAP = 8, 2  # in the matrix
+_SIGN_TONES: dict[str, Tone] = {"self": "dim", "up": "good", "suspect": "warn", "down": "bad", "": "faint"}
 
 
 def reachability_lines(reach: Reachability, glyphs: Glyphs, size: tuple[int, int]) -> list[Cell]:
@@ -259,38 +272,49 @@ def reachability_lines(reach: Reachability, glyphs: Glyphs, size: tuple[int, int
     """
     if not reach.nodes:
         return [cell("Shown as soon as a node answers.", "dim")]
-    lines, names = _connectivity_summary(reach, glyphs), [fmt.printable(name) for name in reach.nodes]
-    width = min(max(map(cell_len, names)), _NAME_WIDTH) + 2
-    if not 2 <= len(names) <= EVERY_PAIR_MAX:
-        return lines
-    if width * (len(names) + 1) > size[0] or len(lines) + len(names) + 1 > size[1]:
-        return lines
+    summary = _connectivity_summary(reach, glyphs)
+    if not 2 <= len(reach.nodes) <= EVERY_PAIR_MAX:
+        return summary
+    width, height = size
+    name_width = min(max(cell_len(fmt.printable(name)) for name in reach.nodes), _NAME_WIDTH)
+    side = len(reach.nodes) + 1  # the matrix also has a row and a column of names
+    if side * (name_width + _GAP) > width or len(summary) + side > height:
+        return summary
+    return summary + _matrix(reach, glyphs, name_width)
+
+
+def _matrix(reach: Reachability, glyphs: Glyphs, name_width: int) -> list[Cell]:
+    """Return a heading, and a line for each node with a sign for how it sees each node."""
     signs = {"self": glyphs.dot, "up": glyphs.up, "suspect": glyphs.suspect, "down": glyphs.down}
-    labels = [fmt.pad(fmt.clip(name, width - 2, glyphs.ellipsis), width) for name in names]
-    lines.append(cell("".join([" " * width, *labels]), "dim"))
-    for one, label in zip(reach.nodes, labels, strict=True):
+    column_width = name_width + _GAP
+    labels = [fmt.pad(fmt.clip(fmt.printable(name), name_width, glyphs.ellipsis), column_width) for name in reach.nodes]
+    lines = [cell(" " * column_width + "".join(labels), "dim")]
+    for observer, label in zip(reach.nodes, labels, strict=True):
         spans: list[Span] = [(label, "strong")]
         for other in reach.nodes:
-            liveness = reach.seen.get(one, {}).get(other, "")
-            spans.append(
-                (signs.get(liveness, "?").ljust(width), _SIGN_TONES.get(liveness, "warn" if liveness else "faint"))
-            )
+            liveness = reach.seen.get(observer, {}).get(other, "")
+            sign = signs.get(liveness, "?")
+            spans.append((sign.ljust(column_width), _SIGN_TONES.get(liveness, "warn")))
         lines.append(tuple(spans))
     return lines
 
 
 def _connectivity_summary(reach: Reachability, glyphs: Glyphs) -> list[Cell]:
-    parts = reach.groups()
+    groups = reach.groups()
     lines: list[Cell] = []
-    if len(parts) > 1:
-        message = " | ".join(fmt.printable(some_names(part)) for part in parts[:NAMES_MAX])
+    if len(groups) > 1:
+        message = " | ".join(fmt.printable(some_names(group)) for group in groups[:NAMES_MAX])
         lines.append(((f"{glyphs.attention} The running nodes are split into groups: ", "bad"), (message, "strong")))
-    for one, other in reach.one_way()[:NAMES_MAX]:
-        lines.append(cell(f"{glyphs.attention} {one} reaches {other}, but not the other way round", "warn"))
-    if not lines and reach.broken:
-        names, more = fmt.printable(" and ".join(reach.broken[0])), len(reach.broken) - 1
-        others = f", nor are {fmt.plural(more, 'other pair')}" if more > 1 else ", nor is another pair" * more
-        lines.append(cell(f"{glyphs.attention} {names} are not connected{others}", "warn"))
-    if not lines:
-        lines.append(cell(f"{glyphs.done} All responding nodes reach each other.", "good"))
-    return lines
+    for source, target in reach.one_way()[:NAMES_MAX]:
+        lines.append(cell(f"{glyphs.attention} {source} reaches {target}, but not the other way round", "warn"))
+    if lines:
+        return lines
+    if not reach.broken:
+        return [cell(f"{glyphs.done} All responding nodes reach each other.", "good")]
+    first_pair, *other_pairs = reach.broken
+    message = f"{fmt.printable(' and '.join(first_pair))} are not connected"
+    if len(other_pairs) == 1:
+        message += ", nor is another pair"
+    elif other_pairs:
+        message += f", nor are {fmt.plural(len(other_pairs), 'other pair')}"
+    return [cell(f"{glyphs.attention} {message}", "warn")]
