@@ -15,7 +15,7 @@ from dfs_tui.cluster.empty_view_placeholders import how_to_unlock
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.known_clusters import JOINED_LABEL, title_of
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.state import ClusterView, ConnectionState
+from dfs_tui.cluster.state import ClusterView, ConnectionState, Link
 from dfs_tui.home.health import HEALTH_TONES, current_problems
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.logs.state import LEVELS
@@ -25,6 +25,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_cell
 
 _TITLE_MAX = 28
+_GAP = "  "  # between the parts of the top line
 
 
 def headline(
@@ -37,71 +38,91 @@ def headline(
     """
     glyphs = view_model.glyphs
     clock = fmt.clock(view_model.wall_s)
-    held: list[Cell] = [(("FROZEN", "warn"),)] if frozen else []
     name, note = _cluster_title(view_model.view)
     label = fmt.clip_middle(fmt.printable(name), _TITLE_MAX - len(note), glyphs.ellipsis) or "dfs"
     title: Cell = (("dfs", "accent"), (f" {glyphs.crumb} ", "dim"), (label, "strong"), (note, "dim"))
-    facts = [state] if state else [*_state(view_model), *_statistics(view_model, on_home=on_home)]
-    parts = [title, *held, *facts]
-    available = width - len(clock) - 2
+    parts: list[Cell] = []  # those that follow the title, the most important first
+    if frozen:
+        parts.append(cell("FROZEN", "warn"))
+    if state:
+        parts.append(state)
+    else:
+        parts += _state(view_model)
+        parts += _statistics(view_model, on_home=on_home)
+
+    clock_column = width - len(clock) - 1  # the last column stays empty
+    spaced_parts: list[Cell] = [((_GAP, ""), *part) for part in parts]
+    line: list[Span] = [(" ", "")]
     used = 1
-    spans: list[Span] = [(" ", "")]
-    for index, part in enumerate(parts):
-        length = cell_len(text_of(part)) + (2 if index else 0)
-        if used + length > available:
-            continue
-        if index:
-            spans.append(("  ", ""))
-        spans += part
-        used += length
-    spans.append((" " * max(width - used - len(clock) - 1, 1), ""))
-    spans.append((clock, "dim"))
-    return tuple(spans)
+    for part in (title, *spaced_parts):
+        if used + _width(part) < clock_column:
+            line += part
+            used += _width(part)
+    padding = " " * max(clock_column - used, 1)
+    return (*line, (padding, ""), (clock, "dim"))
+
+
+def _width(line: Cell) -> int:
+    return cell_len(text_of(line))
 
 
 def _cluster_title(view: ClusterView) -> tuple[str, str]:
     """Return the name that this machine has in the cluster and a note that says so, or else the cluster's label."""
     if view.reference is not None and view.reference.name and (view.is_here or is_path(view.attached)):
-        return view.reference.name, " (this machine)" * view.is_here
+        return view.reference.name, " (this machine)" if view.is_here else ""
     if view.label == JOINED_LABEL and view.operator_name:
         return view.operator_name, " (operator)"
     return title_of(view.label, view.reference), ""
 
 
 def _state(view_model: ViewModel) -> list[Cell]:
-    view, now, glyphs = view_model.view, view_model.now, view_model.glyphs
+    """Return the cluster's health, or the reason why it is not known."""
+    view = view_model.view
+    glyphs = view_model.glyphs
     match view.connection:
         case ConnectionState.OPENING:
-            return [((f"{glyphs.starting} {'STARTING' if view.can_run_nodes else 'CONNECTING'}", "accent"),)]
+            return [cell(f"{glyphs.starting} {'STARTING' if view.can_run_nodes else 'CONNECTING'}", "accent")]
         case ConnectionState.STOPPED:
-            return [((f"{glyphs.stopped} STOPPED", "dim"),)]
+            return [cell(f"{glyphs.stopped} STOPPED", "dim")]
         case ConnectionState.LOCKED:
-            return [((f"{glyphs.attention} LOCKED", "warn"),)]
+            return [cell(f"{glyphs.attention} LOCKED", "warn")]
         case ConnectionState.FAILED:
-            return [((f"{glyphs.down} NOT RUNNING", "bad"),)]
+            return [cell(f"{glyphs.down} NOT RUNNING", "bad")]
         case ConnectionState.LOST:
-            link = view.next_try()
-            tries = f", try {link.tries}" if link is not None and link.tries > 1 else ""
-            cells: list[Cell] = [((f"{glyphs.starting} RECONNECTING{tries}", "warn"),)]
-            if link is not None and link.denied:
-                cells = [((f"{glyphs.down} REFUSED", "bad"),)]
-            elif link is not None and link.retry_at < 0:
-                cells = [((f"{glyphs.stopped} NOT CONNECTED", "warn"),)]
+            cells = [_lost_state(view.next_try(), glyphs)]
             if view.reports:
-                cells.append(((f"data is {fmt.age(view.age_s(now))} old", "warn"),))
+                cells.append(cell(f"data is {fmt.age(view.age_s(view_model.now))} old", "warn"))
             return cells
         case ConnectionState.LIVE:
-            report = view.reference
-            health = report.health if report is not None else ""
-            tone = HEALTH_TONES.get(health, "warn")
-            if tone != "good" and view_model.starting:
-                return [((f"{glyphs.starting} STARTING", "accent"),)]
-            if tone == "good" and _health_is_outdated(view):
-                return [((f"{glyphs.attention} CHECKING", "warn"),)]
-            if tone == "good" and any(each.severity == ERROR for each in current_problems(view_model)):
-                tone = "warn"  # the word describes only the copies
-            sign = glyphs.up if tone == "good" else glyphs.attention
-            return [((f"{sign} {health or 'UNKNOWN'}", tone),)]
+            return [_health(view_model)]
+
+
+def _lost_state(link: Link | None, glyphs: Glyphs) -> Cell:
+    """Return the state of a lost cluster. `link` is the connection that is tried next."""
+    if link is None:
+        return cell(f"{glyphs.starting} RECONNECTING", "warn")
+    if link.denied:
+        return cell(f"{glyphs.down} REFUSED", "bad")
+    if link.retry_at < 0:
+        return cell(f"{glyphs.stopped} NOT CONNECTED", "warn")
+    tries = f", try {link.tries}" if link.tries > 1 else ""
+    return cell(f"{glyphs.starting} RECONNECTING{tries}", "warn")
+
+
+def _health(view_model: ViewModel) -> Cell:
+    glyphs = view_model.glyphs
+    report = view_model.view.reference
+    health = report.health if report is not None else ""
+    tone = HEALTH_TONES.get(health, "warn")
+    if tone != "good":
+        if view_model.starting:
+            return cell(f"{glyphs.starting} STARTING", "accent")
+        return cell(f"{glyphs.attention} {health or 'UNKNOWN'}", tone)
+    if _health_is_outdated(view_model.view):
+        return cell(f"{glyphs.attention} CHECKING", "warn")
+    if any(problem.severity == ERROR for problem in current_problems(view_model)):
+        return cell(f"{glyphs.attention} {health}", "warn")  # the word describes only the copies
+    return cell(f"{glyphs.up} {health}", "good")
 
 
 def _health_is_outdated(view: ClusterView) -> bool:
@@ -115,35 +136,38 @@ def _health_is_outdated(view: ClusterView) -> bool:
 
 
 def _statistics(view_model: ViewModel, *, on_home: bool) -> list[Cell]:
-    view, now, glyphs = view_model.view, view_model.now, view_model.glyphs
+    view = view_model.view
+    tone: Tone = "" if view.connection is ConnectionState.LIVE else "dim"  # the figures of a lost cluster are old
+    cells: list[Cell] = []
     rows = [row for row in node_rows(view) if row.state is not NodeState.UNMADE]
-    up = sum(row.state in RESPONDING for row in rows)
+    if rows:
+        up = sum(row.state in RESPONDING for row in rows)
+        nodes_tone: Tone = "" if up == len(rows) else "warn"
+        cells.append((("nodes ", "dim"), (f"{up}/{len(rows)}", tone or nodes_tone)))
     report = view.reference
-    tone: Tone = "" if up == len(rows) else "warn"
-    if view.connection is not ConnectionState.LIVE:
-        tone = "dim"
-    cells: list[Cell] = [(("nodes ", "dim"), (f"{up}/{len(rows)}", tone))] if rows else []
     if report is None:
         return cells
-    figure: Tone = "" if view.connection is ConnectionState.LIVE else "dim"
     if report.role != "vault":  # a vault has no catalog
-        cells.append((("files ", "dim"), (fmt.count(report.keys), figure)))
-        cells.append(((fmt.size(report.logical_bytes), figure),))
+        cells.append((("files ", "dim"), (fmt.count(report.keys), tone)))
+        cells.append(cell(fmt.size(report.logical_bytes), tone))
     if on_home:
         return cells
-    moving = summarise(view_model.transfers.values(), now)
-    if moving.active:
+    transfers = summarise(view_model.transfers.values(), view_model.now)
+    if transfers.active:
         # A zero is short, so in a narrow window it would take the place of the rate that matters.
-        rates = ((glyphs.store, moving.store_rate), (glyphs.retrieve, moving.retrieve_rate))
-        cells += [((f"{sign} ", "accent"), (fmt.rate(rate), figure)) for sign, rate in rates if rate]
+        glyphs = view_model.glyphs
+        rates = ((glyphs.store, transfers.store_rate), (glyphs.retrieve, transfers.retrieve_rate))
+        cells += [((f"{sign} ", "accent"), (fmt.rate(rate), tone)) for sign, rate in rates if rate]
     if not view.copies_chosen:
-        cells.append(((f"target {fmt.plural(report.copies, 'copy', 'copies')}", "dim"),))
+        cells.append(cell(f"target {fmt.plural(report.copies, 'copy', 'copies')}", "dim"))
     return cells
 
 
 NOTICE_S = 8.0  # how long the message line shows a short text
 NOTICE_MAX_S, READ_CHARACTERS_S = 25.0, 15  # a long text stays until it can have been read
 MESSAGE_LINES_MAX = 5
+_LAST_LINES_KEPT = 2  # of a message that is too long
+_INDENT = "   "  # of the lines after a message's first
 NOTICE_MIN_S = 2.0  # minimum time that a message is shown before a less severe one replaces it
 NOTICE_EACH_S = 1.0  # minimum time that a message is shown before one of the same level replaces it
 WAITING_LONG = 3  # if more messages are queued, older ones are skipped; the log has them all
@@ -169,26 +193,30 @@ class Notices:
     def add(self, messages: Iterable[Noted], now: float) -> bool:
         """Queue `messages` and show the next one if it is due. Return whether the message line changed."""
         self._waiting.extend(messages)
-        shown = False
+        has_changed = False
         while self._waiting and not self._must_wait(self._waiting[0], now):
             self.show(self._waiting.popleft(), now)
-            shown = True
-        return shown
+            has_changed = True
+        return has_changed
 
     def _must_wait(self, notice: Noted, now: float) -> bool:
         if self._shown is None:
             return False
         severity_change = LEVELS.index(notice.level) - LEVELS.index(self._shown.level)
-        if severity_change == 0:
-            least = NOTICE_EACH_S if len(self._waiting) <= WAITING_LONG else 0.0
+        if severity_change < 0:
+            least_s = NOTICE_MIN_S
+        elif severity_change == 0 and len(self._waiting) <= WAITING_LONG:
+            least_s = NOTICE_EACH_S
         else:
-            least = 0.0 if severity_change > 0 else NOTICE_MIN_S
-        return now < self._since + least
+            least_s = 0.0
+        return now < self._since + least_s
 
     def show(self, notice: Noted, now: float) -> None:
         """Show a message immediately, bypassing the queue. Used for direct responses to the user's input."""
-        self._shown, self._since = notice, now
-        self._until = now + min(max(len(notice.text) / READ_CHARACTERS_S, NOTICE_S), NOTICE_MAX_S)
+        reading_s = len(notice.text) / READ_CHARACTERS_S
+        self._shown = notice
+        self._since = now
+        self._until = now + min(max(reading_s, NOTICE_S), NOTICE_MAX_S)
 
     def end_information(self) -> None:
         """End the message on screen, unless it is a warning or an error."""
@@ -226,20 +254,32 @@ def banner(view_model: ViewModel) -> Cell:
         case ConnectionState.FAILED:
             return ((f"{view_model.glyphs.down} {fmt.printable(view.failure)}", "bad"),)
         case ConnectionState.LOST:
-            link = view.next_try()
-            if link is None:
-                return ((f"{view_model.glyphs.attention} No node answers.", "warn"),)
-            waits = max(link.retry_at - view_model.now, 0.0)
-            when = f"trying again in {fmt.age(waits + 0.999)}" if waits > 0 else "trying again now"
-            when = "not retrying" if link.retry_at < 0 else when
-            key = "R" if view.attached else "ctrl+r"
-            key = f" ({key}: now)" if waits > 0 else " (R: try again)" if link.retry_at < 0 else ""
-            if link.denied:
-                advice = ": ask for 'dfs-core invite --role operator'" if link.needs_certificate else ""
-                text = f"{view_model.glyphs.down} Refused{advice}; {when}{key}:"
-                return ((text, "bad"), (f" {fmt.printable(link.reason)}", ""))
-            text = f"{view_model.glyphs.attention} No answer, {when}{key}:"
-            return ((text, "warn"), (f" {fmt.printable(link.reason)}", ""))
+            return _lost_banner(view_model)
+
+
+def _lost_banner(view_model: ViewModel) -> Cell:
+    glyphs = view_model.glyphs
+    link = view_model.view.next_try()
+    if link is None:
+        return cell(f"{glyphs.attention} No node answers.", "warn")
+    retry = _retry_text(view_model, link)
+    reason: Span = (f" {fmt.printable(link.reason)}", "")
+    if link.denied:
+        advice = ": ask for 'dfs-core invite --role operator'" if link.needs_certificate else ""
+        return ((f"{glyphs.down} Refused{advice}; {retry}:", "bad"), reason)
+    return ((f"{glyphs.attention} No answer, {retry}:", "warn"), reason)
+
+
+def _retry_text(view_model: ViewModel, link: Link) -> str:
+    """Return when the connection is tried again, and the key that tries it at once."""
+    if link.retry_at < 0:
+        return "not retrying (R: try again)"
+    wait_s = link.retry_at - view_model.now
+    if wait_s <= 0:
+        return "trying again now"
+    key = "R" if view_model.view.attached else "ctrl+r"
+    rounded_up = fmt.age(wait_s + 0.999)  # `age` rounds down
+    return f"trying again in {rounded_up} ({key}: now)"
 
 
 def idle_text(view_model: ViewModel, *, can_store: bool) -> str:
@@ -261,31 +301,32 @@ def unreachable_warning(view_model: ViewModel, *, in_nodes_view: bool) -> Cell:
     if view.connection is not ConnectionState.LIVE:
         return ()
     rows = node_rows(view)
+    sign = view_model.glyphs.attention
     silent = [row.name for row in rows if row.state in UNRESPONSIVE]
-    if not silent:
-        locked = [row.name for row in rows if row.state is NodeState.LOCKED]
-        text = f"{view_model.glyphs.attention} Locked: {fmt.printable(some_names(locked))}."
-        return ((text, "warn"), (f"  {view_model.key_phrase('unlock', 'unlocks.')}", "dim")) if locked else ()
-    verb = "does" if len(silent) == 1 else "do"
-    named = some_names(silent)
-    text = (
-        f"{view_model.glyphs.attention} {len(silent)} of {len(rows)} nodes {verb} not answer: {fmt.printable(named)}."
-    )
-    return (
-        cell(text, "warn")
-        if in_nodes_view
-        else ((text, "warn"), (f"  Press {KEY_OF['view_nodes']} for details.", "dim"))
-    )
+    if silent:
+        verb = "does" if len(silent) == 1 else "do"
+        names = fmt.printable(some_names(silent))
+        text = f"{sign} {len(silent)} of {len(rows)} nodes {verb} not answer: {names}."
+        if in_nodes_view:
+            return cell(text, "warn")
+        return ((text, "warn"), (f"  Press {KEY_OF['view_nodes']} for details.", "dim"))
+    locked = [row.name for row in rows if row.state is NodeState.LOCKED]
+    if locked:
+        text = f"{sign} Locked: {fmt.printable(some_names(locked))}."
+        return ((text, "warn"), (f"  {view_model.key_phrase('unlock', 'unlocks.')}", "dim"))
+    return ()
 
 
 def message_lines(message: Cell, width: int, ellipsis: str) -> list[Cell]:
     """Wrap a message that is wider than the screen. A very long one loses its middle, because advice comes last."""
-    if cell_len(text_of(message)) <= width:
+    if _width(message) <= width:
         return [message]
-    first, *others = wrap_cell(message, width - 3)
-    if len(others) >= MESSAGE_LINES_MAX:
-        others[MESSAGE_LINES_MAX - 4 : -2] = [cell(ellipsis, "dim")]
-    return [first, *((("   ", ""), *line) for line in others)]
+    lines = wrap_cell(message, width - len(_INDENT))
+    if len(lines) > MESSAGE_LINES_MAX:
+        end = [cell(ellipsis, "dim"), *lines[-_LAST_LINES_KEPT:]]
+        lines = [*lines[: MESSAGE_LINES_MAX - len(end)], *end]
+    first, *others = lines
+    return [first, *(((_INDENT, ""), *line) for line in others)]
 
 
 def notice_line(notice: Noted, glyphs: Glyphs) -> Cell:
