@@ -31,80 +31,88 @@ class Effect(NamedTuple):
     severity: Severity = ""
 
 
-def effects_of(found: LayoutPreviewed, files_max: int = 3, *, is_drain: bool = False) -> list[Effect]:
+def effects_of(preview: LayoutPreviewed, files_max: int = 3, *, is_drain: bool = False) -> list[Effect]:
     """Describe the cluster-wide effects of a previewed layout change, starting with how much data would move.
 
     At most `files_max` of the files that would be lost are named.
     """
-    about = "" if found.exact else "about "
-    moves = f"{about}{counted(found.moved_chunks, 'copy')} of chunks, {format_size(found.moved_bytes)}"
+    about = "" if preview.exact else "about "
+    moves = f"{about}{counted(preview.moved_chunks, 'copy')} of chunks, {format_size(preview.moved_bytes)}"
     effects = [Effect("moves", moves)]
-    if found.copies_before != found.copies_after:
-        effects.append(Effect("copies", f"{found.copies_after} (before: {found.copies_before})", "warn"))
-    storing = found.storing_after
-    if storing < 0:  # older nodes do not report this: count the nodes that would hold data (0 in an empty cluster)
-        storing = sum(share.after > 0 for share in found.nodes)
+    if preview.copies_before != preview.copies_after:
+        effects.append(Effect("copies", f"{preview.copies_after} (before: {preview.copies_before})", "warn"))
+
+    storing_nodes = preview.storing_after
+    if storing_nodes < 0:  # older nodes do not report this: count those that would hold data (0 in an empty cluster)
+        storing_nodes = sum(share.after > 0 for share in preview.nodes)
     # A removal lowers the target to the number of nodes.
-    wanted = max(found.copies_before, found.copies_after, found.folder_copies)
-    too_few = 0 < storing < wanted
-    if too_few:
-        few = f"only {storing} of {wanted} copies per chunk possible: add a node first"
-        effects.append(Effect("warning", few, "warn"))
+    wanted_copies = max(preview.copies_before, preview.copies_after, preview.folder_copies)
+    has_too_few_nodes = 0 < storing_nodes < wanted_copies
+    if has_too_few_nodes:
+        warning = f"only {storing_nodes} of {wanted_copies} copies per chunk possible: add a node first"
+        effects.append(Effect("warning", warning, "warn"))
         if is_drain:
             effects.append(Effect("warning", "the drain cannot finish until then, and keeps the copies", "warn"))
+
     # "In total" tells this figure apart from the room in `status`, which is what remains.
-    room = f"for {format_size(found.usable_after)} of files in total (before: {format_size(found.usable_before)})"
+    room = f"for {format_size(preview.usable_after)} of files in total (before: {format_size(preview.usable_before)})"
     effects.append(Effect("room", room))
-    risk = f"{about}{counted(found.at_risk_chunks, 'chunk')} with too few copies until new ones are made"
-    if found.at_risk_chunks:
+
+    may_lose_data = preview.lost_chunks or preview.lost_files or preview.more_lost or preview.lost_unknown
+    if preview.at_risk_chunks:
+        risk = f"{about}{counted(preview.at_risk_chunks, 'chunk')} with too few copies until new ones are made"
         effects.append(Effect("at risk", risk, "warn"))
-    elif found.lost_chunks or found.lost_files or found.more_lost or found.lost_unknown:
+    elif may_lose_data:
         pass  # reported below
-    elif too_few:
+    elif has_too_few_nodes:
         effects.append(Effect("at risk", "nothing: no file becomes unreadable"))
     else:
         effects.append(Effect("at risk", "nothing: every chunk keeps enough copies", "good"))
-    if found.lost_chunks:
-        lost = f"{about}{counted(found.lost_chunks, 'chunk')} would lose the last copy"
+    if preview.lost_chunks:
+        lost = f"{about}{counted(preview.lost_chunks, 'chunk')} would lose the last copy"
         effects.append(Effect("lost", lost, "bad"))
-    return effects + _lost_files(found, files_max)
+    return effects + _lost_files(preview, files_max)
 
 
-def _lost_files(found: LayoutPreviewed, files_max: int) -> list[Effect]:
+def _lost_files(preview: LayoutPreviewed, files_max: int) -> list[Effect]:
     """Name the files that would have no reachable copy after a removal, one in each line."""
-    if found.lost_unknown:
-        return [Effect("warning", f"cannot tell which files would lose their last copy: {found.lost_unknown}", "warn")]
-    lines = [f"{escaped(item.key)} (version {item.version})" for item in found.lost_files[:files_max]]
-    if found.more_lost:
+    if preview.lost_unknown:
+        warning = f"cannot tell which files would lose their last copy: {preview.lost_unknown}"
+        return [Effect("warning", warning, "warn")]
+    lines = [f"{escaped(item.key)} (version {item.version})" for item in preview.lost_files[:files_max]]
+    if preview.more_lost:
         lines.append("and possibly more files" if lines else "some files")
-    elif more := len(found.lost_files) - len(lines):
+    elif more := len(preview.lost_files) - len(lines):
         lines.append(f"and {counted(more, 'more file')}")
     return [Effect("no copy", line, "bad") for line in lines]
 
 
 def changed_shares(
-    found: LayoutPreviewed, named: Callable[[str], str], held: Mapping[str, int] | None = None
+    preview: LayoutPreviewed, named: Callable[[str], str], held: Mapping[str, int] | None = None
 ) -> list[Effect]:
     """Describe each node whose share of the data would change, sorted by name. `named` maps a node id to its name.
 
     `held` has the bytes that nodes hold now, by id. They replace the earlier share, which excludes surplus copies.
     """
 
-    def now(node: str, before: int) -> str:
-        return f"now: {format_size(held[node])}" if held and node in held else f"before: {format_size(before)}"
+    effects = []
+    for share in preview.nodes:
+        if share.before == share.after:
+            continue
+        if held and share.node in held:
+            earlier = f"now: {format_size(held[share.node])}"
+        else:
+            earlier = f"before: {format_size(share.before)}"
+        effects.append(Effect(named(share.node), f"should hold {format_size(share.after)} ({earlier})", "dim"))
+    return sorted(effects)
 
-    return sorted(
-        Effect(named(share.node), f"should hold {format_size(share.after)} ({now(share.node, share.before)})", "dim")
-        for share in found.nodes
-        if share.before != share.after
-    )
 
-
-def effects_of_groups(found: LayoutPreviewed, named: Callable[[str], str]) -> list[Effect]:
+def effects_of_groups(preview: LayoutPreviewed, named: Callable[[str], str]) -> list[Effect]:
     """Describe the previewed switch to placement groups. `named` maps a node id to its name."""
-    effects = effects_of(found)
-    if lacking := sorted(found.lacking_bytes.items(), key=lambda item: -item[1]):
-        nodes = some_names(f"{format_size(size)} on {named(node)}" for node, size in lacking)
+    effects = effects_of(preview)
+    if preview.lacking_bytes:
+        largest_first = sorted(preview.lacking_bytes.items(), key=lambda item: -item[1])
+        nodes = some_names(f"{format_size(size)} on {named(node)}" for node, size in largest_first)
         problem = (
             f"the new copies do not fit beside the old ones: they lack {nodes}. Full nodes slow the move down or stop"
             " it, and uploads may fail"
@@ -116,81 +124,96 @@ def effects_of_groups(found: LayoutPreviewed, named: Callable[[str], str]) -> li
     ]
 
 
-def verification_summary(found: KeyVerified) -> tuple[str, Severity]:
+def verification_summary(result: KeyVerified) -> tuple[str, Severity]:
     """Return a one-line summary of a key's verification, and its severity."""
-    if not found.chunks:
+    if not result.chunks:
         return "no chunks to verify: the file is stored in the catalog, which the full nodes replicate", ""
-    counts = ((found.damaged, "damaged"), (found.missing, "missing"), (found.unreachable, "unreachable"))
-    bad = "".join(f", {count:,} {word}" for count, word in counts if count)
-    lost = f"; {counted(found.lost, 'chunk')} without a reachable good copy" if found.lost else ""
-    text = f"{counted(found.good, 'good copy')} of {counted(found.chunks, 'chunk')}{bad}{lost}"
-    return text, "bad" if lost else "warn" if bad else ""
+    text = f"{counted(result.good, 'good copy')} of {counted(result.chunks, 'chunk')}"
+    severity: Severity = ""
+    bad_copies = {"damaged": result.damaged, "missing": result.missing, "unreachable": result.unreachable}
+    for fault, count in bad_copies.items():
+        if count:
+            text += f", {count:,} {fault}"
+            severity = "warn"
+    if result.lost:
+        text += f"; {counted(result.lost, 'chunk')} without a reachable good copy"
+        severity = "bad"
+    return text, severity
 
 
 def describe_access(key: AccessEntry) -> tuple[str, str]:
     """Return what an S3 access key or a public permission allows, and the bucket and prefix to which it applies."""
     if key.can == POLICY:
-        return "expired" if has_expired(key.policies, datetime.now(UTC)) else "imported policy", _scope(key.policies)
+        rights = "expired" if has_expired(key.policies, datetime.now(UTC)) else "imported policy"
+        return rights, _scope(key.policies)
     scope = ", ".join(map(str, key.buckets or [BucketScope(key.bucket or "all", key.prefix)]))
     if key.ended:
         return "none (ended)", scope
     if key.public:
         return f"EVERYONE MAY {'READ' if key.read_only else 'WRITE'}", scope
-    kinds = {OBJECTS: "objects only", ADD: "read, add", WRITE_ONLY: "write only"}
-    return "read" if key.read_only else kinds.get(key.can, "read, write"), scope
+    if key.read_only:
+        return "read", scope
+    limited_rights = {OBJECTS: "objects only", ADD: "read, add", WRITE_ONLY: "write only"}
+    return limited_rights.get(key.can, "read, write"), scope
 
 
 def _scope(policies: Sequence[KeyPolicy]) -> str:
     """Describe the resources that all of `policies` allow. A policy that is wider than another one is left out."""
-    narrowest: list[list[str]] = []
-    for patterns in map(_allowed_resources, policies):
-        if not any(_includes(patterns, other) for other in narrowest):
-            narrowest = [*(other for other in narrowest if not _includes(other, patterns)), patterns]
-    if not all(narrowest):
+    narrowest: list[list[str]] = []  # the resource patterns of each policy that is not wider than another
+    for policy in policies:
+        patterns = _allowed_resources(policy)
+        if any(_includes(patterns, other) for other in narrowest):
+            continue
+        narrowest = [other for other in narrowest if not _includes(other, patterns)]
+        narrowest.append(patterns)
+    if [] in narrowest:
         return "within nothing"
-    has_deny = any(not each.allows for policy in policies for each in policy)
-    return " and ".join(f"within {', '.join(patterns)}" for patterns in narrowest) + ", with exceptions" * has_deny
+    text = " and ".join(f"within {', '.join(patterns)}" for patterns in narrowest)
+    has_deny = any(not statement.allows for policy in policies for statement in policy)
+    return f"{text}, with exceptions" if has_deny else text
 
 
 def _allowed_resources(policy: KeyPolicy) -> list[str]:
     """Return the resources of the Allow statements, except of those that only show the names of buckets."""
-    allowing = (each for each in policy if each.allows and set(each.actions) - _BUCKET_NAME_ACTIONS)
-    return list(dict.fromkeys(one for each in allowing for one in each.resources))
+    resources: list[str] = []
+    for statement in policy:
+        if statement.allows and not _BUCKET_NAME_ACTIONS.issuperset(statement.actions):
+            resources += statement.resources
+    return list(dict.fromkeys(resources))  # without duplicates
 
 
 def _includes(wide: Sequence[str], narrow: Sequence[str]) -> bool:
     """Return whether each pattern of `narrow` is in `wide`, or begins like one of its patterns that end with '*'."""
-    starts = tuple(each[:-1] for each in wide if each.endswith("*"))
-    return all(each in wide or each.startswith(starts) for each in narrow)
+    prefixes = tuple(pattern[:-1] for pattern in wide if pattern.endswith("*"))
+    return all(pattern in wide or pattern.startswith(prefixes) for pattern in narrow)
 
 
-def drain_targets(found: LayoutFound) -> int:
+def drain_targets(layout: LayoutFound) -> int:
     """Return the number of nodes that can take over the copies of a draining node."""
-    # An offline laptop may not return soon.
-    return sum(each.state == "joined" and each.capacity > 0 and (each.up or not each.away_s) for each in found.nodes)
+    storing = [node for node in layout.nodes if node.state == "joined" and node.capacity > 0]
+    return sum(node.up or not node.away_s for node in storing)  # an offline laptop may not return soon
 
 
-def drain_needs(found: LayoutFound) -> int:
+def drain_needs(layout: LayoutFound) -> int:
     """Return how many nodes must remain, so that a draining node can give up all its copies."""
-    return found.most_copies or found.copies
+    return layout.most_copies or layout.copies
 
 
-def disk_usage_notes(found: CopiesListed) -> list[str]:
+def disk_usage_notes(listing: CopiesListed) -> list[str]:
     """Return sentences that explain why the disk usage of folders differs from their target, or is not known."""
     notes = []
-    if surplus := sum(each.surplus_bytes for each in found.folders):
-        why = found.surplus_wait or "they are deleted in the background"
+    if surplus := sum(folder.surplus_bytes for folder in listing.folders):
+        why = listing.surplus_wait or "they are deleted in the background"
         notes.append(f"{format_size(surplus)} on disk are surplus copies; {why}")
-    notes += [
-        f"{escaped(each.path) or 'all other files'}: {format_size(each.shared_bytes)} stay on disk for files or"
-        " versions with the same content and more copies"
-        for each in found.folders
-        if each.shared_bytes
-    ]
-    if blocked := sum(each.blocked_bytes for each in found.folders):
-        notes += [f"{format_size(blocked)} of copies are missing and wait for space", *found.space_wait]
-    if found.uncounted:
-        notes.append(f"the copies on {some_names(found.uncounted)} could not be counted")
+    for folder in listing.folders:
+        if folder.shared_bytes:
+            name = escaped(folder.path) or "all other files"
+            size = format_size(folder.shared_bytes)
+            notes.append(f"{name}: {size} stay on disk for files or versions with the same content and more copies")
+    if blocked := sum(folder.blocked_bytes for folder in listing.folders):
+        notes += [f"{format_size(blocked)} of copies are missing and wait for space", *listing.space_wait]
+    if listing.uncounted:
+        notes.append(f"the copies on {some_names(listing.uncounted)} could not be counted")
     return notes
 
 
@@ -233,29 +256,36 @@ async def change_of_copies(client: Client, path: str, copies: int) -> str:
         raise InvalidInput(explained("the number for all files is the cluster's setting 'copies'", change))
     if copies > COPIES_MAX:
         raise InvalidInput(f"a folder can have 1 to {COPIES_MAX} copies, not {copies}")
-    now = (await client.copies(path)).folders[0]
-    wanted = copies or (await client.copies(now.path.rpartition("/")[0])).folders[0].copies
-    if not now.files or wanted == now.copies:
+    folder = (await client.copies(path)).folders[0]
+    wanted = copies
+    if not wanted:
+        parent_path = folder.path.rpartition("/")[0]
+        parent = (await client.copies(parent_path)).folders[0]
+        wanted = parent.copies
+    if not folder.files or wanted == folder.copies:
         return ""
-    await client.check_copies(now.path, copies)
-    effect = effect_of_copies(now, wanted, (await client.preview_layout([], wanted)).copies_after)
-    move = await move_to_vaults(client, wanted)
-    return f"{effect} Warning: {move}." if move else effect
+    await client.check_copies(folder.path, copies)
+    preview = await client.preview_layout([], wanted)
+    effect = effect_of_copies(folder, wanted, possible=preview.copies_after)
+    warning = await move_to_vaults(client, wanted)
+    return f"{effect} Warning: {warning}." if warning else effect
 
 
 async def move_to_vaults(client: Client, copies: int) -> str:
     """Return a warning if no full node would keep a chunk that has this number of copies, or else ""."""
-    nodes = (await client.layout()).nodes if copies == 1 else []
-    vaults = [each for each in nodes if each.role == "vault" and each.capacity and each.state in ("joined", "out")]
+    if copies != 1:
+        return ""
+    nodes = (await client.layout()).nodes
+    vaults = [node for node in nodes if node.role == "vault" and node.capacity and node.state in ("joined", "out")]
     if not vaults:
         return ""
-    names = some_names(escaped(each.name) or short_id(each.node) for each in vaults)
+    names = some_names(escaped(vault.name) or short_id(vault.node) for vault in vaults)
     place = f"the vault {names}" if len(vaults) == 1 else f"the vaults {names}"
-    when = " once '--away' is undone" if all(each.away_s for each in vaults) else ""
+    when = " once '--away' is undone" if all(vault.away_s for vault in vaults) else ""
     return f"the only copy moves to {place}{when}, and the full nodes delete theirs"
 
 
-def effect_of_copies(now: FolderCopies, copies: int, possible: int) -> str:
+def effect_of_copies(folder: FolderCopies, copies: int, possible: int) -> str:
     """Describe how a new number of copies affects a folder's fault tolerance and disk usage.
 
     `possible` is the number of copies that the cluster has enough nodes for. The change in disk usage is an upper
@@ -263,14 +293,33 @@ def effect_of_copies(now: FolderCopies, copies: int, possible: int) -> str:
     them.
     """
     achievable = min(copies, possible)
-    actual = now.possible_copies or (now.disk_bytes // now.bytes if now.bytes else now.copies)
-    more = (now.chunk_bytes if now.chunk_bytes >= 0 else now.bytes) * (achievable - actual)  # older nodes report none
-    space = f"Disk usage {'grows' if more > 0 else 'falls'} by up to {format_size(abs(more))}"
-    space = space if more else "Disk usage stays the same"
-    have = f"{now.path} ({format_size(now.bytes)}) has {f'{actual} of ' if actual < now.copies else ''}"
-    have += counted(now.copies, "copy")
-    few = f" ({achievable} for now, as {few_nodes(achievable)})" if achievable < copies else ""
-    return f"{have}. With {counted(copies, 'copy')}{few}, {survival(achievable)}. {space}."
+    actual = _actual_copies(folder)
+    before = counted(folder.copies, "copy")
+    if actual < folder.copies:
+        before = f"{actual} of {before}"
+    after = counted(copies, "copy")
+    if achievable < copies:
+        after += f" ({achievable} for now, as {few_nodes(achievable)})"
+    bytes_per_copy = folder.chunk_bytes if folder.chunk_bytes >= 0 else folder.bytes  # older nodes report none
+    usage = _change_of_usage(bytes_per_copy * (achievable - actual))
+    return f"{folder.path} ({format_size(folder.bytes)}) has {before}. With {after}, {survival(achievable)}. {usage}."
+
+
+def _actual_copies(folder: FolderCopies) -> int:
+    """Return how many copies a folder has now. If the node does not report that, estimate it from the disk usage."""
+    if folder.possible_copies:
+        return folder.possible_copies
+    if folder.bytes:
+        return folder.disk_bytes // folder.bytes
+    return folder.copies
+
+
+def _change_of_usage(added_bytes: int) -> str:
+    if added_bytes > 0:
+        return f"Disk usage grows by up to {format_size(added_bytes)}"
+    if added_bytes < 0:
+        return f"Disk usage falls by up to {format_size(-added_bytes)}"
+    return "Disk usage stays the same"
 
 
 # For each `Freeable.kind`: the noun to count it in, and what the user loses by deleting it.

@@ -43,19 +43,22 @@ def data_size_text(data: DataSize) -> str:
     return f"{format_size(data.logical_bytes)} logical, {format_size(data.physical_bytes)} physical, {saved} saved"
 
 
-def available(found: FreeableFound) -> list[Freeable]:
+def available(survey: FreeableFound) -> list[Freeable]:
     """Return the kinds of data of which something can be deleted."""
-    return [each for each in found.kinds if each.count or each.bytes or each.unerased]
+    return [kind for kind in survey.kinds if kind.count or kind.bytes or kind.unerased]
 
 
 def count_text(kind: Freeable) -> str:
     """Return the number of items, such as "3 versions", or "-" if there are only dead bytes and unused pages."""
-    return counted(kind.count, FREEABLE[kind.kind][0]) if kind.count else "-"
+    if not kind.count:
+        return "-"
+    noun, _ = FREEABLE[kind.kind]
+    return counted(kind.count, noun)
 
 
 def freed_text(kinds: Sequence[Freeable]) -> str:
     """Return the space that deleting `kinds` frees on all nodes. Older nodes report the size of one copy instead."""
-    return format_size(sum(each.disk_bytes if each.disk_bytes >= 0 else each.bytes for each in kinds))
+    return format_size(sum(kind.disk_bytes if kind.disk_bytes >= 0 else kind.bytes for kind in kinds))
 
 
 def folder_bytes(folder: FreeableFolder, kinds: Collection[str]) -> int:
@@ -63,32 +66,36 @@ def folder_bytes(folder: FreeableFolder, kinds: Collection[str]) -> int:
     return sum(folder.sizes.get(kind, 0) for kind in kinds)
 
 
-def folders_to_free(found: FreeableFound, kinds: Collection[str]) -> list[FreeableFolder]:
+def folders_to_free(survey: FreeableFound, kinds: Collection[str]) -> list[FreeableFolder]:
     """Return the folders that hold data of `kinds`, in the order in which to advise them.
 
     A folder is ranked without its listed subfolders, so that `home/one` comes before `home`.
     """
 
     def own_bytes(parent: FreeableFolder) -> int:
-        inside = (each for each in found.folders if is_inside(each.folder, parent.folder))
-        return folder_bytes(parent, kinds) - sum(folder_bytes(each, kinds) for each in inside)
+        inside = (folder for folder in survey.folders if is_inside(folder.folder, parent.folder))
+        return folder_bytes(parent, kinds) - sum(folder_bytes(folder, kinds) for folder in inside)
 
-    return sorted((each for each in found.folders if folder_bytes(each, kinds)), key=own_bytes, reverse=True)
+    with_data = [folder for folder in survey.folders if folder_bytes(folder, kinds)]
+    return sorted(with_data, key=own_bytes, reverse=True)
 
 
-def scope_text(found: FreeableFound) -> str:
-    """Return whose history is lost by freeing the data of `found`."""
-    return f"in the folder {found.folder!r}" if found.folder else "in all folders"
+def scope_text(survey: FreeableFound) -> str:
+    """Return whose history is lost by freeing the data in `survey`."""
+    return f"in the folder {survey.folder!r}" if survey.folder else "in all folders"
 
 
 def free_command(kinds: Sequence[str], folder: str) -> str:
     """Return the command that frees `kinds` in `folder`, or everywhere if that is empty."""
-    return shell_line(["dfs-core", "free", *kinds, *(["--folder", folder] if folder else [])])
+    words = ["dfs-core", "free", *kinds]
+    if folder:
+        words += ["--folder", folder]
+    return shell_line(words)
 
 
 def categories_in(accounts: Sequence[SpaceAccount]) -> list[tuple[str, str]]:
     """Return the key and the name of each category that any of `accounts` uses. Current files are always included."""
-    used = {CURRENT}.union(*(each.used for each in accounts))
+    used = {CURRENT}.union(*(account.used for account in accounts))
     return [(category, name) for category, name in CATEGORIES.items() if category in used]
 
 
@@ -112,44 +119,58 @@ def total_text(account: SpaceAccount) -> str:
     """Return the sum of all categories, marked as a lower bound if some are unknown."""
     if account.free < 0:
         return "?"
-    return f"{'' if account.complete else '>'}{format_size(account.used_bytes)}"
+    size = format_size(account.used_bytes)
+    return size if account.complete else f">{size}"
 
 
-def paused_note(found: FreeableFound) -> str:
-    return f"nothing can be freed now: {found.paused}"
+def paused_note(survey: FreeableFound) -> str:
+    return f"nothing can be freed now: {survey.paused}"
 
 
-def notes(found: FreeableFound) -> list[str]:
+def notes(survey: FreeableFound) -> list[str]:
     """Return sentences that explain which figures are missing or old, and which space only a vault can free."""
-    accounts, names = found.accounts, {each.node: each.name for each in found.accounts}
-    remarks = {
-        "unreachable, so the last report is shown": [each.name for each in accounts if not each.reachable],
-        "only chunks are counted; the node is older than 0.10.0, or did not finish measuring its directory": [
-            each.name for each in accounts if each.reachable and not each.complete
-        ],
-        "the chunks are in object storage": [each.name for each in accounts if each.object_storage],
-    }
-    lines = [f"{some_names(nodes)}: {remark}" for remark, nodes in remarks.items() if nodes]
-    if not accounts:
-        lines.append("this node's release does not report the space of each node; that needs dfs 0.10.0")
-    unfinished_bytes = sum(each.used.get(UNFINISHED, 0) for each in accounts)
-    counts_uploads = not found.paused and not found.folder
-    if unfinished_bytes and counts_uploads and not any(each.kind == UNFINISHED for each in available(found)):
+    lines = _notes_on_accounts(survey.accounts)
+    if _has_uploads_that_cannot_be_freed(survey):
         lines.append("unfinished uploads may still be running; S3 parts can be freed an hour after their upload stops")
-    if any(each.unerased for each in found.kinds):
+    if any(kind.unerased for kind in survey.kinds):
         lines.append("purged files have left traces on the nodes; freeing 'deleted' erases them")
-    if found.moved_in:
-        moved = counted(found.moved_in, "file")
+    if survey.moved_in:
+        moved = counted(survey.moved_in, "file")
         lines.append(f"{moved} came from other folders; the versions from before the move stay, and keep their space")
-    if found.paused:
-        lines.append(paused_note(found))
-    if found.stale:
+    if survey.paused:
+        lines.append(paused_note(survey))
+    if survey.stale:
         lines.append("no majority has confirmed these figures, so they may be out of date")
-    return lines + [
-        f"vault {names.get(vault.node) or short_id(vault.node)} holds {format_size(vault.bytes)} of deleted chunks; "
-        "to free them, run 'dfs-core held --release' on its machine"
-        for vault in found.held
-    ]
+    names = {account.node: account.name for account in survey.accounts}
+    for vault in survey.held:
+        name = names.get(vault.node) or short_id(vault.node)
+        lines.append(
+            f"vault {name} holds {format_size(vault.bytes)} of deleted chunks; "
+            "to free them, run 'dfs-core held --release' on its machine"
+        )
+    return lines
+
+
+def _notes_on_accounts(accounts: Sequence[SpaceAccount]) -> list[str]:
+    if not accounts:
+        return ["this node's release does not report the space of each node; that needs dfs 0.10.0"]
+    lines = []
+    if unreachable := [account.name for account in accounts if not account.reachable]:
+        lines.append(f"{some_names(unreachable)}: unreachable, so the last report is shown")
+    if incomplete := [account.name for account in accounts if account.reachable and not account.complete]:
+        reason = "the node is older than 0.10.0, or did not finish measuring its directory"
+        lines.append(f"{some_names(incomplete)}: only chunks are counted; {reason}")
+    if in_object_storage := [account.name for account in accounts if account.object_storage]:
+        lines.append(f"{some_names(in_object_storage)}: the chunks are in object storage")
+    return lines
+
+
+def _has_uploads_that_cannot_be_freed(survey: FreeableFound) -> bool:
+    if survey.paused or survey.folder:  # such a survey does not count unfinished uploads
+        return False
+    unfinished_bytes = sum(account.used.get(UNFINISHED, 0) for account in survey.accounts)
+    can_be_freed = any(kind.kind == UNFINISHED for kind in available(survey))
+    return bool(unfinished_bytes) and not can_be_freed
 
 
 OUTDATED_SNAPSHOT = Explanation(
@@ -162,7 +183,7 @@ OUTDATED_SNAPSHOT = Explanation(
 def freed_lines(chosen: Sequence[Freeable], freed: FreeableFound) -> list[str]:
     """Return what deleting `chosen` has achieved. `freed` is the node's response."""
     lines = [f"{freed_text(chosen)} will be freed in the background"]
-    if any(each.unerased for each in chosen) and not freed.unerased:
+    if any(kind.unerased for kind in chosen) and not freed.unerased:
         lines.append("the purged files are erased from the databases of all full nodes")
     return lines
 
@@ -170,7 +191,8 @@ def freed_lines(chosen: Sequence[Freeable], freed: FreeableFound) -> list[str]:
 async def freed_warnings(client: Client, chosen: Sequence[Freeable], freed: FreeableFound) -> list[Explanation]:
     """Return the warnings about places that still name the data of `chosen` after it was deleted."""
     warnings = [Explanation(note) for note in freed.unerased]
-    cover = (await client.status()).vaults
-    if cover.deleted or (cover.until_ms and any(each.kind not in HARMLESS for each in chosen)):
+    vaults = (await client.status()).vaults
+    deletes_history = any(kind.kind not in HARMLESS for kind in chosen)
+    if vaults.deleted or (vaults.until_ms and deletes_history):
         warnings.append(OUTDATED_SNAPSHOT)
     return warnings
