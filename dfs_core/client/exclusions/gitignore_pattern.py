@@ -27,6 +27,7 @@ _CLASSES = {
     "xdigit": "0-9A-Fa-f",
 }
 _LITERAL = re.compile(r"[^*?\[\\]*")
+_NEVER = "(?!)"  # a regular expression that matches nothing
 
 
 class Pattern(NamedTuple):
@@ -44,18 +45,18 @@ class Pattern(NamedTuple):
     @classmethod
     def parse(cls, line: str) -> Pattern | None:
         """Parse one line of a pattern file. Returns None if it is empty, a comment, or can never match."""
-        text = line.rstrip(" ")
-        if text != line and (len(text) - len(text.rstrip("\\"))) % 2:
-            text += " "  # an escaped trailing space is kept
+        text = _without_trailing_spaces(line)
         if text.startswith("#"):
             return None
         excludes = not text.startswith("!")
-        text = text[not excludes :]
+        text = text.removeprefix("!")
         folders_only = text.endswith("/")
-        text = text[: len(text) - folders_only]
+        text = text.removesuffix("/")
         name_only = "/" not in text
         regex = translate_wildcards(text.removeprefix("/"), paths=not name_only)
-        return None if regex is None else cls(re.compile(regex, re.DOTALL), excludes, folders_only, name_only, text)
+        if regex is None:
+            return None
+        return cls(re.compile(regex, re.DOTALL), excludes, folders_only, name_only, text)
 
     def matches(self, path: str, *, is_folder: bool) -> bool:
         """Return whether the pattern matches this file or directory itself. Matches of its parents do not count."""
@@ -65,47 +66,81 @@ class Pattern(NamedTuple):
 
     def lines_below(self, names: Sequence[str]) -> list[str]:
         """Return the lines that have this pattern's effect in the subdirectory with these path components."""
-        rests = [self.text]
-        if not self.name_only:
-            parts = _components(self.text)
-            states = _positions(parts, names)
-            rests = ["/" + "/".join(text for text, _ in parts[at:]) for at in sorted(states) if at < len(parts)]
-        return [f"{'!' * (not self.excludes)}{rest}{'/' * self.folders_only}" for rest in rests]
+        prefix = "" if self.excludes else "!"
+        suffix = "/" if self.folders_only else ""
+        if self.name_only:
+            return [f"{prefix}{self.text}{suffix}"]
+        components = _components(self.text)
+        lines = []
+        for position in sorted(_positions_after(components, names)):
+            if position < len(components):
+                rest = "/".join(component.text for component in components[position:])
+                lines.append(f"{prefix}/{rest}{suffix}")
+        return lines
 
     def names(self, path: Sequence[str]) -> bool:
         """Return whether the pattern matches the last directory of `path` by a component without a "*"."""
-        parts = _components(self.text)
-        positions = {0} if self.name_only else _positions(parts, path[:-1])
-        reached = (after - 1 for at in positions for after in _advanced(parts, at, path[-1]) if after > at)
-        return any("*" not in parts[at][0] for at in reached)
+        components = _components(self.text)
+        positions = {0} if self.name_only else _positions_after(components, path[:-1])
+        for position in positions:
+            for next_position in _next_positions(components, position, path[-1]):
+                if next_position == position:  # a "**" has matched the directory
+                    continue
+                matching = components[next_position - 1]
+                if "*" not in matching.text:
+                    return True
+        return False
 
 
-_Components = tuple[tuple[str, re.Pattern[str]], ...]
+def _without_trailing_spaces(line: str) -> str:
+    """Remove the spaces at the end of a line, except one that a backslash escapes."""
+    text = line.rstrip(" ")
+    backslashes = len(text) - len(text.rstrip("\\"))
+    if text != line and backslashes % 2 == 1:
+        return text + " "
+    return text
+
+
+# -- matching one directory at a time. A *position* is the index of the pattern's component that must match next.
+
+
+class _Component(NamedTuple):
+    """The part of a pattern between two slashes."""
+
+    text: str
+    regex: re.Pattern[str]
 
 
 @lru_cache(maxsize=4096)
-def _components(text: str) -> _Components:
-    parts = text.removeprefix("/").split("/")
-    return tuple((part, re.compile(translate_wildcards(part, paths=False) or "(?!)", re.DOTALL)) for part in parts)
+def _components(text: str) -> tuple[_Component, ...]:
+    components = []
+    for part in text.removeprefix("/").split("/"):
+        regex = translate_wildcards(part, paths=False) or _NEVER
+        components.append(_Component(part, re.compile(regex, re.DOTALL)))
+    return tuple(components)
 
 
-def _positions(parts: _Components, names: Sequence[str]) -> set[int]:
-    """Return the numbers of components that can have matched the directories `names`."""
+def _positions_after(components: Sequence[_Component], names: Sequence[str]) -> set[int]:
+    """Return the positions at which a match can be after the directories `names`. A "**" allows several."""
     positions = {0}
     for name in names:
-        positions = {after for at in positions for after in _advanced(parts, at, name)}
+        positions = {after for before in positions for after in _next_positions(components, before, name)}
         if not positions:
             break
     return positions
 
 
-def _advanced(parts: _Components, at: int, name: str) -> list[int]:
-    """Return the components at which a match continues after the directory `name`, if it was at component `at`."""
-    if at == len(parts):
+def _next_positions(components: Sequence[_Component], position: int, name: str) -> list[int]:
+    """Return the positions at which a match continues after the directory `name`, if it was at `position`."""
+    if position == len(components):
         return []
-    if parts[at][0] == "**":
-        return [at, *_advanced(parts, at + 1, name)]
-    return [at + 1] if parts[at][1].fullmatch(name) else []
+    component = components[position]
+    if component.text == "**":  # it either matches this directory and stays, or matches none
+        return [position, *_next_positions(components, position + 1, name)]
+    return [position + 1] if component.regex.fullmatch(name) else []
+
+
+# -- translating to regular expressions
 
 
 def translate_wildcards(text: str, *, paths: bool) -> str | None:
@@ -115,43 +150,60 @@ def translate_wildcards(text: str, *, paths: bool) -> str | None:
     """
     if not text:
         return None
-    found = _LITERAL.match(text)
-    begin = at = found.end() if found else 0  # git strips this literal prefix first, so `**` may follow it
-    regex, stars = [re.escape(text[:begin])], list[int]()  # indexes of `[^/]*` since the last `**`
+    literal = _LITERAL.match(text)
+    prefix_end = literal.end() if literal else 0  # git strips this literal prefix first, so `**` may follow it
+    pieces = [re.escape(text[:prefix_end])]
+    last_star: int | None = None  # the index in `pieces` of the last `*`, unless a `**` has come since
+    at = prefix_end
     while at < len(text):
-        char, at = text[at], at + 1
-        if char == "*":
-            first = at - 1
-            while text[at : at + 1] == "*":
-                at += 1
-            several = paths and at - first > 1 and (first == begin or text[first - 1] == "/")
-            if several and text[at : at + 1] in ("/", ""):
-                folders = "(?:.*/)?" if at < len(text) else ".*"
-                if regex[-1] != folders:  # a repetition matches the same and is much slower
-                    regex.append(folders)
-                at, stars = at + 1, []
-                continue
-            if stars:  # match the text between two stars at its first occurrence, to avoid backtracking
-                regex[stars[-1]] = "(?>[^/]*?"
-                regex.append(")")
-            stars.append(len(regex))
-            regex.append("[^/]*")
-        elif char == "?":
-            regex.append("[^/]")
-        elif char == "[":
-            bracket = _bracket(text, at)
-            if bracket is None:
+        if text[at] != "*":
+            translated = _one_character(text, at)
+            if translated is None:
                 return None
-            part, at = bracket
-            regex.append(part)
-        elif char == "\\":
-            if at == len(text):
-                return None
-            regex.append(re.escape(text[at]))
+            piece, at = translated
+            pieces.append(piece)
+            continue
+        first_star = at
+        while text.startswith("*", at):
             at += 1
+        starts_component = first_star == prefix_end or text[first_star - 1] == "/"
+        ends_component = at == len(text) or text[at] == "/"
+        if paths and at - first_star > 1 and starts_component and ends_component:
+            any_folders = "(?:.*/)?" if at < len(text) else ".*"
+            if pieces[-1] != any_folders:  # a repetition matches the same and is much slower
+                pieces.append(any_folders)
+            at += 1  # `any_folders` includes the slash
+            last_star = None
         else:
-            regex.append(re.escape(char))
-    return "".join(regex)
+            if last_star is not None:  # match the text between two stars at its first occurrence, to avoid backtracking
+                pieces[last_star] = "(?>[^/]*?"
+                pieces.append(")")
+            last_star = len(pieces)
+            pieces.append("[^/]*")
+    return "".join(pieces)
+
+
+def _one_character(text: str, at: int) -> tuple[str, int] | None:
+    """Translate the element at index `at` that matches one character: "?", a bracket expression or a literal.
+
+    Returns the regular expression and the index after the element, or None if the element is invalid.
+    """
+    if text[at] == "?":
+        return "[^/]", at + 1
+    if text[at] == "[":
+        return _bracket(text, at + 1)
+    char, after = _unescaped(text, at)
+    return (re.escape(char), after) if char else None
+
+
+def _unescaped(text: str, at: int) -> tuple[str, int]:
+    """Return the character at index `at`, or the next one after a backslash, and the index that follows it.
+
+    The character is "" if the text ends before it.
+    """
+    if text.startswith("\\", at):
+        at += 1
+    return text[at : at + 1], at + 1
 
 
 def _bracket(text: str, at: int) -> tuple[str, int] | None:
@@ -159,29 +211,41 @@ def _bracket(text: str, at: int) -> tuple[str, int] | None:
 
     Returns the regular expression and the index after the "]", or None if it is unterminated or invalid.
     """
-    negated = text[at : at + 1] in ("!", "^")
-    at += negated
-    inside, before, first = "", "", True
-    while first or text[at : at + 1] != "]":
-        first = False
-        char, at = text[at : at + 1], at + 1
-        if char == "[" and text[at : at + 1] == ":" and (end := text.find("]", at + 1)) > 0 and text[end - 1] == ":":
-            if end - 1 == at or text[at + 1 : end - 1] not in _CLASSES:
+    is_negated = text.startswith(("!", "^"), at)
+    if is_negated:
+        at += 1
+    first = at  # a "]" here is a member, and does not close the expression
+    members = ""
+    range_start = ""  # the previous member, if a "-" may make it the start of a range
+    while at == first or not text.startswith("]", at):
+        if named_class := _named_class(text, at):
+            name, at = named_class
+            if name not in _CLASSES:
                 return None
-            inside, before, at = inside + _CLASSES[text[at + 1 : end - 1]], "", end + 1
-            continue
-        is_range = char == "-" and before and text[at : at + 1] not in ("", "]")
-        if is_range:
-            char, at = text[at], at + 1
-        if char == "\\":
-            char, at = text[at : at + 1], at + 1
-        if not char:
-            return None
-        if not is_range:
-            inside += re.escape(char)
-        elif before <= char:
-            inside += f"{re.escape(before)}-{re.escape(char)}"
-        before = "" if is_range else char
-    if not inside:
-        return ("[^/]" if negated else "(?!)"), at + 1
-    return f"(?!/)[{'^' * negated}{inside}]", at + 1
+            members += _CLASSES[name]
+            range_start = ""
+        elif range_start and text.startswith("-", at) and not text.startswith("-]", at):
+            range_end, at = _unescaped(text, at + 1)
+            if not range_end:
+                return None
+            if range_start <= range_end:  # a reversed range is empty for git, but an error for `re`
+                members += f"{re.escape(range_start)}-{re.escape(range_end)}"
+            range_start = ""
+        else:
+            char, at = _unescaped(text, at)
+            if not char:
+                return None
+            members += re.escape(char)
+            range_start = char
+    negation = "^" if is_negated else ""
+    return f"(?!/)[{negation}{members}]", at + 1
+
+
+def _named_class(text: str, at: int) -> tuple[str, int] | None:
+    """Return the name in a "[:name:]" at index `at`, and the index after it. Returns None if there is none."""
+    if not text.startswith("[:", at):
+        return None
+    closing = text.find("]", at + 2)
+    if closing < 0 or text[closing - 1] != ":":
+        return None
+    return text[at + 2 : closing - 1], closing + 1
