@@ -27,8 +27,12 @@ BLOCKS_MAX = 1 << 17  # limits a matcher's memory to about 40 MB; blocks beyond 
 
 _LOOKAHEAD_BLOCKS = 2  # after a mismatch, these are tried before a search, since most edits move nothing
 _SEARCH_GAP_BLOCKS_MAX = 64
+_MISSES_PER_GAP_BLOCK = 4  # the gap between two searches grows by one block after this many blocks without a match
 _HELD_BYTES_MAX = 4 * MIB  # unmatched bytes that are kept, because a later search may show that they do match
-_CANDIDATES_MAX, _HASHES_MAX, _HASHES_PER_ENDS_MAX = 256, 32, 2  # for one search, so that repetitive data is not slow
+# Limits for one search, so that repetitive data is not slow. A *candidate* is a position with the ends of a block.
+_CANDIDATES_MAX = 256  # examined for each of the 8 alignments
+_HASHES_MAX = 32
+_HASHES_PER_ENDS_MAX = 2
 
 
 class Copy(NamedTuple):
@@ -53,8 +57,9 @@ class BlockLayout(NamedTuple):
 
         Clients and nodes both calculate this, so it is part of the protocol.
         """
-        wanted = max(BLOCK_BYTES_MIN, 1 << (size.bit_length() + 2) // 2, 1 << (size // BLOCKS_MAX).bit_length())
-        block_bytes = min(wanted, BLOCK_BYTES_MAX)
+        near_square_root = 1 << ((size.bit_length() + 2) // 2)  # a power of two, about twice the root of `size`
+        for_blocks_max = 1 << (size // BLOCKS_MAX).bit_length()  # with this, `BLOCKS_MAX` blocks cover the base
+        block_bytes = min(max(BLOCK_BYTES_MIN, near_square_root, for_blocks_max), BLOCK_BYTES_MAX)
         return cls(block_bytes, min(size // block_bytes, BLOCKS_MAX))
 
     @property
@@ -85,41 +90,72 @@ class BlockMatcher:
         layout = BlockLayout.of(base_size)
         if len(signature) != layout.signature_bytes:
             raise InvalidInput(f"malformed signature: it has {len(signature)} bytes, not {layout.signature_bytes}")
-        self._signature, self._block = signature, layout.block_bytes
-        words = memoryview(signature).cast("Q")
+        self._signature = signature
+        self._block_bytes = layout.block_bytes
+        words = memoryview(signature).cast("Q")  # three for each block
         self._ends = set(zip(words[::3], words[1::3], strict=True))
-        self._numbers = {self._hash_of(number): number for number in reversed(range(layout.blocks))}
-        self._held = b""
+        # Reversed, so that the first of several equal blocks wins.
+        self._numbers_by_hash = {self._hash_of(number): number for number in reversed(range(layout.blocks))}
+        self._held = b""  # the bytes that were fed, and are in no piece yet
         self._at = 0  # the next position to try, in `_held`
         self._expected = 0  # the block that is at this position if nothing has moved
-        self._misses = self._next_search = 0  # both count blocks since the last match
+        self._misses = 0  # the number of blocks since the last match
+        self._next_search = 0  # the next search is due when `_misses` reaches this
 
     def feed(self, more: bytes | memoryview, *, last: bool = False) -> list[Piece]:
         """Return the next pieces of the file. Some bytes are held back for the next call, unless `last` is set."""
-        data, block = memoryview(self._held + more), self._block
+        data = memoryview(self._held + more)
+        block_bytes = self._block_bytes
+        needed_bytes = block_bytes if last else (_LOOKAHEAD_BLOCKS + 1) * block_bytes  # to try one position
         pieces: list[Piece] = []
-        at, done = self._at, 0
-        while at + (block if last else (_LOOKAHEAD_BLOCKS + 1) * block) <= len(data):
-            found = self._find(data, at)
-            if found is None:
-                at, self._expected, self._misses = at + block, self._expected + 1, self._misses + 1
+        emitted = 0  # the data before this position is in `pieces`
+        at = self._at
+        while at + needed_bytes <= len(data):
+            match = self._find(data, at)
+            if match is None:
+                at += block_bytes
+                self._expected += 1
+                self._misses += 1
                 continue
-            place, number = found
-            at, self._expected, self._misses, self._next_search = place + block, number + 1, 0, 0
-            while place - block >= done and number and _hash(data[place - block : place]) == self._hash_of(number - 1):
-                place, number = place - block, number - 1
-            if place > done:
-                pieces.append(data[done:place])
-            _append_copy(pieces, Copy(number * block, at - place))
-            done = at
-        end = len(data) if last else max(done, at - min(_SEARCH_GAP_BLOCKS_MAX * block, _HELD_BYTES_MAX))
-        if end > done:
-            pieces.append(data[done:end])
-        self._held, self._at = bytes(data[end:]), at - end
+            start, number = match
+            at = start + block_bytes
+            self._expected = number + 1
+            self._misses = 0
+            self._next_search = 0
+            if start > emitted:
+                start, number = self._extend_backwards(data, start, number, limit=emitted)
+            if start > emitted:
+                pieces.append(data[emitted:start])
+            _append_copy(pieces, Copy(number * block_bytes, at - start))
+            emitted = at
+        if last:
+            held_from = len(data)
+        else:
+            held_bytes_max = min(_SEARCH_GAP_BLOCKS_MAX * block_bytes, _HELD_BYTES_MAX)
+            held_from = max(emitted, at - held_bytes_max)
+        if held_from > emitted:
+            pieces.append(data[emitted:held_from])
+        self._held = bytes(data[held_from:])
+        self._at = at - held_from
         return pieces
 
+    def _extend_backwards(self, data: memoryview, start: int, number: int, limit: int) -> tuple[int, int]:
+        """Return the position and number of the first block in the run that ends with block `number` at `start`.
+
+        Searches leave gaps, so the blocks before a match may match too. The run begins at `limit` at the earliest.
+        """
+        while number > 0 and start - self._block_bytes >= limit:
+            previous_block = data[start - self._block_bytes : start]
+            if _hash(previous_block) != self._hash_of(number - 1):
+                break
+            start -= self._block_bytes
+            number -= 1
+        return start, number
+
     def _hash_of(self, number: int) -> bytes:
-        return self._signature[(number + 1) * ENTRY_BYTES - _WORD : (number + 1) * ENTRY_BYTES]
+        """Return the hash of one of the base's blocks. It is empty for a number beyond the last block."""
+        entry_end = (number + 1) * ENTRY_BYTES
+        return self._signature[entry_end - _WORD : entry_end]
 
     def _find(self, data: memoryview, at: int) -> tuple[int, int] | None:
         """Return the position and number of a block of the base that begins at `at` or soon after it."""
@@ -127,9 +163,10 @@ class BlockMatcher:
             return at, number
         if self._misses < self._next_search:
             return None
-        self._next_search = self._misses + min(1 + self._misses // 4, _SEARCH_GAP_BLOCKS_MAX)
+        self._next_search = self._misses + min(1 + self._misses // _MISSES_PER_GAP_BLOCK, _SEARCH_GAP_BLOCKS_MAX)
         for ahead in range(1, _LOOKAHEAD_BLOCKS + 1):
-            place, expected = at + ahead * self._block, self._expected + ahead
+            place = at + ahead * self._block_bytes
+            expected = self._expected + ahead
             if self._number_at(data, place, expected) == expected:
                 return place, expected
         for place in islice(self._candidates(data, at), _HASHES_MAX):
@@ -139,25 +176,36 @@ class BlockMatcher:
 
     def _number_at(self, data: memoryview, at: int, expected: int) -> int | None:
         """Return the number of the base's block that is at `at`, or None. Among equal blocks, `expected` wins."""
-        block = data[at : at + self._block]
-        if len(block) < self._block or _ends_of(block) not in self._ends:
+        block = data[at : at + self._block_bytes]
+        if len(block) < self._block_bytes or _ends_of(block) not in self._ends:
             return None
         hashed = _hash(block)
-        return expected if hashed == self._hash_of(expected) else self._numbers.get(hashed)
+        if hashed == self._hash_of(expected):
+            return expected
+        return self._numbers_by_hash.get(hashed)
 
     def _candidates(self, data: memoryview, at: int) -> Iterator[int]:
-        """Yield the positions, up to one block after `at`, where the data has the ends of one of the base's blocks."""
-        block, seen = self._block, Counter[tuple[int, int]]()
+        """Yield the positions, up to one block after `at`, where the data has the ends of one of the base's blocks.
+
+        No Python code runs for a position that fails: for each of the 8 alignments, the data is read as words, and
+        iterators written in C look up all pairs of words that would be the ends of a block.
+        """
+        block_bytes = self._block_bytes
+        places_end = min(at + block_bytes, len(data) - block_bytes + 1)
+        occurrences = Counter[tuple[int, int]]()
         for start in range(at, at + _WORD):
-            places = range(start, min(at + block, len(data) - block + 1), _WORD)
+            places = range(start, places_end, _WORD)
             if not places:
                 return
-            length, tail = len(places) * _WORD, start + block - _WORD
-            ends = zip(data[start : start + length].cast("Q"), data[tail : tail + length].cast("Q"), strict=True)
-            for place in islice(compress(places, map(self._ends.__contains__, ends)), _CANDIDATES_MAX):
-                found = _ends_of(data[place : place + block])
-                seen[found] += 1
-                if seen[found] <= _HASHES_PER_ENDS_MAX:
+            length = len(places) * _WORD
+            tail = start + block_bytes - _WORD  # the last word of a block that begins at `start`
+            first_words = data[start : start + length].cast("Q")
+            last_words = data[tail : tail + length].cast("Q")
+            are_ends = map(self._ends.__contains__, zip(first_words, last_words, strict=True))
+            for place in islice(compress(places, are_ends), _CANDIDATES_MAX):
+                ends = _ends_of(data[place : place + block_bytes])
+                occurrences[ends] += 1
+                if occurrences[ends] <= _HASHES_PER_ENDS_MAX:
                     yield place
 
 
@@ -167,7 +215,9 @@ def _ends_of(block: memoryview) -> tuple[int, int]:
 
 
 def _append_copy(pieces: list[Piece], copy: Copy) -> None:
-    if pieces and isinstance(before := pieces[-1], Copy) and before.offset + before.length == copy.offset:
-        pieces[-1] = Copy(before.offset, before.length + copy.length)
+    """Append `copy`, or lengthen the last piece if `copy` continues it."""
+    previous = pieces[-1] if pieces else None
+    if isinstance(previous, Copy) and previous.offset + previous.length == copy.offset:
+        pieces[-1] = Copy(previous.offset, previous.length + copy.length)
     else:
         pieces.append(copy)
