@@ -1,5 +1,7 @@
 """List directories and look up names, from memory if possible, and otherwise with as few requests as possible.
 
+A page has the items in one range of a directory's names (`pages.py`). Only one fetch runs for a directory at a time.
+
 Without a connection, pages are used even if they are outdated. The pages that lead to a file that was opened are also
 saved in the disk cache, so that the file can be found without a connection after they have left the memory.
 """
@@ -10,7 +12,7 @@ import asyncio
 import errno
 import stat
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from itertools import islice
 
 import msgspec
@@ -47,18 +49,35 @@ class _SavedPage(msgspec.Struct):
     folders: dict[str, int | None]
 
 
+def _encode_items(items: dict[str, Item]) -> bytes:
+    files = {name: item for name, item in items.items() if isinstance(item, Version)}
+    folders = {name: item.mode for name, item in items.items() if isinstance(item, Subfolder)}
+    return msgspec.msgpack.encode(_SavedPage(files, folders))
+
+
+def _decode_items(value: bytes) -> dict[str, Item]:
+    """Return the items of a saved page, sorted by name."""
+    saved = msgspec.msgpack.decode(value, type=_SavedPage)
+    folders = {name: Subfolder(mode) for name, mode in saved.folders.items()}
+    items: dict[str, Item] = {**saved.files, **folders}
+    return dict(sorted(items.items()))
+
+
 class Listings:
     """The listings of one mount. Its methods raise OSError."""
 
     def __init__(self, connection: ReconnectingClient, cache: DiskCache) -> None:
-        self._connection, self._cache = connection, cache
+        self._connection = connection
+        self._cache = cache
         self._table = PageTable()
         self.dates = self._table.dates
         self._fetching: dict[Place, asyncio.Task[Page]] = {}
         self._changes_meanwhile: dict[Place, list[KeyEntry] | None] = {}  # for each fetch; None if some are missing
-        self._last_parent: Place | None = None
-        self._kept_ms, self._kept_checked_at = 0.0, float("-inf")
-        connection.on_change, connection.on_gap = self._note_change, self._note_gap
+        self._last_parent: Place | None = None  # of the directory whose subtree was requested last
+        self._history_ms = 0.0  # how far back the cluster has all files; 0 if that is not known
+        self._history_checked_at = float("-inf")
+        connection.on_change = self._note_change
+        connection.on_gap = self._note_gap
 
     # -- queries
 
@@ -68,9 +87,13 @@ class Listings:
             try:
                 page = await self._page_with(place, name)
             except OSError as error:
-                if not is_offline_error(error) or (known := await self._known_page(place, name)) is None:
+                if not is_offline_error(error):
                     raise
-                return next((known.items[one] for one in names if one in known.items), None)
+                offline_page = await self._offline_page(place, name)
+                if offline_page is None:
+                    raise
+                items = offline_page.items
+                return next((items[candidate] for candidate in names if candidate in items), None)
             if name in page.items:
                 return page.items[name]
         return None
@@ -82,10 +105,10 @@ class Listings:
             try:
                 page = await self._page_after(place, after, PAGE_ITEMS)
             except OSError as error:
-                known = self._table.continuing(place, after) or await self._load(place)
-                if not is_offline_error(error) or known is None:
+                offline_page = self._table.continuing(place, after) or await self._load(place)
+                if not is_offline_error(error) or offline_page is None:
                     raise
-                page = known
+                page = offline_page
             yield {name: item for name, item in page.items.items() if name > after}
             after = page.last
 
@@ -98,40 +121,51 @@ class Listings:
     def files_near(self, place: Place, name: str) -> list[Version]:
         """Return the other files in the page of `name`, beginning with those after it. Sends no request."""
         page = self._table.covering(place, name)
-        files = [(other, item) for other, item in (page.items.items() if page else ()) if isinstance(item, Version)]
-        return [item for other, item in files if other > name] + [item for other, item in files if other < name]
+        if page is None:
+            return []
+        files = [(other, item) for other, item in page.items.items() if isinstance(item, Version)]
+        later = [item for other, item in files if other > name]
+        earlier = [item for other, item in files if other < name]
+        return later + earlier
 
     async def own_mode(self, place: Place) -> int:
         """Return the stored mode of a folder whose parent is not listed, or 0."""
-        return mode_in((await self._page_after(place, just_before(FOLDER_PART), 1, FOLDER_PART)).items)
+        page = await self._page_after(place, just_before(FOLDER_PART), limit=1, name=FOLDER_PART)
+        return mode_in(page.items)
 
     async def mode_of(self, place: Place, name: str, folder: Subfolder) -> int:
         """Return the stored mode of a subfolder, or 0. The modes of the next subfolders are fetched with it."""
         if folder.mode is None and self._connection.online:
-            page = self._table.covering(place, name)
-            following = (
-                (other, item)
-                for other, item in (page.items.items() if page else ())
-                if other > name and isinstance(item, Subfolder) and item.mode is None
-            )
-            unknown = {name: folder, **dict(islice(following, _MODES_AT_ONCE - 1))}
-            prefixes = [place.prefix + other for other in unknown]
+            folders = {name: folder}
+            folders.update(islice(self._later_folders_without_mode(place, name), _MODES_AT_ONCE - 1))
+            prefixes = [place.prefix + folder_name for folder_name in folders]
             try:
                 modes = await self._connection.call(lambda client: fetch_modes(client, prefixes, place.view))
             except OSError as error:
                 if not is_offline_error(error):
                     raise
                 return _UNKNOWN_MODE
-            for item, mode in zip(unknown.values(), modes, strict=True):
+            for item, mode in zip(folders.values(), modes, strict=True):
                 item.mode = mode
         return _UNKNOWN_MODE if folder.mode is None else folder.mode
 
+    def _later_folders_without_mode(self, place: Place, name: str) -> Iterator[tuple[str, Subfolder]]:
+        page = self._table.covering(place, name)
+        if page is None:
+            return
+        for other, item in page.items.items():
+            if other > name and isinstance(item, Subfolder) and item.mode is None:
+                yield other, item
+
     async def kept_since_ms(self) -> float:
-        """Return the earliest point in time for which the cluster has all files."""
-        if self._connection.online and time.monotonic() - self._kept_checked_at > _KEPT_SINCE_VALID_S:
+        """Return the earliest point in time for which the cluster has all files, or 0 if it is not known."""
+        if self._connection.online and time.monotonic() - self._history_checked_at > _KEPT_SINCE_VALID_S:
             since = await self._connection.call(lambda client: client.kept_since())
-            self._kept_ms, self._kept_checked_at = (time.time() - since.timestamp()) * 1000, time.monotonic()
-        return time.time() * 1000 - self._kept_ms if self._kept_ms else 0
+            self._history_ms = (time.time() - since.timestamp()) * 1000
+            self._history_checked_at = time.monotonic()
+        if not self._history_ms:
+            return 0
+        return time.time() * 1000 - self._history_ms
 
     async def check_kept(self, view: int) -> None:
         """Raise ENODATA for a point in time that is too old, because its listings would silently lack files."""
@@ -141,8 +175,9 @@ class Listings:
     # -- events
 
     def _note_gap(self) -> None:
+        """Distrust all pages, also those that are being fetched, because events were lost."""
         self._table.outdate_all()
-        self._changes_meanwhile = dict.fromkeys(self._changes_meanwhile)
+        self._changes_meanwhile = dict.fromkeys(self._changes_meanwhile, None)
 
     def _note_change(self, entry: KeyEntry) -> None:
         self._table.note_change(entry)
@@ -154,7 +189,8 @@ class Listings:
 
     # -- fetching
 
-    def _is_usable(self, page: Page, name: str) -> bool:
+    def _try_page(self, page: Page, name: str) -> bool:
+        """Note that `page` is in use, and outdate it if it has expired. Return whether it may answer for `name`."""
         self._table.note_use(page)
         if page.place.view == VERSIONS and time.monotonic() - page.received_at > _VERSIONS_VALID_S:
             page.outdated = True
@@ -163,30 +199,38 @@ class Listings:
     async def _page_with(self, place: Place, name: str) -> Page:
         """Return a page in whose range `name` lies. The start of a directory is tried first, since most are small."""
         old = self._table.covering(place, name)
-        if old is not None and self._is_usable(old, name):
+        if old is not None and self._try_page(old, name):
             return old
-        if not self._connection.online and (saved := await self._known_page(place, name)):
-            return saved
-        is_small = old.is_complete if old else self._table.continuing(place, "") is None
-        if is_small and name <= (page := await self._page_after(place, "", PAGE_ITEMS, name)).last:
-            return page
-        after = just_before(name)
-        while (page := await self._page_after(place, after, _LOOKUP_ITEMS, name)).last < name:
-            after = page.last
+        if not self._connection.online:
+            offline_page = await self._offline_page(place, name)
+            if offline_page is not None:
+                return offline_page
+        any_page = old or self._table.continuing(place, "")
+        is_known_large = any_page is not None and not any_page.is_complete
+        if not is_known_large:
+            first_page = await self._page_after(place, "", PAGE_ITEMS, name)
+            if name <= first_page.last:
+                return first_page
+        page = await self._page_after(place, just_before(name), _LOOKUP_ITEMS, name)
+        while page.last < name:
+            page = await self._page_after(place, page.last, _LOOKUP_ITEMS, name)
         return page
 
     async def _page_after(self, place: Place, after: str, limit: int, name: str = "") -> Page:
         """Return a page with the names that follow `after`. With `name`, it need only be right about that name."""
         while True:
             page = self._table.continuing(place, after)
-            if page is not None and self._is_usable(page, name):
+            if page is not None and self._try_page(page, name):
                 return page
-            if not self._connection.online and (page := await self._load(place)):
-                return page
-            if (other := self._fetching.get(place)) is None:
+            if not self._connection.online:
+                saved_page = await self._load(place)
+                if saved_page is not None:
+                    return saved_page
+            if place not in self._fetching:
                 break
-            await shield(other)
-        task = self._fetching[place] = asyncio.create_task(self._fetch(place, after, limit))
+            await shield(self._fetching[place])  # it may bring the wanted page
+        task = asyncio.create_task(self._fetch(place, after, limit))
+        self._fetching[place] = task
         return await shield(task)
 
     async def _fetch(self, place: Place, after: str, limit: int) -> Page:
@@ -207,19 +251,35 @@ class Listings:
 
     async def _request(self, place: Place, after: str, limit: int) -> list[Page]:
         """Return the wanted page, preceded by any other pages that came with it."""
-        call, pages = self._connection.call, []
+        call = self._connection.call
         if place.view == VERSIONS:
             return [await call(lambda client: fetch_versions(client, place, self._connection.note_progress))]
-        old = self._table.continuing(place, "")
-        if not after and place.view != REMOVED and (old is None or (old.outdated and old.is_complete)):
-            # A program that lists two directories with the same parent probably walks the whole tree.
-            parent = Place(next(steps_up(place.prefix))[0], place.view) if place.prefix else None
-            scope = parent.prefix if parent and parent == self._last_parent else place.prefix
-            self._last_parent = parent
-            pages = await call(lambda client: fetch_subtree(client, place, scope))
-        if not pages or pages[-1].place != place:
+        pages: list[Page] = []
+        if not after and self._is_worth_a_subtree(place):
+            pages = await self._request_subtree(place)
+        has_wanted_page = bool(pages) and pages[-1].place == place
+        if not has_wanted_page:
             pages.append(await call(lambda client: fetch_level(client, place, after, limit)))
         return pages
+
+    def _is_worth_a_subtree(self, place: Place) -> bool:
+        """Return whether to fetch a directory with its subfolders: if it is not in memory, or small and outdated."""
+        if place.view == REMOVED:
+            return False
+        first_page = self._table.continuing(place, "")
+        return first_page is None or (first_page.outdated and first_page.is_complete)
+
+    async def _request_subtree(self, place: Place) -> list[Page]:
+        parent = None
+        if place.prefix:
+            parent_prefix, _ = next(steps_up(place.prefix))
+            parent = Place(parent_prefix, place.view)
+        scope = place.prefix
+        # A program that lists two directories with the same parent probably walks the whole tree.
+        if parent is not None and parent == self._last_parent:
+            scope = parent.prefix
+        self._last_parent = parent
+        return await self._connection.call(lambda client: fetch_subtree(client, place, scope))
 
     # -- pages on disk
 
@@ -230,16 +290,15 @@ class Listings:
             page = self._table.covering(Place(prefix, view), name)
             if page is None or page.saved or name not in page.items:
                 continue
-            page.saved = page.is_complete
-            items = page.items if page.is_complete else {name: page.items[name]}
-            files = {one: item for one, item in items.items() if isinstance(item, Version)}
-            folders = {one: item.mode for one, item in items.items() if isinstance(item, Subfolder)}
-            cache_name = self._cache_name(page.place, "" if page.is_complete else name)
-            values.append((cache_name, msgspec.msgpack.encode(_SavedPage(files, folders))))
+            if page.is_complete:
+                page.saved = True
+                values.append((self._cache_name(page.place, ""), _encode_items(page.items)))
+            else:
+                values.append((self._cache_name(page.place, name), _encode_items({name: page.items[name]})))
         if values:
             await self._cache.put(values)
 
-    async def _known_page(self, place: Place, name: str) -> Page | None:
+    async def _offline_page(self, place: Place, name: str) -> Page | None:
         """Return the newest page for `name` that needs no connection, or None."""
         return self._table.covering(place, name) or await self._load(place, name) or await self._load(place)
 
@@ -248,11 +307,10 @@ class Listings:
         (value,) = await self._cache.get([self._cache_name(place, name)])
         if value is None:
             return None
-        saved = msgspec.msgpack.decode(value, type=_SavedPage)
-        items: dict[str, Item] = {**saved.files, **{one: Subfolder(mode) for one, mode in saved.folders.items()}}
-        page = Page(place, "", END, dict(sorted(items.items())), outdated=True, saved=True, received_at=float("-inf"))
-        if not name and not self._connection.online and self._table.continuing(place, "") is None:
-            self._table.add(page)
+        page = Page(place, "", END, _decode_items(value), outdated=True, saved=True, received_at=float("-inf"))
+        is_whole_directory = not name
+        if is_whole_directory and not self._connection.online and self._table.continuing(place, "") is None:
+            self._table.add(page)  # so that it is not read again for each name
         return page
 
     def _cache_name(self, place: Place, name: str) -> str:
