@@ -1,4 +1,7 @@
-"""A request to the drive after its login: its path, its body, and its conditions and lock tokens."""
+"""A request to the drive after its login: its path, its body, and its conditions and lock tokens.
+
+"The key" is the access key with which the sender has logged in. `unfilled_files.py` explains unfilled files.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +26,7 @@ from dfs_core.gateway.s3.metadata import etag_of, etags_in, matches
 from dfs_core.gateway.s3.server import RequestContent
 
 READ_HEADERS = ("range", "if-range", "if-match", "if-none-match")
+_VERSION_NUMBER = re.compile(r"[0-9]{1,18}")  # fits into 64 bits
 
 
 class _CheckedContent:
@@ -33,12 +37,15 @@ class _CheckedContent:
         self._at_end = at_end
 
     async def readany(self) -> bytes:
-        if not (block := await self._content.readany()):
+        block = await self._content.readany()
+        if not block:
             self._at_end()
         return block
 
 
 class DriveRequest:
+    """One request, with the files and locks on which it works."""
+
     def __init__(
         self,
         http: web.BaseRequest,
@@ -54,8 +61,12 @@ class DriveRequest:
 
         For the visitor of a link, `url` replaces that of the request, and is relative to the folder `base`.
         """
-        self.http, self.headers, self.files, self.locks = http, http.headers, files, locks
-        self.permissions, self.user = files.permissions, files.permissions.access.name
+        self.http = http
+        self.headers = http.headers
+        self.files = files
+        self.locks = locks
+        self.permissions = files.permissions
+        self.user = files.permissions.access.name
         self.unfilled = unfilled
         self.content: Content = RequestContent(http)
         self.thumbnails = thumbnails or Thumbnails(enabled=False)
@@ -66,15 +77,18 @@ class DriveRequest:
         self._alternatives = parse_if(self.headers.get("if", ""), self.path)
         self.if_match = self.headers.get("if-match")
         self.submitted: list[Lock] = []  # the locks of this key whose tokens the request has
-        for each in self._alternatives:
-            for term in each.terms:
-                self.submit(term.token, each.path)
+        for alternative in self._alternatives:
+            for term in alternative.terms:
+                self.submit(term.token, alternative.path)
 
     def submit(self, token: str, path: str) -> None:
-        """Add the lock of `token` to `submitted`, if it is this key's. An adopted lock must cover `path`."""
-        if known := self.locks.find(token):
-            if known.user == self.user:
-                self.submitted.append(known)
+        """Add the lock of `token` to `submitted`, if it is this key's.
+
+        A lock that this gateway does not know is adopted from its token (`lock_tokens.py`), if it covers `path`.
+        """
+        if lock := self.locks.find(token):
+            if lock.user == self.user:
+                self.submitted.append(lock)
         elif adopted := adopted_lock(token, path, self.permissions.access):
             self.submitted.append(adopted)
 
@@ -83,34 +97,36 @@ class DriveRequest:
         return [lock for lock in self.submitted if lock.covers(path)]
 
     def shown_path(self, path: str) -> str:
-        """Return a path as the sender may know it."""
-        return path.split("/", self._base.count("/"))[-1]
+        """Return a path as the sender may know it: for the visitor of a link, without the folder `base`."""
+        hidden_components = self._base.count("/")
+        return path.split("/", hidden_components)[-1]
 
     def passed(self, *names: str) -> dict[str, str]:
         """Return these headers for the S3 layer. Others, such as x-amz-acl, must not reach it."""
         return {name: ",".join(self.headers.getall(name)) for name in names if name in self.headers}
 
     def version_number(self, parameter: str) -> int:
-        if not re.fullmatch(r"[0-9]{1,18}", text := self.http.query[parameter]):
+        text = self.http.query[parameter]
+        if not _VERSION_NUMBER.fullmatch(text):
             raise DriveError(400, f"The parameter {parameter} must be the number of a version.")
         return int(text)
 
     def body(self, at_end: Callable[[], None] = lambda: None) -> Body:
         headers = self.passed("content-length", "transfer-encoding", "content-md5")
-        if "content-length" not in headers and (length := self.headers.get("x-expected-entity-length")):
-            headers["content-length"] = length  # Finder ends a cancelled chunked body as if it were complete
+        expected_length = self.headers.get("x-expected-entity-length")
+        if expected_length and "content-length" not in headers:
+            headers["content-length"] = expected_length  # Finder ends a cancelled chunked body as if it were complete
         return Body(_CheckedContent(self.content, at_end), headers)
 
     async def document(self) -> bytes:
         """Return the XML body. Raises DriveError if it is too large, without reading it if its length is declared."""
-        body, data = self.body(), b""
-        if body.size <= dav_xml.BYTES_MAX:
-            async for block in body:
-                if len(data := data + block) > dav_xml.BYTES_MAX:
-                    break
-            else:
-                return data
-        raise DriveError(413, f"An XML body can have at most {dav_xml.BYTES_MAX} bytes.")
+        body = self.body()
+        _check_document_size(body.size)
+        data = b""
+        async for block in body:
+            data += block
+            _check_document_size(len(data))
+        return data
 
     def check_connected(self) -> None:
         """Raise ConnectionError if the client has left, so that a long listing ends early."""
@@ -124,10 +140,15 @@ class DriveRequest:
         """
         if self._names_folder:
             return await self.files.folder(self.path)
-        return await self.files.find(self.path, small=small) or (await self.unfilled_file() if unfilled else None)
+        if item := await self.files.find(self.path, small=small):
+            return item
+        if unfilled:
+            return await self.unfilled_file()
+        return None
 
     async def existing(self, *, small: bool = False, unfilled: bool = False) -> Item:
-        if (item := await self.find(small=small, unfilled=unfilled)) is None:
+        item = await self.find(small=small, unfilled=unfilled)
+        if item is None:
             raise DriveError(404)
         return item
 
@@ -152,8 +173,8 @@ class DriveRequest:
     @property
     def expected_etags(self) -> set[str]:
         """The ETags, without quotes, that the request expects its own file to have."""
-        lists = [term.etag for term in self._etag_terms() if not term.is_negated]
-        return etags_in(",".join([self.if_match or "", *lists])) - {"", "*"}
+        from_if_header = [term.etag for term in self._etag_terms() if not term.is_negated]
+        return etags_in(",".join([self.if_match or "", *from_if_header])) - {"", "*"}
 
     async def check(self, item: Item | None, *changed: str, former_etags: Collection[str] = ()) -> None:
         """Raise DriveError unless the conditions hold, and the request has the tokens for the paths `changed`.
@@ -166,34 +187,47 @@ class DriveRequest:
         none_match = self.headers.get("if-none-match")
         if none_match and item and not item.is_unfilled and _has_etag(item, none_match):
             raise DriveError(412)
-        if self._alternatives and not any([await self._holds(each, item, former_etags) for each in self._alternatives]):
+        verdicts = [await self._holds(alternative, item, former_etags) for alternative in self._alternatives]
+        if verdicts and not any(verdicts):
             raise DriveError(412, "The file has changed, or the lock token is not valid. Nothing was changed.")
         for path in changed:
             self.locks.check(path, self.submitted, below=True)
 
     def _etag_terms(self) -> list[Term]:
-        return [term for each in self._alternatives if self._is_own(each) for term in each.terms if term.etag]
+        """Return the terms of the If header that test the ETag of the request's own file."""
+        own_alternatives = filter(self._is_own, self._alternatives)
+        return [term for alternative in own_alternatives for term in alternative.terms if term.etag]
 
     def _is_own(self, alternative: Alternative) -> bool:
         return to_nfc(alternative.path) == to_nfc(self.path)
 
     async def _holds(self, alternative: Alternative, item: Item | None, former_etags: Collection[str]) -> bool:
+        """Return whether all terms of one alternative of the If header hold. The arguments are those of `check`."""
         if not self._is_own(alternative) and any(term.etag for term in alternative.terms):
-            item, former_etags = await self.files.file(alternative.path), ()
+            item = await self.files.file(alternative.path)  # the terms are about another file
+            former_etags = ()
         tokens = {lock.token for lock in (*self.locks.on(alternative.path), *self.held_locks(alternative.path))}
 
         def is_true(term: Term) -> bool:
             if not term.etag:
-                return (term.token in tokens) != term.is_negated
-            return not _has_etag(item, term.etag) if term.is_negated else _has_etag(item, term.etag, former_etags)
+                has_token = term.token in tokens
+                return not has_token if term.is_negated else has_token
+            if term.is_negated:
+                return not _has_etag(item, term.etag)
+            return _has_etag(item, term.etag, former_etags)
 
         return all(map(is_true, alternative.terms))
+
+
+def _check_document_size(size: int) -> None:
+    if size > dav_xml.BYTES_MAX:
+        raise DriveError(413, f"An XML body can have at most {dav_xml.BYTES_MAX} bytes.")
 
 
 def _has_etag(item: Item | None, wanted: str, former_etags: Collection[str] = ()) -> bool:
     if item is None:
         return False
-    if item.entry is None:
+    if item.entry is None:  # a folder exists, but has no ETag
         return wanted.strip() == "*"
     return any(matches(wanted, etag) for etag in (etag_of(item.entry), *former_etags))
 
