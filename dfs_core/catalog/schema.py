@@ -102,8 +102,10 @@ def _table(name: str, key: int, columns: str, wording: int = 0, indexes: tuple[s
 
 CLUSTER = _table("cluster", 1, "one INTEGER, cluster BLOB, founder BLOB, log_index INTEGER")
 
+# Only the settings that were changed have a row. All others have their default.
 SETTING = _table("setting", 1, "name TEXT, value INTEGER")
 
+# `addresses` has the member's network addresses, separated by spaces.
 MEMBER = _table(
     "member",
     1,
@@ -178,10 +180,12 @@ ACCESS = _table(
     "access_key_id TEXT, name TEXT, read_only INTEGER, bucket TEXT, epoch INTEGER, stored_ms INTEGER",
 )
 
+# `subject` is the id of a member or an access key, and `made_by` is the member that created it.
 GRANT = _table("granted", 1, "subject BLOB, can TEXT, prefix TEXT, made_by BLOB")
 
 PRESENCE = _table("presence", 1, "node BLOB, away_ms INTEGER, witness INTEGER")
 
+# The lock ends at the log time `ends_ms`. `until_ms` is the same moment by the proposer's clock, for display.
 LOCKED = _table("locked", 1, "number INTEGER, mode TEXT, until_ms INTEGER, ends_ms INTEGER, hold INTEGER")
 
 FOLDER_COPIES = _table("folder_copies", 1, "path TEXT, copies INTEGER")
@@ -210,6 +214,7 @@ SHARED_ADDRESS = _table(
 
 GIVEN_SECRET = _table("given_secret", 1, "access_key_id TEXT, sealed BLOB")
 
+# One row for each vault that has issued a receipt. Removing the vault deletes its row.
 RECEIPT = _table(
     "receipt",
     1,
@@ -217,6 +222,7 @@ RECEIPT = _table(
     " chunks INTEGER, completed_ms INTEGER, is_intact INTEGER",
 )
 
+# The table has no row until the voters first change.
 VOTING = _table("voting", 1, "one INTEGER, configuration BLOB, log_index INTEGER")
 
 

@@ -103,7 +103,10 @@ async def save_of(files: Files, path: str, item: Item | None, has_deleted: Calla
 
 
 async def return_last_content(files: Files, save: Save) -> None:
-    """Restore the content that a failed save took from its document. If that fails too, it stays in the history."""
+    """Restore the content that a failed save took from its document. If that fails too, it stays in the history.
+
+    A journal or a lock file never returns, because an old journal can destroy a newer database.
+    """
     path = save.document
     if (save.found and save.found.size) or is_journal(path):
         return

@@ -59,7 +59,11 @@ class FailedUploads:
             self._note_reading(request)
 
     def refuse_clean_up(self, request: web.BaseRequest) -> None:
-        """Raise DriveError if this DELETE of a file is a clean-up. rclone does not repeat a request after a 409."""
+        """Raise DriveError if this DELETE of a file is a clean-up. rclone does not repeat a request after a 409.
+
+        A DELETE from the page is never refused, nor one after a program other than rclone has read the file.
+        The caller skips this check for a DELETE with a condition on the ETag.
+        """
         id_ = _id_of(request)
         # A restart breaks uploads that this process has never seen, so at first it assumes one for every file.
         is_first = _is_rclone(request) and time.monotonic() < self._new_until and id_ not in self._refused

@@ -34,12 +34,15 @@ HELD_NAME = "held.sqlite"
 MARKER = int.from_bytes(b"dfsH", "big")
 SCHEMA_VERSION = 1
 _SCHEMA = (
+    # the total running time, the setting `hold`, and the newest known snapshot with the time at which it became known
     "CREATE TABLE life (one INTEGER PRIMARY KEY CHECK (one = 1), up_s REAL NOT NULL, hold_s REAL,"
     " snapshot INTEGER NOT NULL, snapshot_s REAL NOT NULL) STRICT",
     "INSERT INTO life VALUES (1, 0.0, NULL, 0, 0.0)",
     "CREATE TABLE clock (up_s REAL PRIMARY KEY, wall_s REAL NOT NULL) STRICT, WITHOUT ROWID",
+    # `since_s` is the running time at which the chunk's deletion was ordered
     "CREATE TABLE held (address BLOB PRIMARY KEY, size INTEGER NOT NULL, since_s REAL NOT NULL) STRICT, WITHOUT ROWID",
     "CREATE INDEX held_since ON held (since_s)",
+    # the running time at which a chunk arrived; a chunk without a row counts as old
     "CREATE TABLE arrived (address BLOB PRIMARY KEY, up_s REAL NOT NULL) STRICT, WITHOUT ROWID",
     # the root chunks of catalog snapshots, from which recovery starts
     "CREATE TABLE root (address BLOB PRIMARY KEY, size INTEGER NOT NULL, up_s REAL NOT NULL, wall_s REAL NOT NULL)"

@@ -195,7 +195,10 @@ class _Guard:
         return [step for step in new if step.pair.key in keys]
 
     async def _undoing(self) -> dict[str, SyncAction]:
-        """Return the actions that give this machine the state of the cluster again."""
+        """Return the actions that give this machine the state of the cluster again.
+
+        Files that the cluster's ignore file excludes are neither uploaded nor deleted.
+        """
         returned = await self._returned()
         steps = [step for step in self._steps if step.pair.key in self._findings.damaged]
         repositories = {step.repository for step in steps if step.repository and step.pair.found}

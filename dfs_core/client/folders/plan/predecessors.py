@@ -36,6 +36,11 @@ def find_predecessors(uploads: Iterable[Step], removals: Iterable[Step]) -> Pred
 
 
 def _predecessor_sizes(new: Step) -> range:
+    """Return the sizes that the predecessor of `new` may have.
+
+    They differ by a tenth of the new file or by `_SMALL_EDIT_BYTES`, whichever is more. From `DELTA_BYTES_MIN` on, they
+    differ by `SIZE_DIFFERENCE_MAX`.
+    """
     if new.size >= DELTA_BYTES_MIN:
         return range(max(SOURCE_BYTES_MIN, new.size - SIZE_DIFFERENCE_MAX), new.size + SIZE_DIFFERENCE_MAX + 1)
     difference = max(new.size // 10, _SMALL_EDIT_BYTES)

@@ -76,7 +76,10 @@ class RepositoryDownload:
         return any([await self._local.content(name) != await self._stored.content(name) for name in names])
 
     async def begin_replacing(self) -> None:
-        """Save the local work, and delete the state that is in the way of a stored file or directory."""
+        """Save the local work, and delete the state that is in the way of a stored file or directory.
+
+        A local `config` that was never stored is kept as a conflict copy.
+        """
         kept = await survivors(self._local, self._stored, self._base)
         await asyncio.to_thread(rescue_on_disk, self._path, kept)
         for text in rescue_notes(self._path, kept):
