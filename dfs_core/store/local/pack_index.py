@@ -1,7 +1,8 @@
-"""The in-memory index that maps a chunk's address to its location in a pack, using 44 bytes per chunk.
+"""The in-memory index that maps a chunk's address to its location in a pack, with entries of 44 bytes.
 
 Each of the 4,096 partitions is an unsorted byte array of entries. With a million chunks, searching one array takes
-about two microseconds; a dictionary would use four times the memory.
+about two microseconds; a dictionary would use four times the memory. With the slack of the arrays and of the
+allocator, each chunk takes about 60 bytes of resident memory.
 """
 
 from __future__ import annotations
