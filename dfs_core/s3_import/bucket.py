@@ -1,4 +1,9 @@
-"""Import one bucket: compare both sides, name what cannot be imported, then apply, print or check the difference."""
+"""Import one bucket: compare both sides, name what cannot be imported, then apply, print or check the difference.
+
+`run` imports, `preview` prints what it would do, and `compare` checks. The methods `_name_*` tell the user about
+something. While versions are being added, the settings that would act on a half-written history are *paused*
+(`local_bucket.py`). An import that fails leaves them so.
+"""
 
 from __future__ import annotations
 
@@ -213,7 +218,8 @@ class BucketImport:
 
     async def _ask(self, comparison: Comparison, confirm: Callable[[], bool], yes: bool) -> Sequence[Question]:
         """Ask the user about the open questions, remember the answer, and return those that were not confirmed."""
-        confirmed = await self._confirmed_before(comparison) & _lasting_questions(comparison)
+        confirmed_before = await self._confirmed_before(comparison)
+        confirmed = confirmed_before & _lasting_questions(comparison)
         questions = self._open_questions(comparison, confirmed)
         for question in questions:
             self._note(f"{'confirmed' if yes else 'needs confirmation'}: {question.text}")
@@ -235,7 +241,9 @@ class BucketImport:
         async with self._compared(self._options) as comparison, comparison.ledger.saving():
             await self._name_keys(comparison)
             declined = await self._ask(comparison, confirm, yes)
-            needs_bucket_entry = comparison.has_settings or comparison.keys.admitted.all_but
+            # The bucket's folder entry holds its settings, and says which imported access keys it admits.
+            admits_imported_keys = comparison.keys.admitted.all_but
+            needs_bucket_entry = comparison.has_settings or admits_imported_keys
             if needs_bucket_entry and not comparison.local_settings.exists:
                 await comparison.bucket.create(comparison.origin.created_ms, comparison.keys.admitted)
             await self._ignore_acl_headers(comparison)

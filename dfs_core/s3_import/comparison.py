@@ -66,7 +66,7 @@ class Comparison:
     describer: SourceDescriber
     local_settings: LocalSettings
     settings: SettingsDiff
-    keys: KeyReach
+    keys: KeyReach  # which access keys reach the folder
     _local: LocalDescriber
 
     def __init__(
@@ -138,41 +138,42 @@ class Comparison:
         if self.has_settings:
             self.source_settings = await read_settings(self._client, source, self._folder)
             self.notes += self.source_settings.notes
-        here = self.local_settings
-        there = self.source_settings or SourceSettings()
+        local_settings = self.local_settings
+        source_settings = self.source_settings or SourceSettings()
         created_ms = await source.service.created_ms(source.name)
         self.origin = Origin(source, created_ms, aliases)
 
         self._lists_versions = options.versions and await source.has_versions()
         # A bucket that was created again without versioning has lost the versions that were imported from it.
-        was_versioned = self.has_settings and bool(here.spans) and VERSIONING in here.record
+        was_versioned = self.has_settings and bool(local_settings.spans) and VERSIONING in local_settings.record
         every_version = self._lists_versions or (options.versions and was_versioned)
-        keeps_versions = self.has_settings or here.values[VERSIONING] == ENABLED
-        has_locks = bool(there.values.get(OBJECT_LOCK))
+        # An import with settings gives the bucket the source's versioning. Any other depends on the present one.
+        keeps_versions = self.has_settings or local_settings.values[VERSIONING] == ENABLED
+        has_locks = bool(source_settings.values.get(OBJECT_LOCK))
         self.rules = Rules(every_version, options.delete, options.replace, keeps_versions, has_locks)
         if every_version and not keeps_versions:
             self.notes.append("versioning: the folder keeps older versions only as long as the cluster keeps history")
 
-        public_acl = bool(here.values[ACL] or there.values.get(ACL))
-        self.describer = SourceDescriber(source, _object_acls(there), public_bucket_acl=public_acl)
+        public_acl = bool(local_settings.values[ACL] or source_settings.values.get(ACL))
+        self.describer = SourceDescriber(source, _object_acls(source_settings), public_bucket_acl=public_acl)
         self._local = LocalDescriber(
             self._client,
             self._folder,
             self.origin,
             self.bucket,
-            here,
+            local_settings,
             public_bucket_acl=public_acl,
             plain_history=every_version and not keeps_versions,
         )
 
     async def _note_skipped(self) -> None:
         """Name what the source has besides the compared versions."""
-        there = self.source_settings
-        if there is not None and there.values.get(VERSIONING) and not self._lists_versions:
+        source_settings = self.source_settings
+        if source_settings is not None and source_settings.values.get(VERSIONING) and not self._lists_versions:
             async for versions in self._source.versions():
                 skipped = versions if versions[-1].removed else versions[:-1]
                 self.skipped_versions += len(skipped)
-        if there is None:
+        if source_settings is None:
             self.notes.append("bucket settings and object ACLs: they come only with a whole bucket in its own folder")
         if uploads := await self._source.unfinished_uploads():
             self.notes.append(f"unfinished multipart uploads, such as {uploads[0]}: finish or repeat them")
@@ -320,7 +321,7 @@ class Comparison:
             imported_ids = [version.described.id for version in local.shown if _is_imported_data(version)]
         # An import without --versions records no id, so its version may be below any delete marker.
         lacks_id = "" in imported_ids
-        current_id = ""
+        current_id = ""  # asks for the current version
         for version_id in dict.fromkeys([current_id, *imported_ids]):
             if await self._source.exists(name, version_id, or_marker=lacks_id):
                 return True

@@ -290,7 +290,7 @@ def _copies_that_stay(
         if wanted.described.removed or wanted.obstacle:
             continue
         copies = matching.copies[index]
-        if index < len(equal):
+        if index < len(equal):  # `equal` corresponds to the source's oldest versions, in order
             yield equal[index], wanted, own_lock_of(copies)
         elif skip and copies:
             yield copies[-1], wanted, own_lock_of(copies)
@@ -299,7 +299,10 @@ def _copies_that_stay(
 def _new_null_marker(
     equal: Sequence[LocalVersion], source: Sequence[SourceVersion], history: LocalHistory
 ) -> int | None:
-    """Return the number of the delete marker that must get the id `null`, 0 if none may have it, or None if all fit."""
+    """Return the new value for `LocalHistory.null_marker`, or None if the recorded one is right.
+
+    The value is the number of the delete marker whose id at the source is `null`, or 0 if there is none.
+    """
     wanted_number = 0
     recorded_number = 0
     for version, at_source in zip(equal, source, strict=False):

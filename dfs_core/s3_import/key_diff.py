@@ -8,7 +8,11 @@
 
 The cluster can only append a version, delete one, and change a lock. To change an older version, or to insert one, that
 version and all newer ones are appended again, sharing the chunks of their earlier copies. These *superseded* copies are
-then deleted. Something is the cluster's *own* if no import of this source has put it there.
+then deleted.
+
+Something is the cluster's *own* if no import of this source has put it there. A version *hides* older ones if it was
+stored without versioning: S3 then shows only the newest, and deleting it deletes them too. `description.py` has the
+types that describe both sides.
 """
 
 from __future__ import annotations
@@ -26,8 +30,9 @@ _STRONGER_RETENTION = "a retention that is weaker than the one in the cluster"
 class Rules(NamedTuple):
     """The options of a comparison.
 
-    `keeps_versions` is false if the local folder has no versioning, so that its older versions expire. `has_locks` says
-    that the source bucket is known to have Object Lock; otherwise a local retention is expected.
+    The first three stand for --versions, --delete and --replace. `keeps_versions` is false if the local folder has no
+    versioning, so that its older versions expire. `has_locks` says that the source bucket is known to have Object Lock;
+    otherwise a retention that exists only in the cluster is no difference.
     """
 
     every_version: bool = False

@@ -64,6 +64,7 @@ def needs_empty_headers(statement: Statement) -> bool:
 def adapted(given: Sequence[WrittenStatement], bucket: str, notes: list[str]) -> list[dict[str, Any]]:
     """Return the JSON of statements that allow in dfs at most what `given` allow at MinIO, and add to `notes`."""
     allow_rules = [written.parsed for written in given if written.parsed.allows]
+    # First narrow each Allow. What they then grant decides how far each Deny must be widened.
     narrowed: list[tuple[WrittenStatement, Statement]] = []
     granted: set[str] = set()
     for written in given:
@@ -78,7 +79,7 @@ def adapted(given: Sequence[WrittenStatement], bucket: str, notes: list[str]) ->
     added_resources: set[str] = set()
     for written, rule in narrowed:
         if rule.allows:
-            _name_implied(rule, bucket, notes)
+            _note_implied(rule, bucket, notes)
             statements.append(_json(written, rule.actions))
         else:
             more_actions = _also_denied(rule, granted & _possible_actions(rule, bucket), notes)
@@ -144,8 +145,8 @@ def _covers(rule: Statement, resource: str) -> bool:
     return any("?" not in pattern and wildcard_match(pattern, resource) for pattern in rule.resources)
 
 
-def _name_implied(rule: Statement, bucket: str, notes: list[str]) -> None:
-    """Name the requests that an Allow statement permits only at MinIO."""
+def _note_implied(rule: Statement, bucket: str, notes: list[str]) -> None:
+    """Add a note about the requests that an Allow statement permits only at MinIO."""
     at_minio = _as_at_minio(rule)
     implied = set()
     for action in _possible_actions(rule, bucket):

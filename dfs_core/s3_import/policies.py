@@ -44,7 +44,7 @@ def convert(
     lost_deny = False
     for number, original in enumerate(originals, 1):
         statement = original
-        if is_minio and original is not None:
+        if is_minio and original is not None:  # a JSON null must reach `_parse`, which refuses it
             statement = without_named_principals(original, number, notes)
             if statement is None:  # it has no effect at the source
                 continue
@@ -60,7 +60,7 @@ def convert(
 
     statements = adapted(supported, bucket, notes) if is_minio else [written.json for written in supported]
     is_unchanged = bool(statements) and statements == originals
-    text = renamed_text if is_unchanged else policy_of(statements)  # only the former has the policy's Id and Version
+    text = renamed_text if is_unchanged else policy_of(statements)  # `policy_of` loses the policy's Id and Version
     return ConvertedPolicy(text, tuple(dict.fromkeys(notes)), lost_deny)
 
 

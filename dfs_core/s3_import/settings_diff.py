@@ -126,7 +126,7 @@ def diff_settings(
     diff = SettingsDiff()
     wanted: dict[str, str] = {}
     if source is not None:
-        wanted, diff.limitations = _reachable(source.values, local)
+        wanted, diff.limitations = _attainable(source.values, local)
     has_unread_settings = source is not None and bool(source.denied)
     for what in _ORDER:
         if what not in wanted:
@@ -155,7 +155,7 @@ def diff_settings(
     return diff
 
 
-def _reachable(values: Mapping[str, str], local: LocalSettings) -> tuple[dict[str, str], list[str]]:
+def _attainable(values: Mapping[str, str], local: LocalSettings) -> tuple[dict[str, str], list[str]]:
     """Return the source's settings, adjusted for what cannot be undone in the local bucket, and notes about that."""
     wanted = dict(values)
     if local.values[OBJECT_LOCK] and wanted.get(OBJECT_LOCK) == "":
@@ -200,10 +200,10 @@ def _transition(what: str, wanted: str, local: LocalSettings, bystanders: Bystan
         effect = f"{_ACL_WORDS[wanted]} and read the objects that are not private"
         return _Transition(first=here, safe=here, effect=effect)
     if what == LIFECYCLE:  # no rule may act before all versions have their locks
-        effect = _DELETES if bystanders.foreign and _expires(wanted, "") else ""
+        effect = _DELETES if bystanders.foreign and _expires(wanted, below="") else ""
         return _Transition(first="", safe="", effect=effect)
     if what == VERSIONING:
-        first = here if wanted == SUSPENDED else wanted
+        first = here if wanted == SUSPENDED else wanted  # it is enabled before the copying, but suspended after it
         effect = f"becomes {wanted}" if bystanders.foreign else ""
         return _Transition(first=first, safe=here, effect=effect)
     if what in (BLOCK, OWNERSHIP) and here and local.public:
@@ -227,6 +227,7 @@ def _policy_transition(wanted: str, local: LocalSettings, bystanders: Bystanders
     effects = []
     if new_allows or imposed_denies:
         effects.append(in_words(new_allows + imposed_denies))
+    # Lifting a Deny needs no confirmation if nothing is granted, and both the policy and all files are imported.
     lifting_may_expose = common_allows or local.public or bystanders.foreign or local.is_changed(POLICY)
     if lifted_denies and lifting_may_expose:
         effects.append(f"no longer {in_words(lifted_denies)}")

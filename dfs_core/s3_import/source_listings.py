@@ -149,7 +149,8 @@ async def list_versions(connection: SourceConnection, bucket: str, prefix: str) 
             if not id_marker and marked_key in waiting:  # a key marker alone would skip the key's older versions
                 id_marker = waiting[marked_key][-1].version_id
             guard.add("markers", key_marker, id_marker)
-            unfinished_keys = [marked_key, max(waiting, default="")]
+            last_key = max(waiting, default="")
+            unfinished_keys = [marked_key, last_key]
         for key in list(waiting):
             if key not in unfinished_keys:
                 yield _oldest_first(waiting.pop(key))

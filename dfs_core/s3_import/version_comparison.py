@@ -170,7 +170,8 @@ def compare_locks(versions: Iterable[tuple[LocalVersion, SourceVersion, Lock]], 
         source_lock = wanted.described.lock
         new_lock = own_lock.raised_to(source_lock)
         if new_lock != copy.described.lock:
-            imported = source_lock._replace(hold=source_lock.hold and not own_lock.hold)
+            is_hold_imported = source_lock.hold and not own_lock.hold  # a hold of both sides stays the cluster's own
+            imported = source_lock._replace(hold=is_hold_imported)
             changes.append(LockChange(copy, new_lock, imported))
         elif new_lock == source_lock and _may_be_from_older_import(copy, own_lock):
             unrecorded.append(copy)

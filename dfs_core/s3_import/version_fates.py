@@ -1,6 +1,7 @@
 """Decide which local versions of a key an import with --versions deletes permanently.
 
-`version_matching.py` defines *matched* and *copy*. For each local version, the first row that fits gives its `Fate`:
+`version_matching.py` defines *matched* and *copy*. For each local version, the first row that fits gives its `Fate`.
+An empty first cell repeats the one above it, and an empty condition always fits.
 
 | local version | condition | fate | goes |
 |---|---|---|---|
@@ -9,13 +10,13 @@
 | another copy | the key is skipped | LEFT_ALONE | |
 | | it cannot be removed | COMPLIANCE_LOCK, HIDES_OWN_DATA | |
 | | | SUPERSEDED | yes |
-| the current delete marker | the source is empty, and a version cannot be removed | LEFT_ALONE | |
+| the current delete marker | the source lacks the key, and a version cannot be removed | LEFT_ALONE | |
 | the cluster's own data | | OWN_DATA | |
 | the cluster's own delete marker | --replace may remove it | REPLACED | yes |
 | | | OWN_MARKER | |
 | imported, but gone at the source | it cannot be removed | COMPLIANCE_LOCK, HIDES_OWN_DATA | |
 | | it was locked in the cluster | OWN_LOCK | |
-| | --delete, or it hides an undeleted object | DELETED | yes |
+| | --delete, or it is a marker above the source's current object | DELETED | yes |
 | | | NEEDS_DELETE | |
 
 `history_comparison.py` then checks which version would be current, and may correct one fate.
@@ -67,7 +68,7 @@ class _FateTable:
             if self._skip:  # no new copy is appended
                 return Fate.LEFT_ALONE
             return fate_if_superseded(version)
-        if self._hides_unremovable_version(version):
+        if self._is_marker_above_unremovable(version):
             return Fate.LEFT_ALONE
         if not self._matching.is_imported(version):
             return self._fate_of_own(version)
@@ -91,18 +92,18 @@ class _FateTable:
             return unremovable
         if version.own_lock != Lock():
             return Fate.OWN_LOCK
-        if self._rules.delete or self._hides_undeleted_object(version):
+        if self._rules.delete or self._is_marker_above_current(version):
             return Fate.DELETED
         return Fate.NEEDS_DELETE
 
-    def _hides_unremovable_version(self, version: LocalVersion) -> bool:
+    def _is_marker_above_unremovable(self, version: LocalVersion) -> bool:
         """Return whether `version` is the delete marker of a key that the source lacks, but that cannot be emptied."""
         local = self._matching.local
         if self._matching.source or not version.removed or version is not local[-1]:
             return False
         return any(_fate_if_unremovable(other) for other in local)
 
-    def _hides_undeleted_object(self, version: LocalVersion) -> bool:
+    def _is_marker_above_current(self, version: LocalVersion) -> bool:
         """Return whether `version` is a delete marker that the source has removed, so that the object exists again."""
         matching = self._matching
         if not version.removed or self._skip or not matching.source or matching.missing:
