@@ -1,6 +1,8 @@
 """List directories and look up names, from memory if possible, and otherwise with as few requests as possible.
 
 A page has the items in one range of a directory's names (`pages.py`). Only one fetch runs for a directory at a time.
+A `Place` is a directory in one *view*: the present, the removed files, the versions of a file, or, if the view is
+positive, that point in time in Unix milliseconds.
 
 Without a connection, pages are used even if they are outdated. The pages that lead to a file that was opened are also
 saved in the disk cache, so that the file can be found without a connection after they have left the memory.
@@ -72,9 +74,10 @@ class Listings:
         self._table = PageTable()
         self.dates = self._table.dates
         self._fetching: dict[Place, asyncio.Task[Page]] = {}
-        self._changes_meanwhile: dict[Place, list[KeyEntry] | None] = {}  # for each fetch; None if some are missing
+        # For each running fetch, the changes that were reported since it began, or None if some of them were lost.
+        self._changes_meanwhile: dict[Place, list[KeyEntry] | None] = {}
         self._last_parent: Place | None = None  # of the directory whose subtree was requested last
-        self._history_ms = 0.0  # how far back the cluster has all files; 0 if that is not known
+        self._history_length_ms = 0.0  # how far back the cluster has all files; 0 if that is not known
         self._history_checked_at = float("-inf")
         connection.on_change = self._note_change
         connection.on_gap = self._note_gap
@@ -161,11 +164,11 @@ class Listings:
         """Return the earliest point in time for which the cluster has all files, or 0 if it is not known."""
         if self._connection.online and time.monotonic() - self._history_checked_at > _KEPT_SINCE_VALID_S:
             since = await self._connection.call(lambda client: client.kept_since())
-            self._history_ms = (time.time() - since.timestamp()) * 1000
+            self._history_length_ms = (time.time() - since.timestamp()) * 1000
             self._history_checked_at = time.monotonic()
-        if not self._history_ms:
+        if not self._history_length_ms:
             return 0
-        return time.time() * 1000 - self._history_ms
+        return time.time() * 1000 - self._history_length_ms
 
     async def check_kept(self, view: int) -> None:
         """Raise ENODATA for a point in time that is too old, because its listings would silently lack files."""
@@ -198,14 +201,14 @@ class Listings:
 
     async def _page_with(self, place: Place, name: str) -> Page:
         """Return a page in whose range `name` lies. The start of a directory is tried first, since most are small."""
-        old = self._table.covering(place, name)
-        if old is not None and self._try_page(old, name):
-            return old
+        cached_page = self._table.covering(place, name)
+        if cached_page is not None and self._try_page(cached_page, name):
+            return cached_page
         if not self._connection.online:
             offline_page = await self._offline_page(place, name)
             if offline_page is not None:
                 return offline_page
-        any_page = old or self._table.continuing(place, "")
+        any_page = cached_page or self._table.continuing(place, "")
         is_known_large = any_page is not None and not any_page.is_complete
         if not is_known_large:
             first_page = await self._page_after(place, "", PAGE_ITEMS, name)

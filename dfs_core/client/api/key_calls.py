@@ -240,7 +240,9 @@ class KeyCalls(RequestSender):
         raises NotEnoughCopies. `expects` applies to `target`; see `store_path`.
         """
         request = CopyKey(source, check_key(target), move=False, version=version, expects=expects)
-        is_restore = source == target and version != 0  # in a batch, version 0 would undo a removal
+        # A copy of an earlier version to its own key is a restore. Version 0 means the current version here, but in a
+        # batch it would bring back a removed key.
+        is_restore = source == target and version != 0
         if is_restore:
             stored = await self._copy_in_batch(request)
             if stored is not None:  # otherwise no batch has taken the request

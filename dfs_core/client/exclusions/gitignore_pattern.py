@@ -79,7 +79,10 @@ class Pattern(NamedTuple):
         return lines
 
     def names(self, path: Sequence[str]) -> bool:
-        """Return whether the pattern matches the last directory of `path` by a component without a "*"."""
+        """Return whether the pattern spells out the name of the last directory of `path`, without a "*".
+
+        For the path ["a", "b"], both "a/b" and "*/b/c" do, but "a/*" does not.
+        """
         components = _components(self.text)
         positions = {0} if self.name_only else _positions_after(components, path[:-1])
         for position in positions:
@@ -176,7 +179,7 @@ def translate_wildcards(text: str, *, paths: bool) -> str | None:
             last_star = None
         else:
             if last_star is not None:  # match the text between two stars at its first occurrence, to avoid backtracking
-                pieces[last_star] = "(?>[^/]*?"
+                pieces[last_star] = "(?>[^/]*?"  # an atomic group, from that star to this one
                 pieces.append(")")
             last_star = len(pieces)
             pieces.append("[^/]*")

@@ -166,7 +166,7 @@ def _scope(policies: Sequence[KeyPolicy]) -> str:
             continue
         narrowest = [other for other in narrowest if not _includes(other, patterns)]
         narrowest.append(patterns)
-    if [] in narrowest:
+    if [] in narrowest:  # one policy allows no resource
         return "within nothing"
     text = " and ".join(f"within {', '.join(patterns)}" for patterns in narrowest)
     has_deny = any(not statement.allows for policy in policies for statement in policy)
@@ -273,7 +273,7 @@ async def change_of_copies(client: Client, path: str, copies: int) -> str:
 
 async def move_to_vaults(client: Client, copies: int) -> str:
     """Return a warning if no full node would keep a chunk that has this number of copies, or else ""."""
-    if copies != 1:
+    if copies != 1:  # placement puts a vault first and a full node second
         return ""
     nodes = (await client.layout()).nodes
     vaults = [node for node in nodes if node.role == "vault" and node.capacity and node.state in ("joined", "out")]

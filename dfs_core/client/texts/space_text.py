@@ -1,4 +1,8 @@
-"""Texts about the space accounts, which `dfs-core free` and the dashboard share."""
+"""Texts about used and freeable space, which `dfs-core free` and the dashboard share.
+
+An *account* says how one node uses its space, by *category*. A *survey* has the accounts of all nodes, and what could
+be deleted, by *kind*.
+"""
 
 from __future__ import annotations
 
@@ -104,8 +108,12 @@ def is_known(account: SpaceAccount, category: str) -> bool:
     if category in account.used or account.complete:
         return True
     if category in (UNLISTED, HELD):
-        return account.free >= 0
+        return _has_reported(account)
     return account.reachable and category not in _MEASURED_BY_NODE
+
+
+def _has_reported(account: SpaceAccount) -> bool:
+    return account.free >= 0  # it is -1 until the node's first report
 
 
 def size_text(account: SpaceAccount, category: str) -> str:
@@ -117,7 +125,7 @@ def size_text(account: SpaceAccount, category: str) -> str:
 
 def total_text(account: SpaceAccount) -> str:
     """Return the sum of all categories, marked as a lower bound if some are unknown."""
-    if account.free < 0:
+    if not _has_reported(account):
         return "?"
     size = format_size(account.used_bytes)
     return size if account.complete else f">{size}"

@@ -1,6 +1,7 @@
 """A request to the drive after its login: its path, its body, and its conditions and lock tokens.
 
-"The key" is the access key with which the sender has logged in. `unfilled_files.py` explains unfilled files.
+"The key" is the access key with which the sender has logged in. An *unfilled* file is a name that a LOCK has
+reserved, and that no upload has filled yet (`unfilled_files.py`).
 """
 
 from __future__ import annotations
@@ -136,7 +137,7 @@ class DriveRequest:
     async def find(self, *, small: bool = False, unfilled: bool = False) -> Item | None:
         """Return the item at the path. A trailing slash selects the folder if S3 has given a file the same name.
 
-        With `unfilled`, the item may be an unfilled file.
+        With `small`, a small file comes with its content. With `unfilled`, the item may be an unfilled file.
         """
         if self._names_folder:
             return await self.files.folder(self.path)

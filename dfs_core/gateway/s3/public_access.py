@@ -72,17 +72,17 @@ _NAMES = {
     "CHANGES": "anyone writes by the policy of {}",
 }
 _BY_POLICY = ("READ", "LIST", "RULES", "CHANGES")
+_KINDS_BY_ACL = {PUBLIC_READ: ["ACL"], PUBLIC_WRITE: ["ACL", "WRITES"]}
 
-# Actions of a policy.
-_READS = {"getobject"}
-_LISTS = {"listbucket", "getbucketlocation"}
-_WRITES = {"putobject", "putobjecttagging", "deleteobject", "deleteobjecttagging", "abortmultipartupload"}
-_WRITES |= {"restoreobject"}  # a no-op in dfs
+_READ_ACTIONS = {"getobject"}
+_LIST_ACTIONS = {"listbucket", "getbucketlocation"}
+_WRITE_ACTIONS = {"putobject", "putobjecttagging", "deleteobject", "deleteobjecttagging", "abortmultipartupload"}
+_WRITE_ACTIONS |= {"restoreobject"}  # a no-op in dfs
 
 # The subresources that an ACL or a simple policy allows anonymously, in addition to requests without one.
-_READING = {"location"}
-_WRITING = {"uploadId", "uploads"}
-_DELETING = {"delete"}
+_READ_SUBRESOURCES = {"location"}
+_WRITE_SUBRESOURCES = {"uploadId", "uploads"}
+_DELETE_SUBRESOURCES = {"delete"}
 _OBJECT_LOCK_HEADERS = ("x-amz-object-lock-", "x-amz-bypass-governance-retention")
 
 
@@ -224,7 +224,7 @@ class PublicAccess:
 
     async def set_acl(self, request: S3Request, acl: str) -> S3Response:
         """Handle PutBucketAcl: grant or revoke public read and write access to match the canned ACL `acl`."""
-        kinds = {PUBLIC_READ: ["ACL"], PUBLIC_WRITE: ["ACL", "WRITES"]}.get(acl, [])
+        kinds = _KINDS_BY_ACL.get(acl, [])
         if kinds:
             await self._check_block(request.bucket, "BlockPublicAcls")
         await self._replace(request.bucket, ("ACL", "WRITES"), [Permission(kind, request.bucket, "") for kind in kinds])
@@ -314,7 +314,7 @@ class PublicAccess:
         if policy.is_public:
             await self._check_block(bucket, "BlockPublicPolicy")
         wanted = _simple_permissions(policy)
-        if wanted is None:
+        if wanted is None:  # the policy is not simple, so it is stored and evaluated for each request
             wanted = _rule_permissions(policy)
             await self._check_names(policy)
             if len(data) > DOCUMENT_BYTES_MAX:
@@ -372,6 +372,7 @@ class PublicAccess:
         documents = (await self._buckets.get(bucket, refresh=True)).documents
         if text == documents.get(SIMPLE_POLICY, "") and POLICY_RULES not in documents:
             return
+        # The text may be lost, but an earlier policy that is not simple must go: it would still be evaluated.
         try:
             await self._buckets.change(bucket, documents={SIMPLE_POLICY: text, POLICY_RULES: ""})
         except S3Error as error:
@@ -405,6 +406,7 @@ class PublicAccess:
             self._clear_cache()
 
     async def _write_marker(self, bucket: str, document: str = PUBLIC_MARKER) -> None:
+        """Add a marker to the bucket's folder entry: a document whose text is the bucket's name."""
         try:
             await self._buckets.change(bucket, documents={document: bucket})
         except S3Error as error:  # concurrent requests may race to write the marker; one success is enough
@@ -441,7 +443,9 @@ class PublicAccess:
 
 def check_public_actions(policy: Policy) -> None:
     """Raise S3Error if `policy` allows everyone more than reading, listing, and writing or deleting current objects."""
-    if refused := {each for each in policy.public_actions() - _WRITES if not each.startswith(("get", "list"))}:
+    other_actions = policy.public_actions() - _WRITE_ACTIONS
+    refused = {action for action in other_actions if not action.startswith(("get", "list"))}
+    if refused:
         raise not_implemented(f"A policy that allows s3:{min(refused)} to everyone, rather than to named access keys,")
 
 
@@ -493,16 +497,16 @@ def _kinds_in_force(bucket: Bucket, permissions: Iterable[Permission], key: str)
 def _kinds_that_allow(request: S3Request, kinds: frozenset[str]) -> frozenset[str]:
     """Return those of the `kinds` of permission that allow an anonymous request. It is denied if there are none."""
     if request.method in ("GET", "HEAD"):
-        if subresources(request.query) - _READING:
+        if subresources(request.query) - _READ_SUBRESOURCES:
             return frozenset()
         if request.key:
-            return kinds - {"WRITES"}
+            return kinds - {"WRITES"}  # whether they cover this object is decided later, by `allows_reading`
         return kinds & {"LIST", "ACL"}
     if any(name.startswith(_OBJECT_LOCK_HEADERS) for name in request.headers):
         return frozenset()
     if not request.key and "delete" not in request.query:  # it would change the bucket itself
         return frozenset()
-    allowed_subresources = _WRITING if request.key else _DELETING
+    allowed_subresources = _WRITE_SUBRESOURCES if request.key else _DELETE_SUBRESOURCES
     if subresources(request.query) - allowed_subresources:
         return frozenset()
     return kinds & {"WRITES"}
@@ -546,7 +550,7 @@ def _rule_permissions(policy: Policy) -> list[Permission]:
     public_actions = policy.public_actions()
     if not public_actions:
         return []
-    kind = "CHANGES" if public_actions & _WRITES else "RULES"
+    kind = "CHANGES" if public_actions & _WRITE_ACTIONS else "RULES"
     return [Permission(kind, policy.bucket, "")]
 
 
@@ -559,7 +563,7 @@ def _simple_permissions(policy: Policy) -> list[Permission] | None:
     for statement in policy.statements:
         actions = set(statement.actions)
         is_plain_grant = statement.allows and statement.everyone and not statement.names and not statement.conditions
-        if not is_plain_grant or actions - _READS - _LISTS:
+        if not is_plain_grant or actions - _READ_ACTIONS - _LIST_ACTIONS:
             return None
         for resource in statement.resources:
             if "?" in resource or "*" in resource.removesuffix("*"):
@@ -568,7 +572,7 @@ def _simple_permissions(policy: Policy) -> list[Permission] | None:
             names_objects = bool(slash)
             if resource.endswith("*") != names_objects:  # it is neither BUCKET nor BUCKET/PREFIX*
                 return None
-            if names_objects and actions & _READS:
+            if names_objects and actions & _READ_ACTIONS:
                 permissions.append(Permission("READ", policy.bucket, pattern.removesuffix("*")))
             elif not names_objects and "listbucket" in actions:
                 permissions.append(Permission("LIST", policy.bucket, ""))

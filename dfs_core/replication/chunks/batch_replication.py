@@ -7,7 +7,7 @@ Each chunk has a `ChunkTransfer`, in which a holder passes through three stages:
 
 1. `queued`: it waits for its turn in the chain.
 2. `receiving_since`: it is getting the chunk.
-3. `stored_in_s`: it has stored the chunk, and further holders can copy it from there.
+3. `stored_in_s`: it has stored the chunk, in so many seconds, and further holders can copy it from there.
 
 `_send_until_done` is the loop: it starts the sends that are due, waits for responses, and counts the copies.
 """
@@ -267,6 +267,7 @@ class BatchReplication:
                 transfer.receiving_since[node] = now  # the later nodes of the queue may now wait for this one
                 transfer.placement.sent_bytes += len(transfer.data)
                 due_nodes.append(node)
+        # The plan may have left out distant or slow holders. The last holder of the chain then forwards to them.
         has_left_holders_out = transfer.quorum.copies < self._target_copies
         is_end_of_chain = bool(due_nodes) and not transfer.queued
         if has_left_holders_out and is_end_of_chain:

@@ -286,11 +286,11 @@ class ChunkManager:
             )
             if local.get(self.node) == set():  # this node has responded, and has none of the chunks
                 return {}
-        self.peers.prepare(filter(self.distance, targets))  # lanes to distant nodes open during the query
+        self.peers.prepare(filter(self.distance, targets))  # their data connections open during the query
         return await self.held_by_nodes_not_behind(addresses, targets, as_of, needed=needed, spare=spare, verify=True)
 
     def prepare(self, count: int) -> None:
-        """Open lanes to distant nodes early, while `count` chunks are still being encrypted.
+        """Open data connections (lanes) to distant nodes early, while `count` chunks are still being encrypted.
 
         Does nothing if there are fewer chunks than storing nodes, because some nodes may then receive none.
         """

@@ -8,6 +8,10 @@ reason is sent when the connection is closed, and both sides show it in `status`
 Each forced recovery starts a new *generation* of the log, which has a number and a random id. Two recoveries may start
 generations with the same number. These are *rivals*, and the log is then *split*. Generations are compared first.
 
+Refusals go both ways. `check_hello` decides whether this node refuses a peer. `read_reports` notices that peers refuse
+this node, which is *expelled* if that is final. A member is *listed* unless it was removed. Fields and messages call
+the incarnation number `boot`, or the start counter.
+
 New incarnations are saved within a second. The peers' log progress is saved every ten seconds and at shutdown.
 
 Nodes of other releases search the reason for REFUSED, GIVEN_UP, STILL_MEMBER and TWICE, so those texts must not change.
@@ -235,6 +239,7 @@ class RollbackCheck:
         incarnation = Incarnation(hello.boot, hello.boot_nonce, hello.term, hello.log_end)
         layout = self._members.layout
         voting = [member.node for member in layout.members if member.holds_secrets and not member.is_intermittent]
+        # This only selects the advice: one of two voters cannot be removed, because that needs its own vote.
         needed_for_majority = node in voting and len(voting) == 2 and not layout.witnesses
         return self._incarnations.observe(
             node, incarnation, by_vault=self._info.role != "full", needed_for_majority=needed_for_majority
@@ -270,11 +275,11 @@ class RollbackCheck:
                 raise self._abandoned
             if self._split:
                 self._handle_split(mesh)
-            if self._is_due(clock.now()):
+            if self._is_save_due(clock.now()):
                 with self.task.attempt(StoreError):  # a full disk must not stop the node; the save is retried
                     await self._save(clock.now())
             is_saved = self._incarnations.items() == self._saved
-            if self._is_due(clock.now()):
+            if self._is_save_due(clock.now()):
                 watch.check_soon()
             await watch.wait(math.inf if is_saved else self._saved_at + SAVE_PERIOD_S)
 
@@ -298,7 +303,7 @@ class RollbackCheck:
     def _update_refusals(self, mesh: Mesh) -> None:
         """Log each new reason for which peers refuse this node, and record a split that one of them reports."""
         already_logged = self._refusals
-        self._refusals = _refusals(self._members, mesh)
+        self._refusals = _refusal_warnings(self._members, mesh)
         for reason in self._refusals:
             if reason not in already_logged:
                 _log.error("%s", reason)
@@ -339,7 +344,7 @@ class RollbackCheck:
         if self._info.role != "full":
             return
         for node in self._other_full_nodes():
-            refusal = _refusal(mesh, node)
+            refusal = _refusal_by(mesh, node)
             if refusal.rejoin:
                 self._abandon_log(node, *refusal.rejoin)
 
@@ -348,14 +353,14 @@ class RollbackCheck:
         if self._info.role != "full" or self._abandoned is not None:
             return ""
         for node in self._other_full_nodes():
-            refusal = _refusal(mesh, node)
+            refusal = _refusal_by(mesh, node)
             if refusal.is_given_up and not refusal.rejoin:
                 return refusal.reason
         return ""
 
     def _permanent_refusal(self, mesh: Mesh) -> str:
         """Return a reason if more than half of the other full nodes refuse this node permanently, and otherwise ""."""
-        refusals = [_refusal(mesh, node) for node in self._other_full_nodes()]
+        refusals = [_refusal_by(mesh, node) for node in self._other_full_nodes()]
         permanent = [refusal for refusal in refusals if refusal.is_permanent]
         if 2 * len(permanent) > len(refusals):
             return permanent[0].reason
@@ -402,7 +407,7 @@ class RollbackCheck:
         )
         _log.error("%s", self._clone)
 
-    def _is_due(self, now: float) -> bool:
+    def _is_save_due(self, now: float) -> bool:
         """Return whether to save now: at once after a peer's restart, and periodically for mere log progress."""
         current = self._incarnations.items()
         if current == self._saved:
@@ -446,17 +451,17 @@ def _signed_incarnations(state: NodeState) -> dict[NodeId, int]:
     return {record.node: record.sequence // SEQUENCES_PER_INCARNATION for record in records}
 
 
-def _refusal(mesh: Mesh, node: NodeId) -> Refusal:
+def _refusal_by(mesh: Mesh, node: NodeId) -> Refusal:
     """Return why `node` refuses this node. The result has no reason if it does not."""
     refusal = decode_refusal(mesh.why_down(node))
     return refusal if refusal.by_peer else decode_refusal("")
 
 
-def _refusals(members: MemberList, mesh: Mesh) -> list[str]:
+def _refusal_warnings(members: MemberList, mesh: Mesh) -> list[str]:
     """Return one warning for each distinct reason that peers give for refusing this node."""
     peers_by_reason: dict[str, list[str]] = {}
     for member in members.layout.members:
-        if reason := _refusal(mesh, member.node).reason:
+        if reason := _refusal_by(mesh, member.node).reason:
             peers_by_reason.setdefault(reason, []).append(member.node.short)
     return [
         f"{some_names(peers)}: this node is {REFUSED}{reworded(reason)}" for reason, peers in peers_by_reason.items()

@@ -2,6 +2,8 @@
 
 They are not in the log, because they must change without a majority, and beside older nodes. Nodes of 0.14.0 know only
 the owner's choices (`Choice`), so those keep their format and their own checksum, and such a node gets nothing else.
+A choice is a dismissed suggestion or an expected backup. All other records are read and changed through a `Topic`.
+
 Records name keys and folders, so a vault gets neither them nor their checksums.
 """
 
@@ -108,6 +110,8 @@ class RecordStore(SharedState[Records]):
         now_ms = int(self._context.clock.wall() * 1000)
         return max(now_ms, last_choice + 1, last_record + 1)
 
+    # -- the abstract methods of `SharedState`
+
     def _merged(self, one: Records, other: Records) -> Records:
         return Records(_latest([*one.choices, *other.choices]), _latest([*one.records, *other.records]))
 
@@ -133,6 +137,8 @@ class RecordStore(SharedState[Records]):
             return await peers.call(node, MergeRecords(self.value), timeout_s=MERGE_TIMEOUT_S)
         answer = await peers.call(node, MergeChoices(self.value.choices), timeout_s=MERGE_TIMEOUT_S)
         return Records(answer.choices)
+
+    # -- requests of other nodes
 
     @answers(MergeRecords)
     async def _merge_records(self, exchange: Exchange, request: MergeRecords) -> None:

@@ -113,7 +113,7 @@ class DrillWorker:
         for vault in vaults:
             if vault not in undialable:
                 addresses += self._addresses(vault)
-        result = await self._drill(addresses) if addresses else Drilled()
+        result = await self._drill(addresses) if addresses else Drilled()  # an empty result counts as a failure
         # A failure proves nothing if a vault was out of reach, or if the vaults fell behind during the drill.
         if not result.ok and (undialable or not self._vault_cover().restorable):
             self._postpone(undialable)
@@ -165,13 +165,15 @@ class DrillWorker:
         interval_s = PERIOD_S if self.last.ok else RETRY_AFTER_S
         return passed_s >= interval_s
 
-    async def _drill(self, vaults: list[str]) -> Drilled:
+    async def _drill(self, vault_addresses: list[str]) -> Drilled:
         sheet = RecoverySheet(self._cluster, self._keyring.secrets)
         work_dir = self._data_dir / "tmp" / "drill"
         at_ms = int(self._clock.wall() * 1000)
         try:
             await asyncio.to_thread(self._prepare, work_dir)
-            report = await drill_in(sheet, vaults, work_dir, SAMPLE_FILES, SystemRandom(), size_max=FILE_BYTES_MAX)
+            report = await drill_in(
+                sheet, vault_addresses, work_dir, SAMPLE_FILES, SystemRandom(), size_max=FILE_BYTES_MAX
+            )
         except DfsError as error:
             return Drilled(at_ms, False, str(error))
         finally:
