@@ -24,7 +24,7 @@ _DETAIL_FULL = 14
 _SHORT_TABLE = 6  # the height of the table of nodes where other boxes matter more
 _LOAD_LINES_MIN = 3
 
-NARROW = 110  # a narrower pane has no boxes side by side below
+NARROW = 110  # a narrower pane has no boxes side by side below the band
 _LOW = 26  # a lower pane shortens the table of nodes
 _TINY = 16  # a lower pane leaves out the nodes while a box is selected
 _ROOMY_WIDTH, _ROOMY_HEIGHT = 160, 40  # from this size, the whole band stays while Repair or Space is selected
@@ -62,8 +62,8 @@ class Heights(NamedTuple):
     table: int
     band: int
     repair: int  # its part of the band; the box Space has the rest
-    loads: int  # 0 if there are no graphs of all machines
-    groups: int
+    loads: int  # the load graphs of all machines; 0 if they are not shown
+    groups: int  # the list of what uses the space
 
 
 def shows_table(needs: Needs) -> bool:
@@ -95,6 +95,7 @@ def heights_of(needs: Needs) -> Heights:
 
 
 def _table_max(needs: Needs) -> int:
+    """Return the greatest height that the table of nodes may take."""
     if needs.detail_size is DetailSize.LARGE:
         return _SHORT_TABLE
     if needs.height < _LOW and needs.part != "nodes":
@@ -111,19 +112,21 @@ def _table_max(needs: Needs) -> int:
 
 
 def _band_height(needs: Needs, below_table: int) -> int:
+    """Return the height that the band's content needs, as far as the boxes below it keep their share."""
     if needs.detail_size is DetailSize.HIDDEN:
         return below_table
     boxes = boxes_in_band(needs)
     if not boxes:
         return 0
     wanted = {"peers": _wanted_by_peers(needs), "repair": _wanted_by_repair(needs), "space": _wanted_by_space(needs)}
-    if boxes == _WHOLE_BAND:
+    if boxes == _WHOLE_BAND:  # Peers stands beside the other two
         wanted_height = max(wanted["peers"], wanted["repair"] + wanted["space"])
         least = 2 * BOX_MIN
     else:
         wanted_height = wanted[needs.part]
         least = BOX_MIN if needs.part == "repair" else BOX_MIN + 2
-    most = below_table - max(DETAIL_MIN, _share_below(needs.part, below_table))
+    reserved_below = max(DETAIL_MIN, _share_below(needs.part, below_table))
+    most = below_table - reserved_below
     return max(min(wanted_height, most), least)
 
 
@@ -149,6 +152,7 @@ def _wanted_by_repair(needs: Needs) -> int:
 
 
 def _wanted_by_space(needs: Needs) -> int:
+    """Return the height for the lines of `summary_lines`: all three while Space is selected, and otherwise fewer."""
     if needs.part == "space":
         return 3 + FRAME
     if needs.height >= _LOW:
@@ -157,6 +161,7 @@ def _wanted_by_space(needs: Needs) -> int:
 
 
 def _repair_height(needs: Needs, band: int) -> int:
+    """Return Repair's share of the band. Its content goes before that of Space, unless Space is selected."""
     if "space" not in boxes_in_band(needs):
         return band
     wanted = band - _wanted_by_space(needs) if needs.part == "space" else _wanted_by_repair(needs)

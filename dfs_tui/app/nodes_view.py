@@ -1,7 +1,8 @@
 """The Nodes view: the table of nodes, the boxes Peers, Repair and Space, and the details of the selection.
 
-The nodes stay on top. The selected box decides what is shown below: the one detail box and the one box of graphs
-describe a node, a connection or a kind of data. While Space is selected, the table of nodes has its columns.
+The nodes stay on top, and the three boxes form the *band* below them. The user selects one of these four *parts*, which
+decides what is shown below the band: the one detail box and the one box of graphs describe a node, a connection or a
+kind of data. While Space is selected, the table of nodes shows the space that each node uses.
 `nodes_layout.py` calculates the heights of the boxes.
 """
 
@@ -94,19 +95,20 @@ class NodesPane(Pane):
         self.repair = Lines("repair-summary", "panel")
         self.space = Lines("space-summary", "panel")
         self.workers_table = VirtualTable("workers", WORKER_COLUMNS, sorts="rows", noun="worker")
+        # A weak file is one that is under-replicated.
         self.weak = VirtualTable("repair-weak", UNDER_REPLICATED_COLUMNS, sorts="rows", noun="file")
         self.groups = VirtualTable("space", GROUP_COLUMNS)  # what uses the space
         self.graphs = Lines("node-graphs", "panel")  # of the selected node or connection
-        self.machines = Lines("machines", "panel")  # the load graphs of all machines
+        self.all_loads = Lines("machines", "panel")  # the load graphs of all machines
         self._summaries = Container(self.repair, self.space, id="node-summaries")
         self._band = Container(self.peers, self._summaries, id="node-band")
         self._below = Container(self.workers_table, self.weak, self.groups, self.detail, self.graphs, id="node-below")
         self._tables = dict(zip(_PARTS, (self.table, self.peers, self.workers_table, self.groups), strict=True))
-        self._weakest = UnderReplicatedKeys()
+        self._under_replicated = UnderReplicatedKeys()
         self._arrangement: object = None  # the boxes and heights that were laid out last; None forces a new layout
 
     def compose(self) -> ComposeResult:
-        yield from (self.table, self._band, self.machines, self._below)
+        yield from (self.table, self._band, self.all_loads, self._below)
 
     # -- the selection
 
@@ -157,7 +159,7 @@ class NodesPane(Pane):
 
     def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
         lists = (self.table, self.workers_table, self.weak, self.groups)
-        return lists, (self.peers, self.repair, self.space, self.detail, self.graphs, self.machines)
+        return lists, (self.peers, self.repair, self.space, self.detail, self.graphs, self.all_loads)
 
     def shown_files(self) -> Sequence[str]:
         return self.weak.ids_on_screen if self.weak.display else ()
@@ -176,7 +178,7 @@ class NodesPane(Pane):
             self._show_node(view_model, rows.get(self.table.cursor_id))
         elif self.part == "peers":
             self._show_link(view_model, link)
-        if self.machines.display:
+        if self.all_loads.display:
             self._show_machines(view_model, list(rows.values()))
 
     def _space_usage(self, view_model: ViewModel) -> FreeableFound | None:
@@ -206,7 +208,7 @@ class NodesPane(Pane):
             nodes=rows,
             connections=sum(len(received.report.peers) - 1 for received in view_model.view.reports.values()),
             table_lines=self.table.full_height,
-            repair_lines=len(repair_lines(view_model, self._weakest, width)),
+            repair_lines=len(repair_lines(view_model, self._under_replicated, width)),
             group_lines=self.groups.full_height,
         )
 
@@ -216,8 +218,8 @@ class NodesPane(Pane):
         heights = heights_of(needs)
         band_boxes: dict[str, Widget] = {"peers": self.peers, "repair": self.repair, "space": self.space}
         shown = [band_boxes[name] for name in boxes_in_band(needs)]
-        if heights.loads:
-            shown += [self.machines, self.detail]
+        if heights.loads:  # the graphs of all machines replace those of the selected node
+            shown += [self.all_loads, self.detail]
         else:
             shown += self._boxes_below(needs.height - heights.table - heights.band - heights.groups)
 
@@ -225,7 +227,7 @@ class NodesPane(Pane):
         if not needs.height or arrangement == self._arrangement:
             return
         self._arrangement = arrangement
-        for box in (*band_boxes.values(), self.machines, *self._below.children):
+        for box in (*band_boxes.values(), self.all_loads, *self._below.children):
             box.display = box in shown
         self._summaries.display = self.repair in shown or self.space in shown
         self.table.display = shows_table(needs)
@@ -238,7 +240,7 @@ class NodesPane(Pane):
         self.table.styles.height = heights.table
         self._band.styles.height = heights.band
         self.repair.styles.height = heights.repair
-        self.machines.styles.height = heights.loads
+        self.all_loads.styles.height = heights.loads
         self.groups.styles.height = heights.groups
         self.lay_out()
 
@@ -279,15 +281,15 @@ class NodesPane(Pane):
     def _node_columns(self, rows: Sequence[NodeRow]) -> Sequence[Column]:
         """Return the columns of the nodes. They leave the load to the graphs, if those show it for all machines."""
         has_own_graphs = self.part == "nodes" and self._below.display and self.graphs.display
-        is_graphed = self.machines.display or (has_own_graphs and len(machines(rows)) == 1)
+        is_graphed = self.all_loads.display or (has_own_graphs and len(machines(rows)) == 1)
         columns = fit_names(NODE_COLUMNS_WIDE, rows, NAME_MAX)
         return [replace(column, optional=is_graphed) if column.name in _LOAD_COLUMNS else column for column in columns]
 
     def _show_machines(self, view_model: ViewModel, rows: Sequence[NodeRow]) -> None:
-        width, height = self.machines.size
+        width, height = self.all_loads.size
         history = view_model.traffic.load
-        self.machines.set_title("Load of all machines")
-        self.machines.set_lines(load_lines(rows, history, view_model.now, width, height, view_model.glyphs))
+        self.all_loads.set_title("Load of all machines")
+        self.all_loads.set_lines(load_lines(rows, history, view_model.now, width, height, view_model.glyphs))
 
     def _show_node(self, view_model: ViewModel, chosen: NodeRow | None) -> None:
         self.detail.set_title(chosen.name if chosen is not None else "")
@@ -312,8 +314,8 @@ class NodesPane(Pane):
         """Return a summary of the load on a node's machine. Returns "" if a graph shows it, or the node is absent."""
         if self.graphs.display or not running([node]):
             return ""
-        if self.machines.display:
-            all_machines_fit = len(machines(node_rows(view_model.view))) < self.machines.size.height
+        if self.all_loads.display:
+            all_machines_fit = len(machines(node_rows(view_model.view))) < self.all_loads.size.height
             if all_machines_fit:
                 return ""
         return load_summary(node.load, view_model.glyphs)
@@ -328,23 +330,25 @@ class NodesPane(Pane):
         self.graphs.set_lines(node_load_lines(chosen, history, view_model.now, width, height, view_model.glyphs))
 
     def _show_peers(self, view_model: ViewModel, node: NodeRow | None) -> PeerLink | None:
-        """List the connections of `node` and the broken ones, or more while the box is selected.
+        """Fill the box Peers, and return the connection under its cursor.
 
-        Returns the connection under the cursor.
+        A filter searches all connections. Without one, the selected box lists those of `links_around`. While another
+        part is selected, the box has only the broken ones among them, and those of `node`.
         """
         view = view_model.view
-        listed = peer_links(view) if self.peers.filter else links_around(view, node.node if node is not None else "")
+        node_id = node.node if node is not None else ""
+        listed = peer_links(view) if self.peers.filter else links_around(view, node_id)
         broken_first = sorted(listed, key=lambda link: link.peer.liveness == "up")
         links = {link.id: link for link in broken_first}
         marked = self.show_marks(self.peers, view_model, links, "peers")
-        if self.part == "peers":
+        if self.part == "peers":  # the main node of a row comes first, and that is the far end of the connection
             self.nodes_by_row = {
                 name: [row_id(view, end) for end in reversed(link.nodes)] for name, link in links.items()
             }
         elif node is not None and not self.peers.filter:
-            own = {name: link for name, link in links.items() if link.nodes[0] == node.node}
+            from_node = {name: link for name, link in links.items() if link.nodes[0] == node.node}
             broken = {name: link for name, link in links.items() if link.peer.liveness != "up" and not link.stale}
-            links = broken | own
+            links = broken | from_node
         if self.peers.display:
             list_peers(self.peers, links, view_model, marked)
         return links.get(self.peers.cursor_id)
@@ -369,7 +373,7 @@ class NodesPane(Pane):
             self.graphs.set_lines(link_graphs(chosen, traffic, size, glyphs) if chosen else ())
 
     def _show_repair(self, view_model: ViewModel) -> None:
-        lines = repair_lines(view_model, self._weakest, self.repair.size.width)
+        lines = repair_lines(view_model, self._under_replicated, self.repair.size.width)
         self.repair.set_lines(lines or brief(view_model.view, "Copies"))
         if self.part != "repair":
             self.repair.set_title("Repair")
@@ -379,7 +383,8 @@ class NodesPane(Pane):
         marked = self.show_marks(self.workers_table, view_model, workers, "repair")
         list_workers(self.workers_table, view_model, marked)
         had_files = bool(self.weak.ids)
-        list_under_replicated(self.weak, self._weakest, view_model, [self._weakest.state(view_model)])
+        placeholder = [self._under_replicated.state(view_model)]
+        list_under_replicated(self.weak, self._under_replicated, view_model, placeholder)
         self.repair.set_title("Repair", "tab lists the files" if self.weak.ids and not self.weak.display else "")
         if had_files != bool(self.weak.ids):  # the list of files appears or vanishes, which needs a new layout
             self.app.draw_soon()
@@ -410,7 +415,7 @@ class NodesPane(Pane):
 
         rows_before = len(self.groups.ids)
         self.groups.set_rows(list(groups), cells_of)
-        if rows_before != len(groups):
+        if rows_before != len(groups):  # the height of the list follows its rows
             self._arrange(view_model, node_rows(view_model.view))
         selected = groups.get(self.groups.cursor_id)
         if selected is None:  # the filter matches no row

@@ -45,7 +45,7 @@ class NodeActions(Controller):
     """
 
     def chosen(self) -> list[NodeRow]:
-        """Return the selected nodes, visible rows first."""
+        """Return the selected nodes, visible rows first. Unlike `selected`, it never warns, and so suits `can_...`."""
         if self.app.list_name not in NODE_VIEWS:
             return []
         rows = {row.id: row for row in node_rows(self.bridge.view)}
@@ -147,9 +147,9 @@ class NodeActions(Controller):
             advice = "; ':node stop' or ':node rm' reduces the number" if running > wanted else ""
             self.show_message(f"{running} {nodes_are} already running{advice}.", Level.WARNING)
         else:
-            missing = wanted - running
-            to_start = stopped[:missing]
-            self.run(bring_up(self.bridge, wanted, to_start, new=missing - len(to_start)), "up", "nodes")
+            more_needed = wanted - running
+            to_start = stopped[:more_needed]
+            self.run(bring_up(self.bridge, wanted, to_start, new=more_needed - len(to_start)), "up", "nodes")
 
     def can_start(self) -> bool:
         if self.app.own_node.is_selected:
@@ -184,6 +184,7 @@ class NodeActions(Controller):
         return [row for row in stopped if row in selection] or stopped
 
     def _selection_in_any_view(self) -> list[NodeRow]:
+        """Return the selected nodes or, in a view that lists none, the node that the user was last on."""
         if self.app.pane.part in NODE_VIEWS:
             return self.chosen()
         return [row for row in node_rows(self.bridge.view) if row.id == self.app.views.node]
@@ -276,11 +277,13 @@ class NodeActions(Controller):
         lines = [log_line(line) for line in log]
         dialog = TextDialog(f"Log of {name}", lines, self.glyphs, start="end", reload_hint="r reloads")
         if origin := TASK_ORIGIN.get():
-            # Open it even if keys were pressed since: it only shows text
+            # A task's dialog is not opened if keys were pressed since the task began. This one only shows text, so
+            # it may open anyway.
             TASK_ORIGIN.set(origin._replace(last_key_at=self.app.last_key_at))
         self.ask(dialog, lambda _: self.run(self._show_log(name), "log"))
 
     def can_actions(self) -> bool:
+        """The action opens the menu of the selected row, which on Home may be a transfer instead of a node."""
         return self.app.can_do("hold") if self.app.pane.selected_transfer() else bool(self.chosen())
 
     def do_actions(self) -> None:
@@ -296,7 +299,7 @@ class NodeActions(Controller):
         items += self.menu_items("node_log", "add", "stop", "restart", "kill", "drain", "remove_node")
         if len(rows) == 1 and rows[0].node:
             items += self.menu_items("disks", "autolock", "rename_node")
-        if self.app.key_context == BOARD:
+        if self.app.key_context == BOARD:  # Home during an outage, when it shows the repair
             items += self.menu_items("limit_less", "limit_more")
         items += self.menu_items("settings", "alerts", "recovery", "drill", "doctor", "operators")
         self.ask_action(f"What to do with {names_of(rows)}, or the cluster", items, self.app.do)
@@ -353,7 +356,7 @@ async def run_node(bridge: Bridge, what: str, name: str) -> None:
     with bridge.track_action(f":node {command} {name}", error_prefix) as action:
         await bridge.source.manage(operation)
         action.message = success_message
-        action.stops = "" if what == "start" else name
+        action.stops = "" if what == "start" else name  # the node that this action takes offline
         if what == "kill":
             action.advice = f"{KEY_OF['start']} starts it again"
 

@@ -19,7 +19,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell
 from dfs_tui.widgets.charts import columns
 
-HIGH, FULL = 75, 90  # percent
+HIGH, FULL = 75, 90  # percent; from these, a graph warns, and a machine counts as overloaded
 _GAP = 2
 _LABEL_WIDTH, _LABEL_WIDTH_BRIEF = 13, 11  # width of the numbers next to a graph, in cells
 _GRAPH_WIDTH_MIN = 10  # minimum width of a graph; below that, the brief numbers are used
@@ -52,7 +52,7 @@ def machines(rows: Sequence[NodeRow]) -> list[Machine]:
     nodes_by_machine: dict[str, list[NodeRow]] = {}
     for row in running(rows):
         is_on_loopback = row.address.startswith(("127.", "[::1]"))
-        machine_id = "" if is_on_loopback else row.id
+        machine_id = "" if is_on_loopback else row.id  # all nodes on the loopback interface get the same
         nodes_by_machine.setdefault(machine_id, []).append(row)
     return [
         Machine("this machine" if len(nodes) > 1 else nodes[0].name, tuple(nodes), _combine(row.load for row in nodes))
@@ -115,38 +115,38 @@ def _network_rate(load: Load) -> int:
 MEASURES = (
     _Measure(
         "CPU",
-        lambda load: load.processor,
-        lambda load, _: (_percent(load.processor), f"dfs {load.own_processor} %"),
-        lambda load: _percent(load.processor),
-        lambda load: _percent(load.own_processor),
+        value=lambda load: load.processor,
+        labels=lambda load, _: (_percent(load.processor), f"dfs {load.own_processor} %"),
+        brief=lambda load: _percent(load.processor),
+        own=lambda load: _percent(load.own_processor),
     ),
     _Measure(
         "memory",
-        lambda load: load.memory,
-        lambda load, _: (_percent(load.memory), f"dfs {fmt.size(load.own_memory_bytes)}"),
-        lambda load: _percent(load.memory),
-        lambda load: fmt.size(load.own_memory_bytes),
+        value=lambda load: load.memory,
+        labels=lambda load, _: (_percent(load.memory), f"dfs {fmt.size(load.own_memory_bytes)}"),
+        brief=lambda load: _percent(load.memory),
+        own=lambda load: fmt.size(load.own_memory_bytes),
     ),
     _Measure(
         "disk busy",
-        lambda load: load.disk,
-        lambda load, glyphs: (
+        value=lambda load: load.disk,
+        labels=lambda load, glyphs: (
             _percent(load.disk) or glyphs.dash,
             f"w {fmt.rate(load.written_bytes_s)}",
             f"r {fmt.rate(load.read_bytes_s)}",
         ),
-        lambda load: _percent(load.disk),
-        lambda load: _percent(load.disk),
+        brief=lambda load: _percent(load.disk),
+        own=lambda load: _percent(load.disk),
         differs=True,
     ),
     _Measure(
         "network",
-        _network_rate,
-        lambda load, glyphs: (
+        value=_network_rate,
+        labels=lambda load, glyphs: (
             f"{glyphs.store} {fmt.rate(load.sent_bytes_s)}",
             f"{glyphs.retrieve} {fmt.rate(load.received_bytes_s)}",
         ),
-        lambda load: fmt.rate(_network_rate(load)),
+        brief=lambda load: fmt.rate(_network_rate(load)),
         is_share=False,
     ),
 )
@@ -205,6 +205,7 @@ def _lines_per_machine(shown: Sequence[Machine], height: int) -> tuple[int, int]
     graph_lines = min(height // len(shown), max_lines) - 1
     if graph_lines >= 2:
         return graph_lines, 1
+    # The box is too low for blank lines, so the machines share all lines below the heading.
     return max(min((height - 1) // len(shown), max_lines), 1), 0
 
 
@@ -312,7 +313,7 @@ def node_load_lines(
         current, *others = measure.labels(row.load, glyphs)
         title = measure.name.upper().ljust(_LABEL_WIDTH_BRIEF)
         while len("  ".join([title + current, *others])) > width and others:
-            others.pop()
+            others.pop()  # the least important number does not fit
         lines.append(((title, "dim"), (current, "strong"), ("  ".join(["", *others]), "dim")))
         lines += _curves(measure, samples, row.load, network_scale, (width, graph_lines), glyphs)
         lines += [()] * blank_lines

@@ -178,7 +178,7 @@ class RemovalActions(Controller):
             self.show_message(f"{row.name} cannot be removed: {preview}", Level.WARNING)
             return
         removal = _Removal(row, preview, next_rows=rows[1:], stolen=stolen)
-        if preview.peer.liveness == "self":
+        if preview.peer.liveness == "self":  # the node itself has answered, as no other full node is connected
             self._offer_command(bridge.view, removal)
         elif preview.refusal:
             self._show_refusal(removal)
@@ -198,9 +198,10 @@ class RemovalActions(Controller):
         row = removal.row
         preview = removal.preview
         layout = preview.layout
+        # A drain helps if the node still holds copies of the files that its removal would lose.
         can_be_drained = row.state in RESPONDING and any(file.copies for file in layout.lost_files)
         may_lose_files = layout.lost_files or layout.lost_unknown
-        needs_new_node = layout.storing_after == 1 and not may_lose_files
+        needs_new_node = layout.storing_after == 1 and not may_lose_files  # only one node would still store copies
         problem_without_advice = decode_message(preview.refusal).problem
         ask_again = partial(self.ask_remove, [row, *removal.next_rows], stolen=removal.stolen)
         check_again = Answer("Check again", ask_again, harmless=True)
@@ -243,7 +244,7 @@ class RemovalActions(Controller):
         if not removal.next_rows:
             self.app.lists.unmark()
         is_removed = await remove_node(bridge, removal.row, removal.preview, stolen=bool(removal.stolen))
-        if is_removed and removal.next_rows:  # an earlier preview would still count on this node
+        if is_removed and removal.next_rows:  # previewed only now, or the preview would still count on this node
             await self._preview_removal(bridge, removal.next_rows, stolen=None)
 
 

@@ -53,8 +53,8 @@ NODE_COLUMNS_WIDE = (
     Column("cpu", "CPU", 4, align="right", priority=5),
     Column("memory", "MEM", 4, align="right", priority=6),
     Column("disk", "DISK", 4, align="right", priority=9),
-    Column("taken", "IN", 10, align="right", priority=11),
-    Column("handed", "OUT", 10, align="right", priority=12),
+    Column("taken", "IN", 10, align="right", priority=11),  # the bytes per second that the node receives
+    Column("handed", "OUT", 10, align="right", priority=12),  # and that it sends
     Column("role", "ROLE", 8, priority=13),
     Column("rtt", "RTT ms", 6, align="right", priority=14),
     Column("up", "UP FOR", 9, align="right", priority=15),
@@ -383,7 +383,8 @@ def consequences(view: ClusterView, *rows: NodeRow, moving: int = 0) -> Conseque
     if any(row.chunks > 0 for row in rows):
         size = fmt.size(sum(max(row.size_bytes, 0) for row in rows))
         lines.append(f"The copies on {names} ({size}) will be unavailable.")
-        chunks_at_risk = sum(report.copies_found[1 : len(rows) + 1])  # they may have all their copies on these nodes
+        # `copies_found[n]` chunks have n copies. With no more copies than nodes stop, all may be on these nodes.
+        chunks_at_risk = sum(report.copies_found[1 : len(rows) + 1])
         if chunks_at_risk:
             grave = True
             if len(rows) == 1:

@@ -1,4 +1,11 @@
-"""Build the rows of the node table by merging the nodes' status reports with the state of local node processes."""
+"""Build the rows of the node table by merging the nodes' status reports with the state of local node processes.
+
+There are three sources for a node:
+
+- A *local* node is a process that this dashboard runs itself, and so knows the state of (`LocalNode`).
+- A node to which the dashboard has a connection, called a *link*, sends its own report (`ReceivedReport`).
+- Each report has an entry for every member, the reporting node included (`PeerStatus`, here called `peer`).
+"""
 
 from __future__ import annotations
 
@@ -47,7 +54,7 @@ class NodeRow(msgspec.Struct, frozen=True):
     id: str
     name: str
     state: NodeState
-    node: str = ""
+    node: str = ""  # the node id; empty until a local node has been created
     address: str = ""
     role: str = ""
     leader: bool = False
@@ -58,7 +65,7 @@ class NodeRow(msgspec.Struct, frozen=True):
     size_bytes: int = -1
     capacity_bytes: int = 0
     free_bytes: int = -1
-    full: bool = False
+    full: bool = False  # it has no room left; unrelated to the role "full"
     storage_failed: bool = False
     disks: tuple[DiskReport, ...] = ()  # empty if it uses only its data directory
     peers_up: int = -1
@@ -212,6 +219,7 @@ def _is_removed(view: ClusterView, local: LocalNode) -> bool:
     if local.state not in NOT_RUNNING or not local.node or not view.live:
         return False
     peers = [peer for live in view.live for peer in live.report.peers]
+    # A node that no report lists at all counts as removed too.
     return bool(peers) and all(peer.member_state == "removed" for peer in peers if peer.node == local.node)
 
 
@@ -237,15 +245,17 @@ def is_creating_nodes(view: ClusterView) -> bool:
 def _peer_reports(view: ClusterView) -> dict[str, PeerStatus]:
     """Return the most recent status of each member, by node id, merged from the reports of all linked nodes."""
     statuses: dict[str, PeerStatus] = {}
-    links = [link for link in view.reports if link in view.links] or view.reports  # ignore reports of removed nodes
+    # A removed node has lost its link, so its last report is ignored, unless there are no others.
+    links = [link for link in view.reports if link in view.links] or view.reports
     # Later reports overwrite earlier ones, so the newest report of a connected node comes last.
     for link in sorted(links, key=lambda link: (view.is_up(link), view.reports[link].at)):
         report = view.reports[link].report
         for peer in report.peers:
             previous = statuses.get(peer.node)
-            if previous is None or peer.version:
+            has_numbers = bool(peer.version)  # a node that has just started has none for an unreachable peer
+            if previous is None or has_numbers:
                 statuses[peer.node] = peer
-            else:  # a node that has just started has no numbers for an unreachable peer
+            else:
                 statuses[peer.node] = replace(peer, chunks=previous.chunks, bytes=previous.bytes, free=previous.free)
         if report.node not in statuses:
             statuses[report.node] = with_defaults(
@@ -344,8 +354,8 @@ def _with_details(
 ) -> NodeRow:
     """Return the node's `row` with its problems and statistics filled in.
 
-    The statistics come from the first of these that exists: the node's `current` report, the status that a `peer`
-    reports about it, or the node's `last` report.
+    The statistics come from the first of these that exists: the node's `current` report, its entry `peer` in the
+    newest report that lists it, or its `last` report, however old that is.
     """
     status = _own_status(current.report) if current is not None else peer
     row = _with_problems(view, row, status, peer)
@@ -373,7 +383,10 @@ def _own_status(report: NodeStatus) -> PeerStatus | None:
 
 
 def _with_problems(view: ClusterView, row: NodeRow, status: PeerStatus | None, peer: PeerStatus | None) -> NodeRow:
-    """Return `row` with its lock, its disks and the progress of its drain. `status` is the node's own, if possible."""
+    """Return `row` with its lock, its disks and the progress of its drain.
+
+    `status` is the node's entry in its own report if that is current, and otherwise `peer`.
+    """
     may_be_locked = row.state is NodeState.LOCKED or not row.local  # the process of a local node shows whether it is
     if may_be_locked and peer is not None and peer.locked is not None:
         row = replace(row, state=NodeState.LOCKED, note=peer.locked.text, is_refused=True)

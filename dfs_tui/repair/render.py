@@ -1,4 +1,8 @@
-"""Render the progress of repair: chunks by number of copies, rate, time left, rate limit, and under-replicated keys."""
+"""Render the progress of repair: chunks by number of copies, rate, time left, rate limit, and under-replicated keys.
+
+In a status report, `copies` is the cluster's target, `copies_found[n]` is the number of chunks with n reachable copies,
+and `under_chunks` is the number of under-replicated chunks.
+"""
 
 from __future__ import annotations
 
@@ -94,8 +98,9 @@ def surplus_lines(report: NodeStatus) -> list[Cell]:
         return []
     count = fmt.plural(report.surplus_copies, "surplus copy", "surplus copies")
     wait = decode_message(fmt.printable(report.surplus_wait))
-    why = (wait.problem + (wait.advice and f"\n{ARROW.lstrip()}{wait.advice}")).replace(", ", ",\n")
-    return [((count, "warn"),), *(((line, "dim"),) for line in why.splitlines())]
+    advice = f"\n{ARROW.lstrip()}{wait.advice}" if wait.advice else ""
+    why = (wait.problem + advice).replace(", ", ",\n")  # one clause on each line
+    return [cell(count, "warn"), *(cell(line, "dim") for line in why.splitlines())]
 
 
 def readability(report: NodeStatus, count: int = 0) -> str:
@@ -161,7 +166,7 @@ def _progress_text(report: NodeStatus, *, rate: bool = True) -> str:
 
 
 def repair_lines(view_model: ViewModel, weak: UnderReplicatedKeys, width: int) -> list[Cell]:
-    """Return the lines of the box Repair, the most important first."""
+    """Return the lines of the box Repair, the most important first. `weak` counts under-replicated files."""
     report = view_model.view.reference
     if report is None:
         return []
@@ -170,7 +175,7 @@ def repair_lines(view_model: ViewModel, weak: UnderReplicatedKeys, width: int) -
         return lines
     if summary := repair_summary(report, view_model.glyphs):
         lines += [summary, *outlook(view_model)]
-    quiet: Tone = "" if view_model.view.leader else "dim"
+    quiet: Tone = "" if view_model.view.leader else "dim"  # without a leader, the counts are old
     lines += histogram(report, view_model.glyphs, quiet, view_model.direction, width)
     lines += surplus_lines(report)
     return lines
@@ -182,7 +187,8 @@ def next_limit(limit: int, step: int, rate: float) -> int:
     Limits are powers of two. After the highest comes 0, which means no limit. Stepping down from 0 picks a limit below
     the current repair `rate`, because a higher one would have no effect.
     """
-    presets = [LIMIT_MIN << doublings for doublings in range((LIMIT_MAX // LIMIT_MIN).bit_length())]
+    preset_count = (LIMIT_MAX // LIMIT_MIN).bit_length()
+    presets = [LIMIT_MIN << doublings for doublings in range(preset_count)]  # from LIMIT_MIN up to LIMIT_MAX
     is_limited = limit > 0
     if step > 0:
         if not is_limited:
@@ -218,7 +224,7 @@ def outlook(view_model: ViewModel, *, unlimited: bool = True) -> list[Cell]:
     """Return the note below the repair progress.
 
     If too few nodes are up to hold the missing copies, it says so and suggests a fix. Otherwise it shows the repair
-    limit, if one is set or, with `unlimited`, there is something to repair.
+    limit. If none is set, it says "unlimited" while there is something to repair, unless `unlimited` is false.
     """
     view = view_model.view
     newest = view.freshest
@@ -261,7 +267,7 @@ def limit_line(limit: int, *, changeable: bool) -> list[Cell]:
     return [(("repair speed ", "dim"), (f"up to {format_limit(limit)}" if limit else "unlimited", ""), *hint)]
 
 
-SHOWN_MAX = 200
+SHOWN_MAX = 200  # rows in the list of under-replicated files
 
 
 class _KeyGroup(NamedTuple):
@@ -305,7 +311,8 @@ class UnderReplicatedKeys:
         self.uncounted = sum(group.keys for group in groups if group.copies < 0)
 
         def positions_in(group: _KeyGroup) -> Iterable[int]:
-            has_enough_inline = group.copies >= targets.inline_max  # only full nodes hold a file that is in the catalog
+            # An inline file is stored in the catalog. Only full nodes hold it, so it needs at most `inline_max` copies.
+            has_enough_inline = group.copies >= targets.inline_max
             return table.with_copies(range(group.copies, group.copies + 1), group.part, skip_inline=has_enough_inline)
 
         counted.sort(key=lambda group: (group.copies, group.part.start))

@@ -1,4 +1,8 @@
-"""The texts and bars of the box Space."""
+"""The texts and bars of the box Space.
+
+A measurement (`FreeableFound`) has an *account* for each node, with its bytes by *category*. A *group* joins some
+categories into a row. A *kind* is data that the user can delete, such as old versions; some groups have one.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Span, Tone, cell
 from dfs_tui.widgets.charts import bar
 
-_ON_EVERY_NODE = [group for group in GROUPS if group.is_always_shown]
+_COLUMN_GROUPS = [group for group in GROUPS if group.is_always_shown]  # these have a column in the table of nodes
 _PURGED = {"removed": "deleted file", "versions": "old version"}
 _FOLDERS_NAMED = 3
 _PERCENT_WIDTH = 5
@@ -42,7 +46,7 @@ ACCOUNT_COLUMNS = (
     Column("used", "ON DISK", 10, align="right"),
     *(
         Column(group.name, group.name.upper(), max(9, len(group.name)), align="right", priority=number)
-        for number, group in enumerate(_ON_EVERY_NODE, 1)
+        for number, group in enumerate(_COLUMN_GROUPS, 1)
     ),
     Column("bar", "", 16, flex=1),
     Column("free", "FREE", 9, align="right"),
@@ -186,7 +190,10 @@ def _saving_line(status: NodeStatus, width: int) -> Cell:
 
 
 def _free_bytes(accounts: Sequence[SpaceAccount], status: NodeStatus | None) -> int:
-    """Return the free space of all nodes. The cluster's own total counts a shared disk once."""
+    """Return the free space of all nodes.
+
+    The sum of the accounts is too high if nodes share a disk. The cluster's total counts each disk once, and caps it.
+    """
     summed = sum(max(account.free, 0) for account in accounts)
     if status is None or not status.room.offered_bytes:
         return summed
@@ -239,7 +246,7 @@ def account_cells(account: SpaceAccount, bar_width: int, glyphs: Glyphs) -> Row:
         "bar": usage_bar([account], account.free, bar_width, glyphs) if has_chunks else (),
         "free": cell(fmt.size(account.free), tone) if has_chunks else cell(glyphs.dash, "dim"),
         "note": note,
-        **{group.name: _size_cell(account, group, glyphs) for group in _ON_EVERY_NODE},
+        **{group.name: _size_cell(account, group, glyphs) for group in _COLUMN_GROUPS},
     }
 
 
