@@ -8,7 +8,8 @@ sources:
 - Nodes count the rest in batches: first the files on screen, then the folders on screen, then all others. This last
   pass through the whole list is called a *sweep*.
 
-When a node comes or goes, all counts are discarded in the same frame. An idle cluster costs no requests.
+When a node comes or goes, all counts are discarded in the same frame; this is called a *reset*. An idle cluster costs
+no requests.
 """
 
 from __future__ import annotations
@@ -31,7 +32,8 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
 BATCH_KEYS = 1000  # keys per request of the sweep
-SWEEP_PAUSE_FACTOR = 4  # times the duration of its last request: all nodes answer it, while they are busy with repair
+# A sweep pauses so many times as long as its last request took, because all nodes answer it while they repair.
+SWEEP_PAUSE_FACTOR = 4
 GAP_KEYS = 32  # files on screen that are at most this far apart in the list share a request
 SHOWN_S = 1.0  # minimum time between two counts of the same files on screen
 AUDIT_S = 3.0  # after a node comes or goes, the leader's reports may describe the earlier state for this long
@@ -74,18 +76,18 @@ class CopyCounter:
         self._wake = asyncio.Event()
         # The values of the type `object` are only compared with the next observation.
         self._nodes: object = None  # the reachable and the silent nodes
-        self._basis: object = None  # the circumstances of the last reset
+        self._basis: object = None  # all that the counts depend on; a change causes a reset
         self._activity: object = None  # changes whenever a copy may have been made or deleted
         self._audited_from = float("-inf")  # the leader's reports are trusted if they were received after this time
-        self._healthy = False
-        self._resets = 0
-        self._under_chunks = 0
+        self._healthy = False  # a current audit has found that every file has its target number of copies
+        self._resets = 0  # counts the resets, so that a request can tell whether one happened while it waited
+        self._under_chunks = 0  # the number of under-replicated chunks at the last activity
         self._needs_exact_counts = False  # surplus copies matter, because the list is sorted or filtered by copies
 
         self._shown: Sequence[str] = ()
-        self._shown_counted: set[tuple[str, int]] = set()  # the versions on screen that were counted
+        self._shown_counted: set[tuple[str, int]] = set()  # the key and version of the counted files on screen
         self._shown_due_at = float("inf")  # when these counts expire
-        self._folders_counted: dict[str, str] = {}  # the last key that was requested, by folder on screen
+        self._last_requested_in: dict[str, str] = {}  # the last key that was requested, by folder on screen
 
         self._sweep = Sweep.LACKING  # the running or the last one
         self._sweep_after: str | None = None  # the last key that it has requested, or None if no sweep is running
@@ -114,7 +116,7 @@ class CopyCounter:
                 self._audited_from = now + AUDIT_S
             self._nodes = nodes
 
-        # The dashboard often notices the death of a local node before the other nodes do.
+        # The dashboard often notices the death of a local node before the other nodes do, and then disputes the report.
         is_disputed = any(node in silent for node, _ in reachable)
         audited_at = view.reports[link].at - report.health_age_s
         is_audited = report.health_age_s >= 0 and audited_at >= self._audited_from
@@ -122,7 +124,7 @@ class CopyCounter:
         self._observe_activity(report, now)
 
         basis: tuple[object, ...] = (nodes,)
-        if self._healthy:  # the files are then assumed to have their targets, so these count too
+        if self._healthy:  # the files are then assumed to have their targets, so a new target or listing resets too
             has_surplus = any(report.copies_found[report.copies + 1 :])
             basis += (report.copies, view.copies_chosen, has_surplus, keys.listings)
         if basis == self._basis:
@@ -150,7 +152,7 @@ class CopyCounter:
         if activity != self._activity:
             self._activity = activity
             self._shown_due_at = min(self._shown_due_at, now + SHOWN_S)
-            self._folders_counted.clear()
+            self._last_requested_in.clear()
             has_lost_copies = report.under_chunks > self._under_chunks  # so a file that had enough may now lack some
             self._request_sweep(Sweep.ALL if has_lost_copies else Sweep.LACKING)
             self._under_chunks = report.under_chunks
@@ -172,7 +174,7 @@ class CopyCounter:
 
     def _forget_counts_on_screen(self) -> None:
         self._shown_counted = set()
-        self._folders_counted = {}
+        self._last_requested_in = {}
 
     def _request_sweep(self, sweep: Sweep) -> None:
         self._next_sweep = max(self._next_sweep, sweep)
@@ -183,19 +185,19 @@ class CopyCounter:
         """Request counts until cancelled. There is one round for each `observe` at most, which bounds the load."""
         while True:
             await self._wake.wait()
-            resets = self._resets
+            resets_before = self._resets
             try:
                 await self._count_round(self._bridge.view.reference_link)
             except SourceError:  # the connection reports the cause
                 await self._bridge.clock.sleep(RETRY_S)
                 self._forget_counts_on_screen()
-                self._request_sweep(self._sweep)
-            if resets == self._resets:  # after a reset, the next round starts at once
+                self._request_sweep(self._sweep)  # the failed batch may have been one of its own
+            if resets_before == self._resets:  # after a reset, the next round starts at once
                 self._wake.clear()
 
     async def _count_round(self, link: str) -> None:
         await self._count(self._take_shown_spans(), link)
-        if self._bridge.keys.loading and self._healthy:  # the listing ends with a reset
+        if self._bridge.keys.loading and self._healthy:  # the end of the listing causes a reset anyway
             return
         span = self._take_folder_span()
         if span is not None:
@@ -216,7 +218,7 @@ class CopyCounter:
     async def _count(self, spans: Iterable[Span], link: str) -> None:
         """Request and report the copies in `spans`."""
         bridge = self._bridge
-        resets = self._resets
+        resets_before = self._resets
         counted: list[KeyEntry] = []
         for span in spans:
             after = span.after
@@ -228,7 +230,7 @@ class CopyCounter:
                     break
                 after = page.after
                 limit = min(max(limit, GAP_KEYS), BATCH_KEYS)  # a short span would otherwise need many tiny pages
-        if counted and resets == self._resets:  # otherwise a node has come or gone during the request
+        if counted and resets_before == self._resets:  # otherwise a node has come or gone during the request
             bridge.receive(CopiesCounted(tuple(counted)))
 
     # Each of the three `_take` methods records the files that it returns as requested.
@@ -256,13 +258,13 @@ class CopyCounter:
         table = self._bridge.keys.entries
         positions_by_folder = {row: table.below(row) for row in self._shown if row.endswith("/")}
         for folder in sorted(positions_by_folder, key=lambda row: len(positions_by_folder[row])):
-            last_requested = self._folders_counted.get(folder, folder)
+            last_requested = self._last_requested_in.get(folder, folder)
             rest = range(table.position_after(last_requested), positions_by_folder[folder].stop)
             span = self._first_batch(table.with_copies(UNKNOWN, rest, skip_inline=True))
             if span is not None:
-                self._folders_counted[folder] = span.last
+                self._last_requested_in[folder] = span.last
                 return span
-            self._folders_counted[folder] = end_of(folder)
+            self._last_requested_in[folder] = end_of(folder)  # nothing in it is left to count
         return None
 
     def _take_sweep_span(self) -> Span | None:
@@ -283,7 +285,8 @@ class CopyCounter:
         targets = TargetCopiesLookup(view.reference.copies if view.reference else 0, view.copies_chosen)
         rest = range(table.position_after(after), len(table))
         for part, target in targets.parts(table, rest, targets.borders(table)):
-            copies = ANY if self._sweep is Sweep.ALL else range(UNKNOWN.start, target)
+            unknown_or_too_few = range(UNKNOWN.start, target)
+            copies = ANY if self._sweep is Sweep.ALL else unknown_or_too_few
             yield from table.with_copies(copies, part, skip_inline=True)
 
     def _first_batch(self, positions: Iterator[int]) -> Span | None:

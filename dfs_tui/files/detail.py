@@ -21,7 +21,7 @@ from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
-_SUMMARY_LINES = 5  # with the rule above the summary
+_SUMMARY_LINES = 5  # with the rule, the horizontal line above the summary
 _DETAILS_WIDTH = 44  # a narrower box would cut the lines of the details
 _SETTING_NAME_WIDTH = 7
 _SETTING_TEXT_WIDTH_MIN = 10
@@ -266,8 +266,8 @@ def _map_cell(copies: int, wanted: int, glyphs: Glyphs) -> Span:
 def _history(key: str, history: Sequence[KeyEntry]) -> list[Cell]:
     if not history:
         return []
-    does = "lists all" if len(history) > _VERSIONS_SHOWN else "compares and restores"
-    lines: list[Cell] = [(("HISTORY", "accent"), (f"  {KEY_OF['history']} {does}", "dim"))]
+    key_effect = "lists all" if len(history) > _VERSIONS_SHOWN else "compares and restores"
+    lines: list[Cell] = [(("HISTORY", "accent"), (f"  {KEY_OF['history']} {key_effect}", "dim"))]
     for version in history[:_VERSIONS_SHOWN]:
         when = fmt.when(version.stored_ms / 1000)
         tone: Tone = "warn" if version.removed else ""

@@ -38,7 +38,7 @@ class FolderList:
     """The rows and totals that the Files view shows for the open folder.
 
     If `flat` is set, the view shows all keys in one list instead. The row id of a subfolder is its path with a trailing
-    slash, which no key has. `rows` recomputes them only after a change.
+    slash, which no key has. `rows` recomputes the rows and totals only after a change.
     """
 
     def __init__(self) -> None:
@@ -58,7 +58,7 @@ class FolderList:
         self._flat_basis: Sequence[str] = ()
 
     def is_shown(self, index: KeyIndex) -> bool:
-        """Return whether the view shows a single folder. It does not in flat mode or while all are searched."""
+        """Return whether the view shows a single folder. It does not in flat mode, or in a search of all folders."""
         searches_all_folders = bool(index.filter) and index.filter.folder is None
         return not self.flat and not searches_all_folders
 
@@ -75,7 +75,7 @@ class FolderList:
         order = index.order if index.sorts_folders else self.order
         while self.path and not index.loading and not index.has(self.path):
             self.path = parent_of(self.path)
-        if index.filter.folder not in (None, self.path):
+        if index.filter.folder not in (None, self.path):  # a filter whose folder is None searches all folders
             index.set_filter(Filter(), 0.0)
         self._update_totals(index)
         self._update_rows(index, order)
@@ -96,7 +96,7 @@ class FolderList:
         if basis == self._rows_basis:
             return
         self._rows_basis = basis
-        with index.computing():
+        with index.computing():  # only measures the time
             level = Level(index.entries, self.path)
             self.all = Totals(len(level.keys), index.entries.aggregate(sum, "size", level.keys))
             empty_folders = [row for row in index.folders.subfolders(self.path) if not index.entries.below(row)]
@@ -193,6 +193,7 @@ def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *
     name = fmt.printable(leaf_of(row))
     if width:
         name = fmt.clip_middle(name, width - len(slash), glyphs.ellipsis)
+    # The cell "=key" is not drawn; it has the whole text, for filters.
     name_cells = {"key": cell(name + slash, "dim" if stale else tone_of(row)), "=key": cell(fmt.printable(row))}
     if not totals.keys:
         return {**name_cells, "size": cell("empty", "dim")}

@@ -70,14 +70,17 @@ def _weakest_first(copies_and_target: tuple[int, int]) -> tuple[bool, int]:
 
 
 class Level:
-    """The subfolders and files directly in `folder`, as ranges of positions. Valid until a key is added or removed."""
+    """The subfolders and files directly in `folder`, as ranges of positions. Valid until a key is added or removed.
+
+    A subfolder is one row, however many keys its range has. In a run of files, each position is a row.
+    """
 
     def __init__(self, table: KeyEntryTable, folder: str) -> None:
         self.table = table
         self.folder = folder
         self.subfolders: list[range] = []
         self.files: list[range] = []  # runs of consecutive files
-        self.keys = table.below(folder)
+        self.keys = table.below(folder)  # the positions of all keys in the folder, at any depth
         start, end = self.keys.start, self.keys.stop
         while start < end:  # each round takes a run of files, and the subfolder that follows it
             subfolder_start = table.first_deeper(range(start, end), folder.count("/"))
@@ -122,7 +125,10 @@ class Level:
 
 
 class LevelRows(Sequence[str]):
-    """A lazy sequence of the row ids of `level` at `positions`, after the rows `leading`, which have no keys."""
+    """A lazy sequence of the row ids of `level` at `positions`.
+
+    They follow the rows `leading`, which have no keys and so no position: the link to the parent, and empty folders.
+    """
 
     def __init__(self, level: Level, positions: Sequence[int], leading: Sequence[str]) -> None:
         self._level = level

@@ -63,7 +63,8 @@ async def _read_unlisted(client: Client, key: str, version: KeyEntry | KeyRow, s
 
     No single request covers the whole file, even a small one, because older nodes would list that request.
     """
-    part_bytes = min(PART_BYTES, max(version.size - 1, 1))
+    less_than_whole = max(version.size - 1, 1)
+    part_bytes = min(PART_BYTES, less_than_whole)
     requests = [
         client.retrieve(key, version=version.version, start=offset, end=min(offset + part_bytes, end))
         for offset in range(start, end, part_bytes)
@@ -104,7 +105,12 @@ async def load_preview(
 
 
 class FileOperations:
-    """Runs the dashboard's file operations against one cluster and reports their results."""
+    """Runs the dashboard's file operations against one cluster and reports their results.
+
+    A change runs inside `track_action`, which shows a `SourceError` after `action.error_prefix` instead of raising it.
+    `line` is the equivalent shell command, and `again` is the command or advice that repeats the action in the
+    dashboard. `record_changes` collects what the action has changed, in groups of keys, for undo.
+    """
 
     def __init__(self, bridge: Bridge) -> None:
         self.bridge = bridge
@@ -163,7 +169,7 @@ class FileOperations:
 
         async for page in pages_before(fetch):
             is_last = not page.before
-            entries = (replace(one.last, stored_ms=one.deleted_ms, copies=-1) for one in page.entries if one.last)
+            entries = (replace(file.last, stored_ms=file.deleted_ms, copies=-1) for file in page.entries if file.last)
             yield sorted(entries, key=lambda entry: entry.key), is_last
 
     async def preview(
@@ -236,6 +242,7 @@ class FileOperations:
             in_background = "copies are added or removed in the background"
             action.message = f"{is_now_set}; {in_background}"
 
+            # If the figures allow it, a more exact message replaces that one.
             usage = await self.bridge.source.call(lambda client: client.copies(path))
             folder = usage.folders[0]
             no_files = no_files_note(folder) if copies else ""

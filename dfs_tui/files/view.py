@@ -92,15 +92,15 @@ class KeysPane(Pane):
         super().__init__(KeysTable("keys", KEY_COLUMNS, sorts="app"), Lines("key-detail", classes="panel"))
         self.table.stays_on_top = True  # the first files of a new cluster often arrive while the user watches
         self.local_table: LocalTable | None = None
-        self._marked_cache_key: tuple[int, frozenset[str]] = (-1, frozenset())  # cache key of `_marked_bytes`
-        self._marked_bytes = 0
+        self._marked_cache_key: tuple[int, frozenset[str]] = (-1, frozenset())  # `key_changes` and the marks
+        self._marked_bytes = 0  # valid for `_marked_cache_key`
         self.parent_column = ParentColumn()
         self.boxes.insert(0, self.parent_column)
         self._previewed_folder = ShortListingCache()
         self._measured_rows: Sequence[str] = ()
         self._longest_name = ""  # in `_measured_rows`
         self._awaited_row = ""  # to select once it is listed
-        self._awaited_key_at = 0.0  # the time of the user's last key press before the wait began
+        self._last_key_before_wait = 0.0  # the time of the user's last key press before the wait began
 
     @property
     def is_expanded(self) -> bool:
@@ -113,13 +113,13 @@ class KeysPane(Pane):
     def select_when_listed(self, row: str) -> None:
         """Move the cursor to `row` as soon as the list has it, unless the user presses a key before that."""
         self._awaited_row = row
-        self._awaited_key_at = self.app.last_key_at
+        self._last_key_before_wait = self.app.last_key_at
 
     def _select_awaited_row(self, index: KeyIndex) -> None:
         row = self._awaited_row
         if not row:
             return
-        if self.app.last_key_at != self._awaited_key_at:  # the user has gone on, so the cursor must not jump
+        if self.app.last_key_at != self._last_key_before_wait:  # the user has gone on, so the cursor must not jump
             self._awaited_row = ""
             return
         if index.has(row) and self.table.select(row):
@@ -186,7 +186,10 @@ class KeysPane(Pane):
         self.show_detail(view_model)
 
     def _with_room_for_names(self, columns: Sequence[Column], rows: Sequence[str], folder: str) -> list[Column]:
-        """Return `columns`, changed so that long names hide all but the size, the copies and the sorted column."""
+        """Return `columns` with that of the names widened for the longest name.
+
+        It may push out all other columns but the size, the copies and the sorted one.
+        """
         if self._measured_rows is not rows:  # a list is replaced by a new object after each change
             names = (row.removeprefix(folder) for row in rows[:_MEASURED_ROWS])
             self._longest_name = max(names, key=cell_len, default="")
@@ -285,7 +288,8 @@ class KeysPane(Pane):
         file_sizes = index.entries.sizes(marks.marked)
         other_rows = marks.marked.difference(file_sizes)
         folders = sorted(row for row in other_rows if row.endswith("/") and index.has(row))
-        if len(file_sizes) + len(folders) < len(marks):
+        has_vanished_rows = len(file_sizes) + len(folders) < len(marks)
+        if has_vanished_rows:
             marks.marked = frozenset(file_sizes).union(folders)
         self._marked_cache_key = index.key_changes, marks.marked
         self._marked_bytes = _total_size(index.entries, file_sizes, folders)
