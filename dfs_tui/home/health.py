@@ -62,7 +62,8 @@ def health_lines(
 ) -> list[Cell]:
     """Return one line if all is well, and otherwise up to `most` lines about the problems, the gravest first.
 
-    `with_room` adds a vault's fill and the free space, for a screen without the Storage box.
+    `weak` counts the under-replicated files. `with_room` adds a vault's fill and the free space, for a screen without
+    the Storage box.
     """
     view, glyphs = view_model.view, view_model.glyphs
     report = view.reference
@@ -75,7 +76,7 @@ def health_lines(
     problems = [problem for problem in current_problems(view_model) if problem.severity != SUGGESTION]
     reasons, others = _statements(view_model, report, problems, weak)
     entries: list[Entry]
-    if health_tone(view_model) == "dim":
+    if health_tone(view_model) == "dim":  # with a live report, it is dim only while nodes start
         entries = [cell(f"{glyphs.starting} Nodes are starting.", "accent")]
     else:
         explanation: Sequence[Entry] = reasons or [_summary(view_model, report, width, with_room=with_room)]
@@ -117,7 +118,7 @@ def _statements(
     outage: list[Problem] = []
     reasons: list[Statement] = []
     others: list[Statement] = []
-    for problem in sorted(_with_full_nodes_joined(problems), key=lambda problem: _RANKS.get(problem.kind, 0)):
+    for problem in sorted(_with_no_room_joined(problems), key=lambda problem: _RANKS.get(problem.kind, 0)):
         if _is_said_already(problem, missing_nodes, view_model, report):
             continue
         is_of_outage = problem.kind == UNREACHABLE.name or problem.kind in _FILE_KINDS
@@ -133,28 +134,29 @@ def _statements(
     return reasons, others
 
 
-def _with_full_nodes_joined(problems: Sequence[Problem]) -> list[Problem]:
-    """Return `problems` with one for all full nodes, which usually fill up together and would take all lines."""
-    full = [problem for problem in problems if problem.kind == NODE_FULL.name]
-    if len(full) < 2:
+def _with_no_room_joined(problems: Sequence[Problem]) -> list[Problem]:
+    """Return `problems` with one for all nodes without room. They often fill up together, and would take all lines."""
+    no_room = [problem for problem in problems if problem.kind == NODE_FULL.name]
+    if len(no_room) < 2:
         return list(problems)
-    first, *further = full
-    joined = replace(first, summary=f"no room for more files on {len(full)} nodes")
+    first, *further = no_room
+    joined = replace(first, summary=f"no room for more files on {len(no_room)} nodes")
     remaining = [problem for problem in problems if problem not in further]
     return [joined if problem is first else problem for problem in remaining]
 
 
 def _is_said_already(problem: Problem, missing_nodes: set[str], view_model: ViewModel, report: NodeStatus) -> bool:
-    """Return whether another line has the same. `missing_nodes` are those that the line about the majority names."""
+    """Return whether another line covers `problem`. `missing_nodes` are those that the line on the majority names."""
     if problem.kind == UNREACHABLE.name:
         return not missing_nodes.isdisjoint(problem.nodes)
-    # The outlook of the repair says it, with the keys to press, and knows earlier than the leader that a node is back.
+    # If nodes are lacking, the outlook of the repair says so, with the keys to press. If there are enough, the problem
+    # is outdated: the dashboard knows earlier than the leader that a node is back.
     if problem.kind == health_kinds.FEW_NODES.name and view_model.incident is not None:
-        return lacks_nodes(view_model) or _has_enough(view_model, report)
+        return lacks_nodes(view_model) or _has_enough_nodes(view_model, report)
     return False
 
 
-def _has_enough(view_model: ViewModel, report: NodeStatus) -> bool:
+def _has_enough_nodes(view_model: ViewModel, report: NodeStatus) -> bool:
     """Return whether enough nodes for all copies are up or starting."""
     rows = node_rows(view_model.view)
     starting = sum(row.state is NodeState.STARTING for row in rows)
@@ -189,7 +191,10 @@ def _has_only_inline_files(report: NodeStatus) -> bool:
 
 
 def _with_repair(reasons: Sequence[Entry], view_model: ViewModel, report: NodeStatus) -> list[Entry]:
-    """Return `reasons` with the progress of the repair and its outlook, early enough to be on a small screen."""
+    """Return `reasons` with the progress of the repair after the first, and its outlook after the second.
+
+    At the end of the list, a small screen would cut them off.
+    """
     entries = [reasons[0]]
     if progress := repair_progress(report, view_model.glyphs):
         entries.append(progress)

@@ -5,8 +5,11 @@ Their ten lines cannot be told apart between narrow cards, so a narrow map shows
 
 The cards have these indexes:
 
-    0    0   1    0     1    0   1   2    0   1   2
-                     2           3          3   4
+    one | two   | three | four      | five
+    0   | 0   1 | 0   1 | 0   1   2 | 0   1   2
+        |       |   2   |     3     |   3   4
+
+`count` is the number of cards. Widths are in terminal cells, and heights in lines.
 """
 
 from __future__ import annotations
@@ -15,8 +18,8 @@ from functools import lru_cache
 from typing import NamedTuple
 
 CARDS_MAX = 5
-WIDTH_MIN, WIDTH_MAX = 12, 30
-HEIGHT_MIN, HEIGHT_MAX = 3, 6
+WIDTH_MIN, WIDTH_MAX = 12, 30  # of a card
+HEIGHT_MIN, HEIGHT_MAX = 3, 6  # of a card
 _CROWDED_WIDTH_MIN = 56  # of a map with `CARDS_MAX` cards
 _GAP_MIN = 3  # cells between two cards of a row
 _COLUMNS_MAX = 3
@@ -44,10 +47,12 @@ class Box(NamedTuple):
 
     @property
     def centre(self) -> int:
+        """The x coordinate halfway between left and right."""
         return self.left + self.width // 2
 
     @property
     def middle(self) -> int:
+        """The y coordinate halfway between top and bottom."""
         return self.top + (self.height - 1) // 2
 
     def contains(self, x: int, y: int) -> bool:
@@ -73,7 +78,7 @@ def height_for(count: int, card_height: int) -> int:
     """Return the number of lines that `count` cards of this height and their connections need."""
     if count <= 2:
         return card_height
-    lines_between_rows = max(card_height - 4, 0)
+    lines_between_rows = max(card_height - 4, 0)  # none for the two lowest heights of a card
     if count > 3:  # paths lead straight down from the card in the middle
         lines_between_rows = max(lines_between_rows, 1)
     return 2 * card_height + lines_between_rows + _lines_around(count)
@@ -102,6 +107,7 @@ def lay_out(count: int, width: int, height: int) -> Layout | None:
     card_width = _card_width(count, width)
     card_height = min(max(fitting_heights), _useful_height(card_width))
 
+    # `upper` and `lower` are the top edges of the two rows of cards.
     used_height = height_for(count, card_height)
     if count > 2:
         used_height = min(used_height + _SPARE_LINES_MAX, height)
@@ -110,11 +116,13 @@ def lay_out(count: int, width: int, height: int) -> Layout | None:
         upper += 1  # a path leads over the card in the middle
     lower = upper + used_height - _lines_around(count) - card_height
 
-    width_in_cards = {2: 3, 3: 4}.get(count, 5)  # the cards move no further apart than this
+    # `left`, `centre` and `right` are the left edges of the three columns. In a wide map, the cards stay together: they
+    # spread over at most three card widths if there are two of them, four if there are three, and otherwise five.
+    width_in_cards = {2: 3, 3: 4}.get(count, 5)
     used_width = min(_usable(width), card_width * width_in_cards)
     left = (width - used_width) // 2
     centre = (width - card_width) // 2
-    right = centre + (centre - left)
+    right = centre + (centre - left)  # mirrors the left column
 
     top_left_corners = {
         1: [(centre, upper)],
@@ -148,7 +156,10 @@ def _usable(width: int) -> int:
 
 
 def _card_width(count: int, width: int) -> int:
-    """Return the even width of a card. Beyond the minimum, the cards share the spare width with the lines between."""
+    """Return the width of a card, an even number, in a map of `width`.
+
+    A card takes a fraction of the map, which leaves room for the paths. In a narrow map, it takes what is available.
+    """
     if count == 1:
         wanted = width
     elif count == 2:

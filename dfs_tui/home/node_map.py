@@ -98,14 +98,14 @@ class NodeMap(NodeTable):
 
     def __init__(self) -> None:
         super().__init__("home-nodes", NODE_COLUMNS)
-        self._cards: Layout | None = None  # None in the form of a table
+        self._card_layout: Layout | None = None  # None in the form of a table
         self._diagram: Sequence[Cell] = ()
         self._by_id: dict[str, NodeRow] = {}
         self._pairs: Pairs | None = None
         self._frame = 0  # the number of steps that the arrows have moved
         self._frame_at = 0.0
         self._moving = False  # whether the last diagram had arrows
-        self._drawn_focused = False
+        self._drawn_focused = False  # whether the map had the focus when the diagram was drawn
         self._strips: dict[int, tuple[Cell, Strip]] = {}  # the painted lines of the diagram, by position
 
     def show(self, rows: Sequence[NodeRow], view_model: ViewModel) -> str:
@@ -146,13 +146,13 @@ class NodeMap(NodeTable):
         columns = fit_names(NODE_COLUMNS, rows, min(NAME_MAX, self.size.width // 4))
         if len(rows) > EVERY_PAIR_MAX:
             return list(columns)
-        name, state, fill, links, *_ = columns
+        name, state, fill, links, *_ = columns  # `fill` is the bar of the used space, and `links` the matrix
         spare = self.size.width - self.margin_width - 1 - name.width - state.width - 2 * GAP  # for links and fill
         spaced_width = _spaced_width(len(rows))
         has_room_for_spaces = spaced_width + GAP + fill.width <= spare
         matrix_width = spaced_width if has_room_for_spaces else len(rows)
         links_width = links.width
-        if matrix_width > links.width:
+        if matrix_width > links.width:  # widen the column; if that is not enough, a symbol stands for several nodes
             nodes_per_symbol = math.ceil(matrix_width / max(spare, 1))
             links_width = math.ceil(matrix_width / nodes_per_symbol)
         fill_width = min(max(spare - links_width - GAP, _FILL_MIN), fill.width)
@@ -163,7 +163,7 @@ class NodeMap(NodeTable):
         old_diagram = self._diagram
         self._diagram = self._draw_cards()
         table_height = len(self.ids) + 1  # with the header
-        self.virtual_size = Size(0, 0 if self._diagram else table_height)
+        self.virtual_size = Size(0, 0 if self._diagram else table_height)  # the diagram never scrolls
         if len(old_diagram) != len(self._diagram):  # the diagram has appeared, vanished, or changed its height
             self.scroll_to(y=0, animate=False, immediate=True, force=True)
             self.refresh()
@@ -178,8 +178,8 @@ class NodeMap(NodeTable):
         """Return the lines of the diagram, or none if the nodes are shown as a table."""
         size = self.size
         self._drawn_focused = self.styled_focused
-        self._cards = None if self.filter else lay_out(len(self.ids), size.width, size.height)
-        if self._cards is None or self._pairs is None:
+        self._card_layout = None if self.filter else lay_out(len(self.ids), size.width, size.height)
+        if self._card_layout is None or self._pairs is None:
             return ()
         rows = [self._by_id[row_id] for row_id in self.ids]
         marks = self.marked or ()
@@ -192,16 +192,16 @@ class NodeMap(NodeTable):
                 focused=self.styled_focused,
                 marked=row.id in marks,
             )
-            for row, box in zip(rows, self._cards.boxes, strict=True)
+            for row, box in zip(rows, self._card_layout.boxes, strict=True)
         )
         wires = []
-        for path in self._cards.paths:
+        for path in self._card_layout.paths:
             start, end = rows[path.start], rows[path.end]
             detailed = len(rows) <= _ALL_DETAILS_NODES_MAX or self.cursor_id in (start.id, end.id)
             wires.append(wire(self._pairs.between(start, end), detailed=detailed))
         self._moving = any(connection.state is PairState.BUSY for connection in wires)
         frame = self._frame if self._moving else 0
-        return diagram(self._cards, cards, tuple(wires), (size.width, size.height), self.glyphs, frame)
+        return diagram(self._card_layout, cards, tuple(wires), (size.width, size.height), self.glyphs, frame)
 
     def _move_cursor_to(self, row: int) -> None:
         before = self.cursor_id
@@ -226,12 +226,12 @@ class NodeMap(NodeTable):
             self.refresh_rows()
 
     def on_click(self, event: events.Click) -> None:
-        if self._cards is None:
+        if self._card_layout is None:
             return
         event.prevent_default()  # the table's handler would take the line for a row
         x, y = event.get_content_offset_capture(self)
-        for name, box in zip(self.ids, self._cards.boxes, strict=True):
-            if box.contains(x, y) and self.select(name) and event.chain > 1:
+        for name, box in zip(self.ids, self._card_layout.boxes, strict=True):
+            if box.contains(x, y) and self.select(name) and event.chain > 1:  # one click selects, a second opens
                 self.action_choose()
 
     def render_line(self, y: int) -> Strip:
