@@ -67,7 +67,10 @@ def _width(line: Cell) -> int:
 
 
 def _cluster_title(view: ClusterView) -> tuple[str, str]:
-    """Return the name that this machine has in the cluster and a note that says so, or else the cluster's label."""
+    """Return the name for the top line, and a note on what it names.
+
+    It is the name of the attached node if that is reached on this machine, or of the operator, or the cluster's label.
+    """
     if view.reference is not None and view.reference.name and (view.is_here or is_path(view.attached)):
         return view.reference.name, " (this machine)" if view.is_here else ""
     if view.label == JOINED_LABEL and view.operator_name:
@@ -164,14 +167,15 @@ def _statistics(view_model: ViewModel, *, on_home: bool) -> list[Cell]:
 
 
 NOTICE_S = 8.0  # how long the message line shows a short text
-NOTICE_MAX_S, READ_CHARACTERS_S = 25.0, 15  # a long text stays until it can have been read
+NOTICE_MAX_S = 25.0  # a long text stays until it can have been read, but no longer than this
+READ_CHARACTERS_S = 15  # the assumed reading speed, in characters per second
 MESSAGE_LINES_MAX = 5
 _LAST_LINES_KEPT = 2  # of a message that is too long
 _INDENT = "   "  # of the lines after a message's first
 NOTICE_MIN_S = 2.0  # minimum time that a message is shown before a less severe one replaces it
 NOTICE_EACH_S = 1.0  # minimum time that a message is shown before one of the same level replaces it
-WAITING_LONG = 3  # if more messages are queued, older ones are skipped; the log has them all
-WAITING_MAX = 20
+WAITING_LONG = 3  # if more messages are queued, those of the same level do not wait; the log has them all
+WAITING_MAX = 20  # beyond this, the oldest queued messages are dropped
 
 
 class Notices:
@@ -277,7 +281,7 @@ def _retry_text(view_model: ViewModel, link: Link) -> str:
     wait_s = link.retry_at - view_model.now
     if wait_s <= 0:
         return "trying again now"
-    key = "R" if view_model.view.attached else "ctrl+r"
+    key = "R" if view_model.view.attached else "ctrl+r"  # `attached` is empty for the local cluster
     rounded_up = fmt.age(wait_s + 0.999)  # `age` rounds down
     return f"trying again in {rounded_up} ({key}: now)"
 

@@ -1,7 +1,7 @@
 """The dialog of the search and the command line: an input field above a list of commands and actions.
 
-Tab completes, and up and down select. Enter runs the row with the bar, or else the line as typed. An invalid command
-stays in the field, with the error below it.
+Tab completes, and up and down select. Enter runs the row that has the selection bar, or else the line as typed. An
+invalid command stays in the field, with the error below it.
 
 Each row of the list is an *offer*, and the offer's `line` is the id of the row. There are three kinds:
 
@@ -113,7 +113,7 @@ class PromptDialog(Dialog[str]):
 
     def on_input_changed(self, event: Input.Changed) -> None:
         event.stop()
-        if event.value == self._offers_text:
+        if event.value == self._offers_text:  # the list is already that of this text
             return
         self._show_error(self._rejection if event.value == self._rejected_line else "")
         self._show(event.value, self._offers_for(event.value))
@@ -134,7 +134,7 @@ class PromptDialog(Dialog[str]):
         self._has_bar = bool(offers) and _is_meant_by(offers[0], text)
         empty = "Nothing matches." if command_or_none(text) is None else "enter runs the line as typed"
         self._table.set_rows(list(self._offers), self._cells, empty=[cell(empty, "dim")])
-        self._table.action_edge(0)
+        self._table.action_edge(0)  # to the first row
 
     @property
     def _has_bar(self) -> bool:
@@ -228,6 +228,7 @@ class PromptDialog(Dialog[str]):
             parse_command(line)
         except InvalidCommand as error:
             if line.strip() != self._field.value.strip():  # a command from the list that needs arguments
+                # Setting the line fires `on_input_changed`, which would otherwise clear the error.
                 self._rejected_line = f"{line} "
                 self._rejection = str(error)
                 self._set_line(self._rejected_line)

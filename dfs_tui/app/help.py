@@ -1,7 +1,7 @@
 """The help: one list of the actions that work now, each with its key and a sentence.
 
-The first page is the whole map: one line of the keys that work everywhere, and then the actions of this view.
-Emergencies come last. Enter runs the selected action, and so does its key. No sentence is cut.
+Above the list, one line has the keys that work everywhere; it is called the *map*. The list begins with the actions of
+this view, and emergencies come last. Enter runs the selected action, and so does its key. No sentence is cut.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ _WIDTH = 96  # of the dialog, as in the style sheet
 _MARGINS = 6  # its frame, and the margins and the scrollbar of the list
 _KEY_WIDTH, _LABEL_WIDTH = 8, 15
 _NO_LABEL_WIDTH = 2  # takes the place of the label after a movement key or a symbol
-_OWN, _EMERGENCIES = "In this view", "Emergencies"
-_FIRST_HEADINGS = (_OWN, USER_COMMANDS, "Views", "General")
+_THIS_VIEW, _EMERGENCIES = "In this view", "Emergencies"
+_FIRST_HEADINGS = (_THIS_VIEW, USER_COMMANDS, "Views", "General")
 _KEYS = "enter runs it, / searches, esc closes"
 _CLOSING_KEYS = ("question_mark", "f1", "q", "escape")
 _SEARCH = "command"  # the action that opens the search
-_IN_MAP = (_SEARCH, "palette", "back", "quit")  # the first line has these, so they need no row
+_IN_MAP = (_SEARCH, "palette", "back", "quit")  # the map has these, so they need no row
 _ENTER = "enter"  # stands for an action in the row of the enter key, which the lists handle themselves
 
 
@@ -92,7 +92,7 @@ def map_line(table: KeyTable) -> Cell:
     view_keys = [table.first_key(f"view_{name}") for name, _, _ in VIEWS]
     default_view_keys = [key for _, key, _ in VIEWS]
     views = f"{view_keys[0]}-{view_keys[-1]}" if view_keys == default_view_keys else " ".join(view_keys)
-    # Here, a key such as q closes the help instead.
+    # A key such as q would close the help instead of quitting, so the map prefers another.
     quit_keys = [key_name(key) for key in table.by_id["quit"].keys if key not in _CLOSING_KEYS]
     choices = [
         (views, "Views"),
@@ -113,8 +113,8 @@ def sections_for(app: DfsApp) -> Sections:
         if _has_row(app, action, view):
             sections.setdefault(heading, []).append(_entry(app, action, view))
     if app.list_name == "keys" and app.pane.main_table().cursor_id:  # the cursor is on a row of Files
-        sections[_OWN].insert(0, _ENTER_IN_FILES)
-    emergencies = sections.pop(_EMERGENCIES, [])
+        sections[_THIS_VIEW].insert(0, _ENTER_IN_FILES)
+    emergencies = sections.pop(_EMERGENCIES, [])  # to add them again at the end
     sections["Moving"] = [_legend_entry(keys, does) for keys, does in MOVES]
     sections["Symbols"] = [_legend_entry(signs, meaning) for signs, meaning in symbol_legend(app.glyphs)]
     sections[_EMERGENCIES] = emergencies
@@ -123,7 +123,7 @@ def sections_for(app: DfsApp) -> Sections:
 
 def _headings_by_action(table: KeyTable, view: str) -> dict[Action, str]:
     """Return every action with the heading of its section, in the order of their rows."""
-    headings = dict.fromkeys(_own_actions(table, view), _OWN)
+    headings = dict.fromkeys(_own_actions(table, view), _THIS_VIEW)
     for action in table.actions:
         if action not in headings:
             headings[action] = _EMERGENCIES if action.id in EMERGENCIES else action.group
@@ -309,6 +309,7 @@ class HelpDialog(ListDialog[str]):
         set_border_label(self.box, subtitle, is_top=False)
 
     def opens_field(self, key: str) -> bool:
+        """Hand the slash key over to the dashboard's search, which takes the place of the help."""
         if key != "slash":
             return False
         self.dismiss(None)
