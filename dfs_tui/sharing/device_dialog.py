@@ -29,7 +29,8 @@ from dfs_tui.widgets.plain_text import TEXT_KEY
 from dfs_tui.widgets.qr_code import Code, QrCode, code_within, size_of
 from dfs_tui.widgets.text_lines import Lines
 
-_BORDER, _GAP = 2, 1
+_BORDER = 2  # of the frame, both sides together
+_GAP = 1  # the frame's padding on each side, and the space between the QR code and the text
 _TEXT_WIDTH_MIN, _TEXT_WIDTH_MAX = 28, 48
 _FINGERPRINT_WIDTH = 24  # eight bytes on a line
 
@@ -40,6 +41,8 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     `key_named` returns an existing access key, which gets a new code. `route_to(audience)` returns the drive that would
     be used. `doubts` returns the warnings that the user must confirm with a second enter, and `add` does the work. The
     last two return a message on failure.
+
+    Once `add` has succeeded, its result is in `outcome`, and the device's login takes the place of the form.
     """
 
     heading = "Share folders with a device"
@@ -54,10 +57,11 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         glyphs: Glyphs,
         key_named: Callable[[str], AccessEntry | None] = lambda _: None,
     ) -> None:
-        is_open = route_to(DriveAudience.NETWORK).running is not None  # the user has made that choice before
-        choices = (DriveAudience.NETWORK,) if is_open else tuple(DriveAudience)
+        # If a drive is already open to the network, the user has made that choice before.
+        serves_network = route_to(DriveAudience.NETWORK).running is not None
+        choices = (DriveAudience.NETWORK,) if serves_network else tuple(DriveAudience)
         # Enter must not replace a drive that the user has limited to its machine.
-        is_limited = not is_open and route_to(DriveAudience.MACHINE).running is not None
+        is_limited = not serves_network and route_to(DriveAudience.MACHINE).running is not None
         super().__init__(choices, DriveAudience.MACHINE if is_limited else DriveAudience.NETWORK, glyphs)
         self._route_to = route_to
         self._doubts = doubts

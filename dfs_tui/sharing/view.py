@@ -165,6 +165,7 @@ class GatewaysPane(Pane):
         super().__init__(
             VirtualTable("gateways", GATEWAY_COLUMNS, sorts="rows", noun="gateway"), SectionsBox("sharing-detail")
         )
+        # `table` lists the gateways, and `keys` everybody who has access: access keys, links and operators.
         self.keys = VirtualTable("access", ACCESS_COLUMNS, sorts="rows", noun="row")
         self.boxes.append(self.keys)
         self._gateways: dict[str, Gateway] = {}
@@ -239,7 +240,7 @@ class GatewaysPane(Pane):
         address_sections = []
         if report and shared.address:
             address_sections.append(partial(shared_address_section, shared, report.peers))
-        # A small window has room for only one of them.
+        # A small window has room for only one of these two sections, so the more relevant one comes first.
         further = [*s3_sections, *address_sections] if selected else [*address_sections, *s3_sections]
         self.detail.show(partial(selected_section, selected), *further, links_section)
 

@@ -52,7 +52,11 @@ def _problem_states(listing: Listing) -> set[tuple[str, str]]:
 
 
 class SyncedFolders(Controller):
-    """The controller of the Sync view. The list of folders belongs to this machine, whichever cluster is shown."""
+    """The controller of the Sync view. The list of folders belongs to this machine, whichever cluster is shown.
+
+    The last `Listing` is stored in `pane.known`. A folder's state is "same" while it is in sync, and "waits" while it
+    needs a confirmation.
+    """
 
     def prepare(self) -> None:
         self._polled_at = _POLL_AT_ONCE
@@ -150,9 +154,9 @@ class SyncedFolders(Controller):
         selected = self.pane.selected
         if selected is not None and selected.state.questions:
             self._ask_confirmation(selected)
-        elif selected is not None and is_left_behind(selected.state.problem):
+        elif selected is not None and is_left_behind(selected.state.problem):  # this machine now uses another cluster
             self.app.perform("take_along")
-        elif self.pane.shown:
+        elif self.pane.shown:  # the folder has issues
             self.pane.issues.focus()
 
     def choose(self, row: str) -> None:
