@@ -36,7 +36,7 @@ EQUAL = b"the same content in many files " * 150
 
 # The two exceptions, by the functions that do them. They may grow, but no faster than what is stored.
 CHUNK_LIST_SCAN = {"chunks_between", "RestorePointIndex.pages", "RestorePointIndex.found_in"}
-SYNC_WALK = {"CatalogReader.list"}
+SYNC_WALK = {"ListingQueries.list"}
 LINEAR_GROWTH_MAX = 15
 
 

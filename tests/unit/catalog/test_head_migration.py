@@ -4,8 +4,9 @@ from contextlib import closing
 
 import pytest
 
-from dfs_core.catalog import head_migration, query
+from dfs_core.catalog import head_migration
 from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.query import totals
 from dfs_core.catalog.schema import SELECT_WITH_HEAD, open_catalog
 from dfs_core.catalog.snapshot import check_snapshot, write_snapshot
 from dfs_core.catalog.untrusted_snapshot import check_untrusted
@@ -117,7 +118,7 @@ async def test_a_node_migrates_by_itself_once_it_has_many_versions(monkeypatch, 
     await own_world.put(*"abc")
     await advance(3)
     assert not has_rowid(path), "a small cluster can still be downgraded"
-    monkeypatch.setattr(query, "HEAD_ROWID_VERSIONS_MIN", 3)
+    monkeypatch.setattr(totals, "HEAD_ROWID_VERSIONS_MIN", 3)
     await advance_until(lambda: has_rowid(path))
 
 
@@ -140,7 +141,7 @@ async def test_a_vault_restores_a_snapshot_of_any_stage_and_the_new_node_finishe
                 patched.setattr(head_migration, "STEP_BYTES", 1)
                 patched.setattr(catalog_migration, "STEP_PAUSE_S", 3600.0)
             if stage != "before":
-                patched.setattr(query, "HEAD_ROWID_VERSIONS_MIN", 3)
+                patched.setattr(totals, "HEAD_ROWID_VERSIONS_MIN", 3)
                 await advance_until(
                     lambda: has_rowid(path) if stage == "after" else heads_by_table(path).get("new_head")
                 )
@@ -152,6 +153,6 @@ async def test_a_vault_restores_a_snapshot_of_any_stage_and_the_new_node_finishe
 
         await cluster.come_back()
         assert {key: await cluster.full.retrieve(key) for key in files} == files
-        monkeypatch.setattr(query, "HEAD_ROWID_VERSIONS_MIN", 3)
+        monkeypatch.setattr(totals, "HEAD_ROWID_VERSIONS_MIN", 3)
         await advance_until(lambda: has_rowid(cluster.full.full.replica.catalog_path))
         assert {key: await cluster.full.retrieve(key) for key in files} == files

@@ -210,7 +210,7 @@ def test_a_sample_contains_only_referenced_chunks(ledger, drafts):
 
 
 def test_the_sample_of_a_large_catalog_is_spread_over_the_placement_groups(ledger, drafts, monkeypatch):
-    monkeypatch.setattr("dfs_core.catalog.query.GROUP_COUNT", 10)
+    monkeypatch.setattr("dfs_core.catalog.query.chunks.GROUP_COUNT", 10)
     known = [bytes([first, 0]) + drafts.bytes(30) for first in range(0, 256, 64) for _ in range(5)]
     ledger.apply(drafts.commit("a", [drafts.page(addresses=known)]))
     assert [address[0] for address, _ in ledger.reader.sample(4)] == [0, 64, 128, 192]

@@ -5,7 +5,8 @@ from contextlib import closing
 
 import pytest
 
-from dfs_core.catalog import physical_size, query, size_index
+from dfs_core.catalog import physical_size, size_index
+from dfs_core.catalog.query import totals
 from dfs_core.catalog.schema import open_catalog
 from dfs_core.encoding.commands import EndVersion
 from dfs_core.model.copies.layout import LEVEL_INDEXES
@@ -103,7 +104,7 @@ async def test_an_idle_cluster_counts_its_catalog_once_it_is_large(small_batches
         await own_world.put(f"{number}")
     await advance(2)
     assert catalog.level() < LEVEL_INDEXES, "a small cluster can still be downgraded"
-    monkeypatch.setattr(query, "INDEXED_ROWS_MIN", 20)
+    monkeypatch.setattr(totals, "INDEXED_ROWS_MIN", 20)
     assert catalog.lacks_indexes()
     await advance(2)
     assert not catalog.lacks_indexes()

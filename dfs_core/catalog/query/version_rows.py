@@ -1,0 +1,51 @@
+"""Read rows of the table `version` and their heads, and convert them to `Version`."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping
+from typing import Any
+
+from dfs_core.catalog.schema import (
+    SELECT_WITH_HEAD,
+    VERSION,
+)
+from dfs_core.db.connection import SqliteConnection, batched_in_clauses
+from dfs_core.model.history.file_version import Version
+
+_COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
+# Positions in a row of the table `version`
+NUMBER_COLUMN = VERSION.names.index("number")
+_ID_COLUMN = VERSION.names.index("version_id")
+REMOVED_COLUMN = VERSION.names.index("removed")
+NUMBER_MAX = 2**63 - 1  # the largest version number that a column can hold
+
+
+def as_version(row: tuple[Any, ...]) -> Version:
+    """Convert a row of the table `version`, which may be followed by its head."""
+    values = list(row)
+    values[REMOVED_COLUMN] = row[REMOVED_COLUMN] == 1
+    if values[-1] is None:  # the head is missing: this is a tombstone, or the caller did not want it
+        values[-1] = b""
+    return Version(*values)
+
+
+def read_version(connection: SqliteConnection, key: str, number: int, *, heads: bool = True) -> Version | None:
+    select = SELECT_WITH_HEAD if heads else f"SELECT {_COLUMNS} FROM version"
+    row = connection.execute(f"{select} WHERE key = ? AND number = ?", (key, number)).fetchone()
+    return as_version(row) if row else None
+
+
+def read_history(connection: SqliteConnection, key: str, limit: int, before: int, *, heads: bool) -> list[Version]:
+    select = SELECT_WITH_HEAD if heads else f"SELECT {_COLUMNS} FROM version"
+    query = f"{select} WHERE key = ? AND number < ? ORDER BY number DESC LIMIT ?"
+    return [as_version(row) for row in connection.execute(query, (key, before or NUMBER_MAX, limit))]
+
+
+def read_heads(
+    connection: SqliteConnection, rows: Iterable[tuple[Any, ...]], known: Container[bytes]
+) -> Mapping[int, bytes]:
+    """Return the encrypted manifest heads of these version rows by number, except for the version ids in `known`."""
+    found: dict[int, bytes] = {}
+    for among, batch in batched_in_clauses(row[NUMBER_COLUMN] for row in rows if row[_ID_COLUMN] not in known):
+        found.update(connection.execute(f"SELECT number, sealed FROM head WHERE number {among}", batch))
+    return found
