@@ -57,7 +57,8 @@ class AccessQueries(ConnectionPool):
         with self._borrowed() as connection:
             if counter(connection, "level") < LEVEL_S3:
                 return []
-            where, values = ("WHERE access_key_id = ?", (key_id,)) if key_id else ("", ())
+            where = "WHERE access_key_id = ?" if key_id else ""
+            values = (key_id,) if key_id else ()
             rows = connection.execute(f"SELECT * FROM access {where} ORDER BY name", values).fetchall()
             grants = read_grants(connection, key_id.encode())
             imported_secrets = {}
@@ -78,8 +79,8 @@ class AccessQueries(ConnectionPool):
 
     def link(self, id_: str) -> link_queries.LinkRecord | None:
         """Return the link with this id, or None."""
-        found = self.links(id_) if is_link_id(id_) else []
-        return found[0] if found else None
+        matches = self.links(id_) if is_link_id(id_) else []
+        return matches[0] if matches else None
 
     def untracked_links(self) -> list[link_queries.LinkRecord]:
         """Return the links that have no row in the table `link_state`."""
@@ -111,5 +112,8 @@ def read_grants(connection: SqliteConnection, only: bytes = b"") -> dict[bytes, 
     """Return the permissions by the id of a member or access key. With `only`, just that id is looked up."""
     if counter(connection, "level") < LEVEL_PERMISSIONS:
         return {}
-    query, values = ("SELECT * FROM granted WHERE subject = ?", (only,)) if only else ("SELECT * FROM granted", ())
-    return {subject: GrantRecord(*rest) for subject, *rest in connection.execute(query, values)}
+    if only:
+        rows = connection.execute("SELECT * FROM granted WHERE subject = ?", (only,))
+    else:
+        rows = connection.execute("SELECT * FROM granted")
+    return {subject: GrantRecord(*columns) for subject, *columns in rows}

@@ -171,7 +171,7 @@ class ChunkQueries(ConnectionPool):
 
 def by_address(connection: SqliteConnection, query: str, addresses: Iterable[bytes]) -> dict[bytes, int]:
     """Run `query`, which selects an address and an integer, for these addresses. Return the integers by address."""
-    found: dict[bytes, int] = {}
+    value_by_address: dict[bytes, int] = {}
     for among, batch in batched_in_clauses(addresses):
-        found.update(connection.execute(f"{query} WHERE address {among}", batch))
-    return found
+        value_by_address.update(connection.execute(f"{query} WHERE address {among}", batch))
+    return value_by_address

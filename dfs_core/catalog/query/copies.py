@@ -27,11 +27,11 @@ class CopiesQueries(ClusterQueries, TotalQueries):
 
     def copies_of(self, addresses: Iterable[bytes]) -> dict[bytes, int]:
         """Return the target number of copies of these chunks by address. Omits chunks that use the cluster setting."""
-        found: dict[bytes, int] = {}
+        copies_by_address: dict[bytes, int] = {}
         with self._borrowed() as connection:
             for among, batch in batched_in_clauses(addresses):
-                found |= self._chunk_copies(connection, among, batch)
-        return found
+                copies_by_address |= self._chunk_copies(connection, among, batch)
+        return copies_by_address
 
     def _chunk_copies(self, connection: SqliteConnection, where: str, values: Iterable[bytes]) -> dict[bytes, int]:
         if not counter(connection, "chunk_copies"):
@@ -89,8 +89,8 @@ class CopiesQueries(ClusterQueries, TotalQueries):
         after = path, 0
         while True:
             with self._borrowed() as connection:
-                found, last = chunked_versions_at(connection, path, after)
-            yield from found
+                page, last = chunked_versions_at(connection, path, after)
+            yield from page
             if last is None:
                 return
             after = last

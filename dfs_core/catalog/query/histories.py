@@ -41,8 +41,9 @@ class HistoryQueries(VersionQueries):
 
     def version_of_file(self, key: str, number: int) -> Version | None:
         """Return version `number` of the file at `key`, even if it was stored before the file was renamed to `key`."""
-        if (found := self.version(key, number)) is not None:
-            return found
+        version = self.version(key, number)
+        if version is not None:
+            return version
         with self._borrowed() as connection:
             return read_version(connection, history_queries.earlier_key(connection, key, number), number)
 
@@ -81,21 +82,21 @@ class HistoryQueries(VersionQueries):
 
         If the key also has the history of an earlier file that was deleted, that file's tombstone is returned instead.
         """
-        found = []
+        results = []
         with self._borrowed() as connection:
             moves = Moves.reading(connection)
             for tombstone in tombstones:
                 key = tombstone.key
                 if not moves.ending(key, tombstone.number):  # no move has created this tombstone
-                    found.append(tombstone)
+                    results.append(tombstone)
                     continue
                 remaining_rows = moves.rows(key)
                 last_row = remaining_rows[-1] if remaining_rows else None
                 if last_row is not None and last_row.removed and last_row.number < tombstone.number:
-                    found.append(read_version(connection, key, last_row.number, heads=False) or tombstone)
+                    results.append(read_version(connection, key, last_row.number, heads=False) or tombstone)
                 else:
-                    found.append(replace(tombstone, renamed_to=moves.current_key(key, tombstone.number)))
-        return found
+                    results.append(replace(tombstone, renamed_to=moves.current_key(key, tombstone.number)))
+        return results
 
     def renames(
         self, pairs: Iterable[tuple[Version | None, Version | None]], *, from_ms: int, to_ms: int = 0
@@ -105,18 +106,15 @@ class HistoryQueries(VersionQueries):
         The result has one pair for each change: the version that the new file had under another key at `from_ms`, and
         the version that the old file had under another key at `to_ms`. Each is None if that file was not renamed.
         """
-        found = []
+        renames = []
         with self._borrowed() as connection:
             for old, new in pairs:
                 origin = history_queries.earlier_name(connection, new.key, new.number, from_ms) if new else None
-                later = history_queries.later_name(connection, old.key, old.number, to_ms) if old else None
-                found.append(
-                    (
-                        read_version(connection, *origin) if origin else None,
-                        read_version(connection, *later) if later else None,
-                    )
-                )
-        return found
+                destination = history_queries.later_name(connection, old.key, old.number, to_ms) if old else None
+                origin_version = read_version(connection, *origin) if origin else None
+                destination_version = read_version(connection, *destination) if destination else None
+                renames.append((origin_version, destination_version))
+        return renames
 
     def planned_removals(self, keys: Sequence[str], *, purge: bool, up_to: int = 0) -> tuple[list[PlannedRemoval], int]:
         """Return what a removal of `keys` would delete, and the highest version number at that moment.
@@ -136,13 +134,13 @@ class HistoryQueries(VersionQueries):
 
         The number 0 stands for the version just before the key's removal (see `trash.removed_version`).
         """
-        found = []
+        versions = []
         with self._borrowed() as connection:
             moves = Moves.reading(connection)
             for key, number in wanted:
                 version = read_version(connection, key, number or trash.removed_version(connection, moves, key))
-                found.append(None if version is None or version.removed else version)
-        return found
+                versions.append(None if version is None or version.removed else version)
+        return versions
 
     def deleted(
         self, prefix: str, before: int, limit: int, *, flat: bool = False, by_subfolder: bool = False

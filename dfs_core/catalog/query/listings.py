@@ -103,9 +103,9 @@ class ListingQueries(ConnectionPool):
         with self._borrowed() as connection:
             rows = rows_with_delimiter(connection, query, prefix, after, delimiter, until)
             with closing(rows):
-                found = [*islice(rows, limit)]
-            sealed = read_heads(connection, [row for row in found if not isinstance(row, str)], known) if heads else {}
-        return [row if isinstance(row, str) else as_version((*row, sealed.get(row[NUMBER_COLUMN]))) for row in found]
+                page = list(islice(rows, limit))  # a folder is a string, and a file is a row
+            sealed = read_heads(connection, [row for row in page if not isinstance(row, str)], known) if heads else {}
+        return [row if isinstance(row, str) else as_version((*row, sealed.get(row[NUMBER_COLUMN]))) for row in page]
 
     def find(self, text: str, after: str, limit: int, *, at_ms: int = 0) -> Sequence[Version]:
         """Return the current versions, without heads, of up to `limit` keys that contain `text` and follow `after`.
@@ -137,7 +137,7 @@ class ListingQueries(ConnectionPool):
         A version is None if the key did not exist at that time. A `to_ms` of 0 means now. Scans all versions below
         `prefix` following `after` until it has found enough.
         """
-        found: list[tuple[Version | None, Version | None]] = []
+        pairs: list[tuple[Version | None, Version | None]] = []
         with (
             self._borrowed() as connection,
             closing(folder_queries.changes(connection, prefix, after, from_ms, to_ms)) as row_pairs,
@@ -145,10 +145,10 @@ class ListingQueries(ConnectionPool):
             for row_pair in row_pairs:
                 old, new = (as_version(row) if row and not row[REMOVED_COLUMN] else None for row in row_pair)
                 if old != new:
-                    found.append((old, new))
-                if len(found) == limit:
+                    pairs.append((old, new))
+                if len(pairs) == limit:
                     break
-        return found
+        return pairs
 
     def versions_below(self, folder: str, page_size: int = LIST_PAGE_MAX) -> Iterator[Version]:
         """Yield the current versions in `folder` and its subfolders. Each page is read in a transaction of its own."""

@@ -45,7 +45,7 @@ def read_heads(
     connection: SqliteConnection, rows: Iterable[tuple[Any, ...]], known: Container[bytes]
 ) -> Mapping[int, bytes]:
     """Return the encrypted manifest heads of these version rows by number, except for the version ids in `known`."""
-    found: dict[int, bytes] = {}
+    head_by_number: dict[int, bytes] = {}
     for among, batch in batched_in_clauses(row[NUMBER_COLUMN] for row in rows if row[_ID_COLUMN] not in known):
-        found.update(connection.execute(f"SELECT number, sealed FROM head WHERE number {among}", batch))
-    return found
+        head_by_number.update(connection.execute(f"SELECT number, sealed FROM head WHERE number {among}", batch))
+    return head_by_number

@@ -42,12 +42,14 @@ class VersionQueries(ConnectionPool):
 
     def currents(self, keys: Sequence[str]) -> list[Version | None]:
         """Return the current version of each key, including its head, or None for a key that does not exist."""
-        found: dict[str, Version] = {}
+        version_by_key: dict[str, Version] = {}
         with self._borrowed() as connection:
             for among, batch in batched_in_clauses(keys):
                 query = f"{SELECT_WITH_HEAD} JOIN current USING (key, number) WHERE current.key {among}"
-                found.update((each.key, each) for each in map(as_version, connection.execute(query, batch)))
-        return [found.get(key) for key in keys]
+                for row in connection.execute(query, batch):
+                    version = as_version(row)
+                    version_by_key[version.key] = version
+        return [version_by_key.get(key) for key in keys]
 
     def version(self, key: str, number: int) -> Version | None:
         """Return a version or tombstone of a key, including its head, or None if it never existed or was deleted."""
@@ -80,12 +82,17 @@ class VersionQueries(ConnectionPool):
         """Return the two newest versions or tombstones of each key with their heads, newest first."""
         query = f"{SELECT_WITH_HEAD} WHERE key = ? ORDER BY number DESC LIMIT 2"
         with self._borrowed() as connection:
-            known: set[str] = set()  # the keys with rows: most keys of an upload are new, and one query rules out many
+            keys_with_rows: set[str] = set()  # most keys of an upload are new, and one query rules out many
             for among, batch in batched_in_clauses(keys):
-                known.update(
-                    key for (key,) in connection.execute(f"SELECT DISTINCT key FROM version WHERE key {among}", batch)
-                )
-            return [[*map(as_version, connection.execute(query, (key,)))] if key in known else [] for key in keys]
+                rows = connection.execute(f"SELECT DISTINCT key FROM version WHERE key {among}", batch)
+                keys_with_rows.update(key for (key,) in rows)
+            histories: list[list[Version]] = []
+            for key in keys:
+                if key in keys_with_rows:
+                    histories.append([as_version(row) for row in connection.execute(query, (key,))])
+                else:
+                    histories.append([])
+            return histories
 
     def by_contents(self, tokens: Sequence[bytes]) -> dict[bytes, Version]:
         """Find a version, with its head, for each content token (a keyed hash of a file's content).
@@ -94,8 +101,11 @@ class VersionQueries(ConnectionPool):
         """
         # The lock comes first, so that each search sees a state at least as new as the one before it.
         with self._token_search_lock, self._borrowed() as connection:
-            found = self._recent_tokens.find(connection, tokens)
-            return {token: version for token, row in found.items() if (version := read_version(connection, *row))}
+            version_by_token = {}
+            for token, (key, number) in self._recent_tokens.find(connection, tokens).items():
+                if version := read_version(connection, key, number):
+                    version_by_token[token] = version
+            return version_by_token
 
     def has_size(self, size: int) -> bool:
         """Return whether a version may have `size` bytes. For large sizes, deleted versions count too."""
