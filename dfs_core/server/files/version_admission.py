@@ -7,13 +7,16 @@ handler can leave it out, and a long upload gets the rules that apply at its end
 - A private file stays private unless the request names an ACL, also after a removal and as a conflict copy.
 - A file keeps its mode unless the request has one.
 - `BucketSettings` decides the attributes of a folder entry.
+
+A *stand-in* is a copy that represents, under a bucket's new name, a version from before the bucket was renamed
+(`replication/files/stored_buckets.py`). It gets no lock of its own.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from stat import S_IFDIR, S_IFLNK, S_IFMT
@@ -49,7 +52,7 @@ from dfs_core.transport.exchange import Exchange
 _DAY_MS = 86_400_000
 _HISTORY_PAGE = 16
 _INLINE_FILES_MAX = 16  # a larger batch is admitted in a thread
-_GATEWAY_ATTRIBUTES = ("etag", "x-amz-checksum-", "x-amz-tagging", "dfs-")
+_GATEWAY_ATTRIBUTES = ("etag", "x-amz-checksum-", "x-amz-tagging", "dfs-")  # prefixes that reveal an upload through S3
 
 
 class VersionAdmission:
@@ -68,12 +71,19 @@ class VersionAdmission:
         check_restore: Callable[[], Awaitable[None]],
     ) -> None:
         """`check_restore()` raises NotEnoughCopies in a restore that its vault has refused."""
-        self._check_restore = check_restore
-        self._log, self._catalog, self._clock = context.consensus, context.catalog, context.clock
-        self._reader, self._writer, self._levels, self._reservations = reader, writer, levels, reservations
-        self._settings, self._object_lock, self._inline = settings, object_lock, InlineRunner()
+        self._log = context.consensus
+        self._catalog = context.catalog
+        self._clock = context.clock
+        self._reader = reader
+        self._writer = writer
+        self._levels = levels
+        self._reservations = reservations
+        self._settings = settings
         self._quotas = quotas
         self._recording_refusal = recording_refusal
+        self._object_lock = object_lock
+        self._check_restore = check_restore
+        self._inline = InlineRunner()
 
     @asynccontextmanager
     async def reserve(self, request: WriteRequest, source: ByteSource) -> AsyncIterator[ReservedSource]:
@@ -84,22 +94,23 @@ class VersionAdmission:
         await self._check_restore()
         async with self._recording_refusal([request.key]):
             if self._quotas.applies_to(request.key):
-                if request.size < 0:
+                if request.size < 0:  # the size is unknown
                     source = QuotaLimitedSource(self._quotas, request.key, source)
                 else:
                     await self._quotas.check_file(request.key, request.size)
             copies = await self._writer.chunks.target_copies.for_keys([request.key])
             quorum = self._writer.write_quorum(request, copies)
-            with self._reservations.for_upload(source, request, quorum, copies) as one:
-                yield one
+            with self._reservations.for_upload(source, request, quorum, copies) as reserved_source:
+                yield reserved_source
 
     @asynccontextmanager
     async def reserve_batch(self, keys: Sequence[str], contents: Sequence[memoryview]) -> AsyncIterator[None]:
         """Reserve space for all copies of a batch of small files. Raises NotEnoughCopies if they do not fit."""
         await self._check_restore()
         async with self._recording_refusal(keys):
-            for key, content in zip(keys, contents, strict=True) if self._quotas.quotas() else ():
-                await self._quotas.history.check(key, len(content))
+            if self._quotas.quotas():
+                for key, content in zip(keys, contents, strict=True):
+                    await self._quotas.history.check(key, len(content))
             chunks = [content for content in contents if len(content) > INLINE_BYTES_MAX]
             copies = await self._writer.chunks.target_copies.for_keys(keys) if chunks else 0
             async with self._reservations.for_batch(chunks, self._writer.write_quorum(copies=copies), copies):
@@ -113,35 +124,37 @@ class VersionAdmission:
         so that its default retention is unknown.
         """
         await self._check_restore()
-        for lock in (each.lock for each in requests if each.lock):
-            self._object_lock.check_date(lock.until_ms)
+        for request in requests:
+            if request.lock:
+                self._object_lock.check_date(request.lock.until_ms)
         admitted = await self._decide(requests)
         if not self._quotas.quotas():
             yield admitted
             return
-        # A move counts too, because rclone first deletes the file that it replaces.
-        not_restored = [each.key for each in admitted if each.source is None or each.source.key != each.key]
+        # A refusal is recorded for a move too, because rclone first deletes the file that it replaces.
+        not_restored = [request.key for request in admitted if not _is_restore(request)]
         async with self._recording_refusal(not_restored):
-            held = await self._quotas.hold(
-                [Arrival(each.key, each.size, each.moved_from) for each in admitted if not _is_stand_in(each)]
-            )
+            counted = (request for request in admitted if not _is_stand_in(request))
+            arrivals = [Arrival(request.key, request.size, request.moved_from) for request in counted]
+            held_room = await self._quotas.hold(arrivals)
         try:
             yield admitted
         finally:
-            self._quotas.release(held)
+            self._quotas.release(held_room)
 
     async def _decide(self, requests: Sequence[WriteRequest]) -> Sequence[WriteRequest]:
-        for_settings = any(
-            bucket_of_entry(each.key) and (each.source or CREATED in dict(each.attributes())) for each in requests
-        )
-        if for_settings:
+        """Return `requests` with their final attributes, modes and locks."""
+        may_change_settings = any(map(_may_change_settings, requests))
+        if may_change_settings:
             await catch_up_or_fail(self._log)
-        run = asyncio.to_thread if for_settings or len(requests) > _INLINE_FILES_MAX else self._inline.run
-        admitted: Sequence[WriteRequest] = await run(self._admit_all, requests)
-        if any(each.lock for each in admitted):
+        if may_change_settings or len(requests) > _INLINE_FILES_MAX:
+            admitted = await asyncio.to_thread(self._admit_all, requests)
+        else:
+            admitted = await self._inline.run(self._admit_all, requests)
+        if any(request.lock for request in admitted):
             await self._levels.raise_if_supported(LEVEL_LOCKED_COMMITS)
             if not self._levels.has_reached(LEVEL_LOCKED_COMMITS):
-                return [*map(self._locked_after_commit, admitted)]
+                return [self._locked_after_commit(request) for request in admitted]
         return admitted
 
     def _locked_after_commit(self, request: WriteRequest) -> WriteRequest:
@@ -154,32 +167,38 @@ class VersionAdmission:
         await self._object_lock.lock(LockKeyVersion(key, number, lock.mode, lock.until_ms, int(lock.hold)))
 
     def _admit_all(self, requests: Sequence[WriteRequest]) -> list[WriteRequest]:
-        buckets, newest = StoredBuckets(self._reader), self._catalog.newest_two([each.key for each in requests])
+        buckets = StoredBuckets(self._reader)
+        newest = self._catalog.newest_two([request.key for request in requests])
         return [self._admit(request, rows, buckets) for request, rows in zip(requests, newest, strict=True)]
 
     def _admit(self, request: WriteRequest, newest: Sequence[Version], buckets: StoredBuckets) -> WriteRequest:
         """Decide one version. `newest` has the last two rows of its key. Does blocking I/O."""
-        key, source = request.key, request.source
+        key = request.key
         if is_hidden(key):  # such as a part of a multipart upload, which is not a file
             return request
-        predecessor, is_folder = self._predecessor(key, newest), key.endswith(f"/{FOLDER_PART}")
-        if not (predecessor or source or is_folder or request.attributes()):  # most files: nothing to inherit
+        predecessor = self._predecessor(key, newest)
+        is_folder = key.endswith(f"/{FOLDER_PART}")
+        if not (predecessor or request.source or is_folder or request.attributes()):  # most files: nothing to inherit
             lock = self._lock_for(request, (), buckets)
             return request if lock == request.lock else replace(request, lock=lock)
+
         current = newest[0] if newest and not newest[0].removed else None
-        given = {name: text for name, text in request.attributes() if name != STANDS_FOR}
-        last = self._attributes_of(predecessor)
-        if source is None:
-            found = attributes_of_upload(given, last)
+        requested = {name: text for name, text in request.attributes() if name != STANDS_FOR}
+        inherited = self._attributes_of(predecessor)
+        if request.source is None:
+            attributes = attributes_of_upload(requested, inherited)
         else:
-            found = attributes_of_copy(given, last, same_file=bool(current) and source.key == key)
+            attributes = attributes_of_copy(requested, inherited, same_file=bool(current) and _is_restore(request))
         if is_folder:
-            found = self._settings.entry_attributes(key, found, source)
+            attributes = self._settings.entry_attributes(key, attributes, request.source)
         if original := _original_of(request, buckets):
-            found[STANDS_FOR] = str(original)
-        lock = None if original else self._lock_for(request, given, buckets)
-        attributes, mode = attributes_of(found), _mode_for(request, current, is_folder=is_folder)
-        return replace(request, attributes=lambda: attributes, mode=mode, lock=lock)
+            attributes[STANDS_FOR] = str(original)
+            lock = None
+        else:
+            lock = self._lock_for(request, requested, buckets)
+        final_attributes = attributes_of(attributes)
+        mode = _mode_for(request, current, is_folder=is_folder)
+        return replace(request, attributes=lambda: final_attributes, mode=mode, lock=lock)
 
     def _predecessor(self, key: str, rows: Sequence[Version]) -> Version | None:
         """Return the last version of `key`, given its newest `rows`. A new conflict copy has the original's."""
@@ -192,23 +211,27 @@ class VersionAdmission:
         return next((row for row in rows if not row.removed), None)
 
     def _attributes_of(self, version: Version | None) -> dict[str, str]:
-        with suppress(IntegrityError):  # it must be possible to replace a damaged version
-            return dict(self._reader.head_of(version).attributes) if version else {}
-        return {}
+        if version is None:
+            return {}
+        try:
+            return dict(self._reader.head_of(version).attributes)
+        except IntegrityError:  # it must be possible to replace a damaged version
+            return {}
 
     def _lock_for(self, request: WriteRequest, names: Iterable[str], buckets: StoredBuckets) -> VersionLock | None:
         """Return the lock of a new version whose attributes have these names, or None if it gets none."""
-        lock, (bucket, _, rest) = request.lock or VersionLock(), request.key.partition("/")
-        # An older gateway sets the lock itself after the commit, and could not replace a default with a shorter one.
-        is_deferred = request.is_from_older_client and any(name.startswith(_GATEWAY_ATTRIBUTES) for name in names)
-        if not lock.mode and rest not in ("", FOLDER_PART) and not (is_deferred and request.source is None):
+        lock = request.lock or VersionLock()
+        bucket, _, object_name = request.key.partition("/")
+        is_object = object_name not in ("", FOLDER_PART)
+        if not lock.mode and is_object and not _is_locked_by_gateway(request, names):
             settings = buckets.settings(bucket)
             if settings.is_damaged:
                 raise IntegrityError(
                     f"the Object Lock settings of bucket {bucket!r} are damaged (file version {settings.entry})"
                 )
             if rule := default_lock(settings.attributes):
-                return VersionLock(rule.mode, int(self._clock.wall() * 1000) + rule.days * _DAY_MS, lock.hold)
+                until_ms = int(self._clock.wall() * 1000) + rule.days * _DAY_MS
+                return VersionLock(rule.mode, until_ms, lock.hold)
         if lock.mode in ("", NO_RETENTION):
             return VersionLock(hold=True) if lock.hold else None
         return lock
@@ -219,6 +242,28 @@ def is_older_client(exchange: Exchange) -> bool:
     return exchange.link.hello.protocol_max < NODE_LOCKS_PROTOCOL
 
 
+def _is_locked_by_gateway(request: WriteRequest, attribute_names: Iterable[str]) -> bool:
+    """Return whether this is an upload through an older gateway, which sets the lock itself after the commit.
+
+    Such an upload gets no default retention, because the gateway could not replace that with a shorter one.
+    """
+    if not request.is_from_older_client or request.source is not None:
+        return False
+    return any(name.startswith(_GATEWAY_ATTRIBUTES) for name in attribute_names)
+
+
+def _is_restore(request: WriteRequest) -> bool:
+    """Return whether the request copies a version of its own key."""
+    return request.source is not None and request.source.key == request.key
+
+
+def _may_change_settings(request: WriteRequest) -> bool:
+    """Return whether the request writes a bucket's folder entry as a copy, or with settings of its own."""
+    if not bucket_of_entry(request.key):
+        return False
+    return request.source is not None or CREATED in dict(request.attributes())
+
+
 def _is_stand_in(request: WriteRequest) -> bool:
     """Return whether an admitted copy completes the deletion of a newer version, which no quota may refuse."""
     return request.source is not None and not request.moved_from and STANDS_FOR in dict(request.attributes())
@@ -226,18 +271,27 @@ def _is_stand_in(request: WriteRequest) -> bool:
 
 def _original_of(request: WriteRequest, buckets: StoredBuckets) -> int:
     """Return the number of the version for which the new one is the stand-in in a renamed bucket, or 0."""
-    if request.source is None or not buckets.settings(request.key.partition("/")[0]).former_names:
+    bucket = request.key.partition("/")[0]
+    if request.source is None or not buckets.settings(bucket).former_names:
         return 0
     history = buckets.history(request.key)
-    if history.has_own_rows or history.with_stand_ins(request.source.number)[:1] != history.rows[:1]:
+    if history.has_own_rows or not history.rows:
         return 0
-    return history.rows[0].number if history.rows else 0
+    newest = history.rows[0]
+    source_and_stand_ins = history.with_stand_ins(request.source.number)
+    if source_and_stand_ins and source_and_stand_ins[0] == newest:
+        return newest.number
+    return 0  # a copy of any other version is a new version
 
 
 def _mode_for(request: WriteRequest, current: Version | None, *, is_folder: bool) -> int:
+    """Return the mode of the new version, which replaces `current`. A mode of 0 means that there is none."""
     if current is None:
         return request.mode
-    if is_folder and request.source is not None and request.source.key != request.key:
+    if is_folder and request.source is not None and not _is_restore(request):
         return current.mode  # merging a folder into another must not open the files that were there
-    is_other_kind = not is_folder and S_IFMT(current.mode) in (S_IFLNK, S_IFDIR)
-    return request.mode or (0 if is_other_kind else current.mode)
+    if request.mode:
+        return request.mode
+    if not is_folder and S_IFMT(current.mode) in (S_IFLNK, S_IFDIR):
+        return 0  # a file must not inherit the type of the link or directory that it replaces
+    return current.mode
