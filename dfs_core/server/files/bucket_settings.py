@@ -48,19 +48,23 @@ from dfs_core.replication.files.stored_buckets import StoredBuckets, StoredSetti
 from dfs_core.server.catching_up import LogProgress, catch_up_or_fail
 from dfs_core.util.format import command_line
 
+_FIRST_PAGE = 2  # the bucket's entry and one file, which is all that most callers need
+
 
 class BucketSettings:
     """Decides what a request does to the settings of buckets. Methods that are not coroutines do blocking I/O."""
 
     def __init__(self, log: LogProgress, reader: FileReader) -> None:
-        self._log, self._reader, self._catalog = log, reader, reader.catalog
+        self._log = log
+        self._reader = reader
+        self._catalog = reader.catalog
 
-    def _of(self, bucket: str) -> StoredSettings:
+    def _settings_of(self, bucket: str) -> StoredSettings:
         return StoredBuckets(self._reader).settings(bucket)
 
     def no_longer_public(self, buckets: Iterable[str]) -> set[str]:
         """Return those of `buckets` for whose name no public permission is valid."""
-        return {name for name in buckets if self._of(name).attributes.get(DOCUMENT + PUBLIC_MARKER) != name}
+        return {name for name in buckets if self._settings_of(name).attributes.get(DOCUMENT + PUBLIC_MARKER) != name}
 
     # -- new versions of a folder entry
 
@@ -69,35 +73,41 @@ class BucketSettings:
         bucket = bucket_of_entry(key)
         if bucket and source is None and self._replaces_settings(bucket, given):
             return dict(given)
-        others = {name: text for name, text in given.items() if not is_setting(name)}
-        return others | (self._restored(key) if bucket and source is not None and source.key == key else {})
+        attributes = {name: text for name, text in given.items() if not is_setting(name)}
+        is_restore = source is not None and source.key == key
+        if bucket and is_restore:
+            attributes |= self._settings_to_restore(key)
+        return attributes
 
     def _replaces_settings(self, bucket: str, given: Mapping[str, str]) -> bool:
         # A program that only adds an attribute of its own sends the present ones along.
-        return CREATED in given and settings_in(given) != self._of(bucket).attributes
+        return CREATED in given and settings_in(given) != self._settings_of(bucket).attributes
 
-    def _restored(self, entry: str, after: int = 0) -> dict[str, str]:
+    def _settings_to_restore(self, entry: str, after: int = 0) -> dict[str, str]:
         """Return the last settings of a bucket that was removed after the version `after`, and has no files; or {}."""
-        removal, bucket = self._catalog.newest(entry), bucket_of_entry(entry)
-        if removal is None or not removal.removed or removal.number < after or any(self._files(bucket)):
+        bucket = bucket_of_entry(entry)
+        removal = self._catalog.newest(entry)
+        if removal is None or not removal.removed or removal.number < after:
             return {}
-        last = StoredBuckets(self._reader).settings_before(entry, removal.number)
-        return carried_over(last.attributes, last.entry, bucket)
+        if any(self._files(bucket)):  # a new file has taken the bucket's folder
+            return {}
+        last_settings = StoredBuckets(self._reader).settings_before(entry, removal.number)
+        return carried_over(last_settings.attributes, last_settings.entry, bucket)
 
     def returning_with(self, key: str, number: int) -> dict[str, str]:
         """Return the settings that must be back before version `number` of the file `key` is restored, or {}."""
         bucket, slash, _ = key.partition("/")
         if not slash or is_hidden(key) or bucket_of_entry(key):
             return {}
-        settings = self._restored(f"{bucket}/{FOLDER_PART}", number)
+        settings = self._settings_to_restore(f"{bucket}/{FOLDER_PART}", number)
         return settings if has_configuration(settings) else {}
 
     def _files(self, bucket: str) -> Iterator[Version]:
         """Yield the current versions in a bucket, except that of its entry."""
-        after, limit = "", 2
-        while page := self._catalog.list(f"{bucket}/", after, limit):
-            yield from (each for each in page if not bucket_of_entry(each.key))
-            after, limit = page[-1].key, LIST_PAGE_MAX
+        page = self._catalog.list(f"{bucket}/", "", _FIRST_PAGE)
+        while page:
+            yield from (version for version in page if not bucket_of_entry(version.key))
+            page = self._catalog.list(f"{bucket}/", page[-1].key, LIST_PAGE_MAX)
 
     # -- removing
 
@@ -110,25 +120,31 @@ class BucketSettings:
         if not entries:
             return list(keys)
         await catch_up_or_fail(self._log)
-        ending = await asyncio.to_thread(self._ending, keys)
-        for entry in ending:
+        removable_entries = await asyncio.to_thread(self._removable_entries, keys)
+        for entry in removable_entries:
             await self.check_unlocked(bucket_of_entry(entry))
-        return [key for key in keys if key not in entries] + ending
+        return [key for key in keys if key not in entries] + removable_entries
 
-    def _ending(self, keys: Collection[str]) -> list[str]:
+    def _removable_entries(self, keys: Collection[str]) -> list[str]:
         """Return those entries among `keys` that have no settings, or whose buckets have no keys but `keys`."""
-        removed = set(keys)
-        return [
-            key
-            for key in keys
-            if (bucket := bucket_of_entry(key))
-            and (not self._of(bucket).entry or all(each.key in removed for each in self._files(bucket)))
-        ]
+        removed_keys = set(keys)
+        entries = []
+        for key in keys:
+            bucket = bucket_of_entry(key)
+            if not bucket:
+                continue
+            is_plain_folder = not self._settings_of(bucket).entry
+            if is_plain_folder or all(file.key in removed_keys for file in self._files(bucket)):
+                entries.append(key)
+        return entries
 
     async def check_deletion(self, key: str, number: int) -> None:
         """Raise Refused if version `number` of `key` holds the settings of a bucket that has files."""
         bucket = bucket_of_entry(key)
-        if bucket and (await asyncio.to_thread(self._of, bucket)).entry == number and not await self.removable([key]):
+        if not bucket:
+            return
+        settings = await asyncio.to_thread(self._settings_of, bucket)
+        if settings.entry == number and not await self.removable([key]):
             raise Refused("settings", f"version {number} holds the settings of the S3 bucket {bucket!r}")
 
     async def check_unlocked(self, folder: str, *, new_name: str = "") -> None:
@@ -136,30 +152,42 @@ class BucketSettings:
 
         `new_name` is the target if the folder is to be moved.
         """
-        if "/" in folder or (locked := await asyncio.to_thread(self._locked_version, folder)) is None:
+        if "/" in folder:  # only a top-level folder can be a bucket
             return
-        advice = f"to remove only its files: {command_line(['rm', '-r'], f'{folder}/*')}"
+        locked = await asyncio.to_thread(self._locked_version, folder)
+        if locked is None:
+            return
         if new_name:
+            action = "moved"
             advice = f"to copy its files instead: {command_line(['cp', '-r', '-T'], folder, new_name)}"
-        problem = (
-            f"the S3 bucket {folder!r} has locked versions, so it cannot be {'moved' if new_name else 'removed'} yet"
-        )
+        else:
+            action = "removed"
+            advice = f"to remove only its files: {command_line(['rm', '-r'], f'{folder}/*')}"
+        problem = f"the S3 bucket {folder!r} has locked versions, so it cannot be {action} yet"
         raise Refused("locked", f"{problem} ({locked.text}); {advice}")
 
     def _locked_version(self, bucket: str) -> LockedVersion | None:
-        settings = self._of(bucket)
-        names = (FormerName(bucket, 0), *settings.former_names) if settings.spans else ()
-        return next(filter(None, (self._catalog.last_locked(f"{name}/", until) for name, until in names)), None)
+        """Return a locked version that the bucket has under its present name or a former one, or None."""
+        settings = self._settings_of(bucket)
+        if not settings.spans:  # versioning was never enabled
+            return None
+        for name, until in (FormerName(bucket, 0), *settings.former_names):
+            if locked := self._catalog.last_locked(f"{name}/", until):
+                return locked
+        return None
 
     # -- renaming
 
     def for_new_name(self, source: str, target: str) -> dict[str, str]:
         """Return the settings for `target` if moving the folder `source` there renames a bucket, and otherwise {}."""
-        if "/" in source + target or is_hidden(f"{target}/") or self._catalog.names(f"{target}/", "", 1):
+        if "/" in source or "/" in target or is_hidden(f"{target}/"):  # one of them cannot be a bucket
             return {}
-        settings = self._of(source)
+        if self._catalog.names(f"{target}/", "", 1):  # the move merges two folders
+            return {}
+        settings = self._settings_of(source)
         if not settings.attributes:
             return {}
+        # Only a bucket that has had versioning keeps versions under its former name.
         until = self._catalog.last_version() if settings.spans else 0
         return carried_over(settings.attributes, settings.entry, target, FormerName(source, until))
 
@@ -172,34 +200,43 @@ class BucketSettings:
         if not (_restore_in(request) or any(map(bucket_of_entry, _keys_in(request)))):
             return False
         await catch_up_or_fail(self._log)
-        return await asyncio.to_thread(self._changes, request)
+        return await asyncio.to_thread(self._would_change, request)
 
-    def _changes(self, request: msgspec.Struct) -> bool:
-        keys, restore = _keys_in(request), _restore_in(request)
+    def _would_change(self, request: msgspec.Struct) -> bool:
+        keys = _keys_in(request)
+        restore = _restore_in(request)
         if restore and self.returning_with(*restore):
             return True
         if not any(map(bucket_of_entry, keys)):
             return False
         if isinstance(request, StoreFiles):
-            return any(self._sets(file.key, file.attributes) for file in request.files)
+            return any(self._stores_settings(file.key, file.attributes) for file in request.files)
         if isinstance(request, StoreFileWith):
-            return self._sets(request.key, request.attributes)
+            return self._stores_settings(request.key, request.attributes)
         if isinstance(request, ComposeFile):
-            return self._sets(request.key, request.attributes) or has_configuration(self._restored(request.key))
+            return self._stores_settings(request.key, request.attributes) or has_configuration(
+                self._settings_to_restore(request.key)
+            )
         if isinstance(request, CopyKey) and not request.move:
-            return has_configuration(self._restored(request.target))
+            return has_configuration(self._settings_to_restore(request.target))
+        # All other requests remove `keys` or move them away.
         if isinstance(request, MarkKeyRemoved) or (isinstance(request, RemoveKeys) and not request.prefix):
-            keys = self._ending(keys)
-        buckets = filter(None, map(bucket_of_entry, keys))
-        return any(each.is_damaged or has_configuration(each.attributes) for each in map(self._of, buckets))
+            keys = self._removable_entries(keys)  # an entry stays while its bucket has other keys
+        for key in keys:
+            if bucket := bucket_of_entry(key):
+                settings = self._settings_of(bucket)
+                if settings.is_damaged or has_configuration(settings.attributes):
+                    return True
+        return False
 
-    def _sets(self, key: str, given: Mapping[str, str]) -> bool:
+    def _stores_settings(self, key: str, given: Mapping[str, str]) -> bool:
         """Return whether storing `key` with the attributes `given` does more than create a bucket without settings."""
         bucket = bucket_of_entry(key)
         if not bucket or not self._replaces_settings(bucket, given):
             return False
-        present = self._of(bucket)
-        return present.is_damaged or bool({*settings_in(given), *present.attributes} - {CREATED})
+        present = self._settings_of(bucket)
+        setting_names = {*settings_in(given), *present.attributes}
+        return present.is_damaged or any(name != CREATED for name in setting_names)
 
 
 def _restore_in(request: msgspec.Struct) -> tuple[str, int] | None:
@@ -220,7 +257,9 @@ def _keys_in(request: msgspec.Struct) -> list[str]:
     if isinstance(request, CopyKey):
         return [request.source if request.move else request.target]
     if isinstance(request, RemoveKeys):
-        return [f"{key.rstrip('/')}/{FOLDER_PART}" for key in request.keys] if request.prefix else request.keys
+        if request.prefix:
+            return [f"{folder.rstrip('/')}/{FOLDER_PART}" for folder in request.keys]
+        return request.keys
     if isinstance(request, EndFolderMove) or (isinstance(request, PrepareFolderCopy) and request.move):
         return [f"{request.source}/{FOLDER_PART}"]
     return []
