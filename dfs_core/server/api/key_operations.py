@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from itertools import accumulate
 
 import msgspec
@@ -15,7 +15,7 @@ from dfs_core.encoding.control_messages import (
     KeysRemoved,
     RemoveKeys,
 )
-from dfs_core.encoding.trash_messages import PlanRemoval, RemovalPage
+from dfs_core.encoding.trash_messages import PlannedRemoval, PlanRemoval, RemovalPage
 from dfs_core.errors import InvalidInput, KeyNotFound
 from dfs_core.limits import (
     LIST_PAGE_MAX,
@@ -44,6 +44,8 @@ from dfs_core.server.files.key_lookup import Lookup
 from dfs_core.transport.exchange import Exchange
 
 RETRY_WINDOW_S = 600  # a client retries an unanswered request for a few minutes at most
+_PLAN_ENTRIES_BYTES_MAX = PAGE_BYTES_MAX // 4  # a page of a plan also needs room for missing and renamed keys
+_NO_CONDITION = -1  # for `expects`: the target may have any version, or none
 
 
 class KeysApi(KeyListings):
@@ -64,90 +66,122 @@ class KeysApi(KeyListings):
     ) -> None:
         """`moving_file` is the method of `FolderMovesApi` that moves a file's own number of copies with it."""
         super().__init__(log=context.consensus, catalog=context.catalog, lookup=lookup, describer=describer)
-        self._copier, self._remover, self._token = copier, remover, context.token
-        self._moving_file, self._levels = moving_file, levels
-        self._buckets, self._renames = buckets, renames
+        self._token = context.token
+        self._copier = copier
+        self._remover = remover
+        self._moving_file = moving_file
+        self._levels = levels
+        self._buckets = buckets
+        self._renames = renames
 
     @answers(RemoveKeys)
     async def _remove_keys(self, exchange: Exchange, request: RemoveKeys) -> None:
-        keys = [check_key(key.rstrip("/") if request.prefix else key) for key in request.keys]
+        paths = _checked_paths(request)
+        missing_folders: list[str] = []
         if request.prefix:
-            await catch_up_or_fail(self._log)  # otherwise files that were just stored would silently be missed
-            found: list[str] = []
-            missing: list[str] = []
-            for key in keys:
-                folder = await self._folder_to_remove(key, purge=request.purge)
-                below = await self._remover.keys_below(folder, purge=request.purge)
-                found.extend(below)
-                if not below:
-                    missing.append(key)
+            keys, missing_folders = await self._keys_in_folders(paths, purge=request.purge)
+        elif request.up_to:  # the purge follows a plan, which has spelled the keys as the cluster does
+            keys = paths
         else:
-            found, missing = keys if request.up_to else await self._all_to_remove(keys), []
-        found = await self._buckets.removable(list(dict.fromkeys(found)))
+            keys = await self._keys_to_remove(paths)
+        keys = await self._buckets.removable(list(dict.fromkeys(keys)))
         if not request.purge:
-            removed, absent = await self._remover.remove(found)
-            await exchange.respond(KeysRemoved(removed, missing + absent))
+            removed, missing_keys = await self._remover.remove(keys)
+            await exchange.respond(KeysRemoved(removed, missing_folders + missing_keys))
             return
-        if not request.prefix and not all(map(is_hidden, found)):
+
+        has_files = not all(map(is_hidden, keys))  # hidden keys, such as parts of uploads, have no renames or locks
+        if has_files and not request.prefix:
             await self._log.catch_up()  # otherwise the reply could miss a recent rename
-        # The log refuses each key separately, so it would purge the others, and it does not name the lock.
-        if len(found) > 1 or request.up_to or not all(map(is_hidden, found)):
-            await asyncio.to_thread(self._catalog.planned_removals, found, purge=True, up_to=request.up_to)
-        earlier = await asyncio.to_thread(self._catalog.earlier_keys, found, PURGE_NAMES_MAX)
-        removed, absent = await self._remover.remove(found, purge=True, up_to=request.up_to)
-        paths = keys if request.prefix else found
-        kept = await asyncio.to_thread(self._catalog.moved_away, paths, PURGE_NAMES_MAX, folders=request.prefix)
-        await exchange.respond(KeysRemoved(removed, missing + absent, [*earlier], {now: old for old, now in kept}))
+        if has_files or len(keys) > 1 or request.up_to:
+            # Planning raises if any key cannot be purged. The log refuses each key separately, so it would purge the
+            # others, and it does not name the lock.
+            await asyncio.to_thread(self._catalog.planned_removals, keys, purge=True, up_to=request.up_to)
+        earlier_keys = await asyncio.to_thread(self._catalog.earlier_keys, keys, PURGE_NAMES_MAX)
+        removed, missing_keys = await self._remover.remove(keys, purge=True, up_to=request.up_to)
+        survivors = await self._surviving_files(paths if request.prefix else keys, folders=request.prefix)
+        await exchange.respond(KeysRemoved(removed, missing_folders + missing_keys, list(earlier_keys), survivors))
+
+    async def _keys_in_folders(self, folders: list[str], *, purge: bool) -> tuple[list[str], list[str]]:
+        """Return the keys that a removal of `folders` affects, and the folders that have no such key."""
+        await catch_up_or_fail(self._log)  # otherwise files that were just stored would silently be missed
+        keys: list[str] = []
+        missing_folders: list[str] = []
+        for folder in folders:
+            stored_name = await self._folder_to_remove(folder, purge=purge)
+            keys_below = await self._remover.keys_below(stored_name, purge=purge)
+            keys.extend(keys_below)
+            if not keys_below:
+                missing_folders.append(folder)
+        return keys, missing_folders
+
+    async def _surviving_files(self, paths: list[str], *, folders: bool) -> dict[str, str]:
+        """Return the files that survive a purge of `paths` because they were renamed: the old key by the new one."""
+        renames = await asyncio.to_thread(self._catalog.moved_away, paths, PURGE_NAMES_MAX, folders=folders)
+        return {new_key: old_key for old_key, new_key in renames}
 
     @answers(PlanRemoval)
     async def _plan_removal(self, exchange: Exchange, request: PlanRemoval) -> None:
-        names = [check_key(key.rstrip("/") if request.prefix else key) for key in request.keys]
-        if not 1 <= len(names) <= (1 if request.prefix else LIST_PAGE_MAX):
+        requested_paths = _checked_paths(request)
+        paths_max = 1 if request.prefix else LIST_PAGE_MAX
+        if not 1 <= len(requested_paths) <= paths_max:
             raise InvalidInput(f"a removal is planned for one folder, or for 1 to {LIST_PAGE_MAX} keys")
         await catch_up_or_fail(self._log)
+        is_first_page = not request.after
         if request.prefix:
-            paths = [await self._folder_to_remove(names[0], purge=request.purge)]
-            if not request.after:  # the check covers the whole folder
-                await self._buckets.check_unlocked(paths[0])
-            keys = await asyncio.to_thread(self._remover.page_below, paths[0], request.after, request.purge)
+            folder = await self._folder_to_remove(requested_paths[0], purge=request.purge)
+            if is_first_page:  # the check covers the whole folder
+                await self._buckets.check_unlocked(folder)
+            paths = [folder]
+            keys = await asyncio.to_thread(self._remover.page_below, folder, request.after, request.purge)
         else:
-            paths = await self._all_to_remove(names)
+            paths = await self._keys_to_remove(requested_paths)
             keys = sorted({key for key in await self._buckets.removable(paths) if key > request.after})
         entries, up_to = await asyncio.to_thread(self._catalog.planned_removals, keys, purge=request.purge)
-        found = {entry.key for entry in entries}
-        missing = names * (not keys) if request.prefix else [key for key in keys if key not in found]
-        kept: Sequence[tuple[str, str]] = ()
-        if request.purge and not request.after:
-            kept = await asyncio.to_thread(self._catalog.moved_away, paths, PURGE_NAMES_MAX, folders=request.prefix)
-        sizes = accumulate(len(msgspec.msgpack.encode(entry)) for entry in entries)
-        fitting = entries[: max(bisect_right([*sizes], PAGE_BYTES_MAX // 4), 1)]
-        after = keys[-1] if request.prefix and len(keys) == LIST_PAGE_MAX else ""
-        after = fitting[-1].key if len(fitting) < len(entries) else after
-        missing = [] if request.after else missing
-        await exchange.respond(RemovalPage(fitting, after, missing, {now: old for old, now in kept}, up_to))
+
+        missing: list[str] = []
+        survivors: dict[str, str] = {}
+        if is_first_page:
+            if not request.prefix:
+                planned_keys = {entry.key for entry in entries}
+                missing = [key for key in keys if key not in planned_keys]
+            elif not keys:
+                missing = requested_paths
+            if request.purge:
+                survivors = await self._surviving_files(paths, folders=request.prefix)
+
+        page = _fitting_entries(entries)
+        if len(page) < len(entries):
+            continue_after = page[-1].key
+        elif request.prefix and len(keys) == LIST_PAGE_MAX:  # the folder may have more keys
+            continue_after = keys[-1]
+        else:
+            continue_after = ""
+        await exchange.respond(RemovalPage(page, continue_after, missing, survivors, up_to))
 
     async def _folder_to_remove(self, folder: str, *, purge: bool) -> str:
         """Return the folder to remove: `folder` as the cluster spells it.
 
-        As in `_to_remove`, the folder's other Unicode normal form is tried if the given one is unknown. A purge cannot
-        be undone, so with `purge` the other form is not tried if the given one has any history at all.
+        As in `_key_to_remove`, the folder's other Unicode normal form is tried if the given one is unknown. A purge
+        cannot be undone, so with `purge` the other form is not tried if the given one has any history at all.
         """
         cutoff_ms = 0 if purge else self._retry_cutoff_ms()
 
-        def is_known(one: str) -> bool:
-            return bool(self._catalog.names(f"{one}/", "", 1)) or self._catalog.has_changed_since(f"{one}/", cutoff_ms)
+        def is_known(spelling: str) -> bool:
+            prefix = f"{spelling}/"
+            return bool(self._catalog.names(prefix, "", 1)) or self._catalog.has_changed_since(prefix, cutoff_ms)
 
         return await asyncio.to_thread(known_normal_form, folder, is_known)
 
-    async def _to_remove(self, key: str) -> str:
+    async def _key_to_remove(self, key: str) -> str:
         """Return the key to remove: `key` as the cluster spells it, in Unicode NFC or NFD.
 
         If `key` itself was removed within the last RETRY_WINDOW_S, it is returned unchanged. The client may be retrying
         that removal after a lost response, and the retry must not remove a second file that has the other spelling.
         """
-        return (await self._all_to_remove([key]))[0]
+        return (await self._keys_to_remove([key]))[0]
 
-    async def _all_to_remove(self, keys: list[str]) -> list[str]:
+    async def _keys_to_remove(self, keys: list[str]) -> list[str]:
         if all(len(normal_forms(key)) == 1 for key in keys):
             return keys
         await catch_up_or_fail(self._log)
@@ -156,9 +190,11 @@ class KeysApi(KeyListings):
     def _normal_form(self, key: str) -> str:
         cutoff_ms = self._retry_cutoff_ms()
 
-        def is_known(one: str) -> bool:
-            found = self._catalog.newest(one)
-            return found is not None and (not found.removed or found.log_ms >= cutoff_ms)
+        def is_known(spelling: str) -> bool:
+            newest = self._catalog.newest(spelling)
+            if newest is None:
+                return False
+            return not newest.removed or newest.log_ms >= cutoff_ms
 
         return known_normal_form(key, is_known)
 
@@ -174,7 +210,7 @@ class KeysApi(KeyListings):
             raise InvalidInput("nothing to move: source and target are the same key")
         version_id = VersionId(request.id or self._token(VersionId.size))
         opened = await self._lookup.find_for_change(request.source, request.version)
-        if request.move and opened.version.key != await self._to_remove(request.source):
+        if request.move and opened.version.key != await self._key_to_remove(request.source):
             raise KeyNotFound(request.source)
         if target == request.source:
             await self._renames.before_restore(target, opened.version.number)
@@ -182,15 +218,34 @@ class KeysApi(KeyListings):
             await catch_up_or_fail(self._log)  # the target may just have been made private
         if request.move and opened.version.key == target:
             raise InvalidInput(f"nothing to move: the source key is already called {target!r}")
-        source, move, expects = opened.version.key, request.move, request.expects
-        if move and (bucket := bucket_of_entry(source)):
-            move = bool(await self._buckets.removable([source]))  # or the end of the folder's move removes it
+        source = opened.version.key
+        move = request.move
+        expects = request.expects
+        bucket = bucket_of_entry(source)
+        if move and bucket:
+            if not await self._buckets.removable([source]):
+                move = False  # the bucket still has keys, so only the end of the folder's move removes its entry
             if new_name := bucket_of_entry(target):
                 await self._renames.begin(bucket, new_name)
                 if await self._renames.is_rename(bucket, new_name):
-                    expects = -1  # the rename has created the target
+                    expects = _NO_CONDITION  # the rename has created the target
         if move and not is_hidden(target):
             await self._levels.raise_if_supported(LEVEL_MOVES)
-        async with self._moving_file(source, target) if move else contextlib.nullcontext():
+        moving_copies_setting = self._moving_file(source, target) if move else contextlib.nullcontext()
+        async with moving_copies_setting:
             stored = await self._copier.copy(opened, target, version_id, move=move, expects=expects)
         await exchange.respond(stored)
+
+
+def _checked_paths(request: RemoveKeys | PlanRemoval) -> list[str]:
+    """Return the request's keys, or its folders without a trailing slash. Raises InvalidInput if one is invalid."""
+    if request.prefix:
+        return [check_key(folder.rstrip("/")) for folder in request.keys]
+    return [check_key(key) for key in request.keys]
+
+
+def _fitting_entries(entries: list[PlannedRemoval]) -> list[PlannedRemoval]:
+    """Return the leading entries that fit in one page, but at least the first."""
+    running_sizes = list(accumulate(len(msgspec.msgpack.encode(entry)) for entry in entries))
+    count = bisect_right(running_sizes, _PLAN_ENTRIES_BYTES_MAX)
+    return entries[: max(count, 1)]
