@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
 from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.encoding.commands import SetCopies
@@ -25,6 +26,16 @@ from dfs_core.server.space.copy_space import CopySpace
 from dfs_core.transport.exchange import Exchange
 
 ID_BYTES = 16
+# How many times its own size a version's chunks take at most: with padding, and with the base of a delta, which may be
+# four times as large as its file.
+_CHUNK_BYTES_FACTOR_MAX = 6
+
+
+class _Size(NamedTuple):
+    """The number of some files, and their total size."""
+
+    files: int = 0
+    bytes: int = 0
 
 
 class FolderCopiesApi:
@@ -40,9 +51,13 @@ class FolderCopiesApi:
         on_chosen: Callable[[], None],
     ) -> None:
         """`on_chosen()` is called when the number of copies of a folder has been set."""
+        self._context = context
+        self._catalog = context.catalog
+        self._space = space
+        self._levels = levels
+        self._chunks = chunks
+        self._health = health
         self._on_chosen = on_chosen
-        self._space, self._chunks, self._health = space, chunks, health
-        self._context, self._catalog, self._levels = context, context.catalog, levels
 
     @answers(ListCopies)
     async def _list(self, exchange: Exchange, request: ListCopies) -> None:
@@ -50,25 +65,25 @@ class FolderCopiesApi:
         path = await asyncio.to_thread(self._normal_form, request.path) if request.path else ""
         folders = await asyncio.to_thread(self._folders, path, sizes=request.sizes)
         counting = await asyncio.to_thread(self._catalog.is_recounting)
-        found = FolderUsage(folders, [], [])
         if request.sizes:
-            found = await with_actual_bytes(folders, self._catalog, self._chunks, counting=counting)
-        named, crowded = self._context.events.name_nodes, self._chunks.space.crowded_nodes()
-        uncounted = [named(node.short) for node in found.uncounted]
-        space_wait = [
-            named(each.text) for each in space_reasons(found.awaited, sorted(crowded.intersection(found.awaited)))
-        ]
+            usage = await with_actual_bytes(folders, self._catalog, self._chunks, counting=counting)
+        else:
+            usage = FolderUsage(folders, uncounted=[], awaited=[])
+        with_node_names = self._context.events.name_nodes
+        crowded = sorted(self._chunks.space.crowded_nodes().intersection(usage.awaited))
+        uncounted = [with_node_names(node.short) for node in usage.uncounted]
+        space_wait = [with_node_names(reason.text) for reason in space_reasons(usage.awaited, crowded)]
         surplus_wait = self._health().report.surplus_wait
-        await exchange.respond(CopiesListed(found.folders, counting, stale, surplus_wait, uncounted, space_wait))
+        await exchange.respond(CopiesListed(usage.folders, counting, stale, surplus_wait, uncounted, space_wait))
 
     @answers(ChooseCopies)
     async def _choose(self, exchange: Exchange, request: ChooseCopies) -> None:
         if not 0 <= request.copies <= COPIES_MAX:
             raise InvalidInput(f"a folder's target must be 1 to {COPIES_MAX} copies, not {request.copies}")
         path = await asyncio.to_thread(self._normal_form, request.path)
-        chosen = await asyncio.to_thread(self._catalog.folder_copies)
-        if request.copies or path in chosen:
-            await self._check_space(path, request.copies, chosen)
+        overrides = await asyncio.to_thread(self._catalog.folder_copies)
+        if request.copies or path in overrides:  # otherwise the folder is to inherit its number, and already does
+            await self._check_space(path, request.copies, overrides)
             if request.dry_run:
                 await catch_up_or_fail(self._context.consensus)
                 await self._levels.check(LEVEL_FOLDER_COPIES)
@@ -83,24 +98,26 @@ class FolderCopiesApi:
             await self._levels.place_groups_if_due()
         await exchange.respond(Done())
 
-    async def _check_space(self, path: str, copies: int, chosen: Mapping[str, int]) -> None:
+    async def _check_space(self, path: str, copies: int, overrides: Mapping[str, int]) -> None:
         """Raise NotEnoughCopies if setting `path` to `copies` (0 to inherit) adds copies that do not fit."""
         layout = self._context.members.layout
-        before = {"": layout.copies, **chosen}
-        after = {each: number for each, number in (before | {path: copies}).items() if number}
-        copies = copies_at(after, path)
-        if layout.target_copies(copies) <= layout.target_copies(copies_at(before, path)):
+        before = {"": layout.copies, **overrides}
+        after = {**before, path: copies}
+        if not copies:
+            del after[path]
+        new_copies = copies_at(after, path)
+        if layout.target_copies(new_copies) <= layout.target_copies(copies_at(before, path)):
             return
-        _, size = await asyncio.to_thread(self._size, path)
+        size = await asyncio.to_thread(self._size, path)
         counts = await asyncio.to_thread(self._catalog.counts)
-        raised = (
-            (version_id, copies)
+        raised_versions = (
+            (version_id, new_copies)
             for key, version_id in self._catalog.chunked_versions_at(path)
             if copies_at(after, key) > copies_at(before, key)
         )
-        # With all old versions, padding, and the bases of deltas, which may be four times as large as their file.
-        most_bytes = min(counts.chunk_bytes, 6 * (size + counts.history_bytes - counts.logical_bytes))
-        await self._space.check_folder(raised, path, most_bytes)
+        old_versions_bytes = counts.history_bytes - counts.logical_bytes  # all of them may be in this folder
+        most_bytes = min(counts.chunk_bytes, _CHUNK_BYTES_FACTOR_MAX * (size.bytes + old_versions_bytes))
+        await self._space.check_folder(raised_versions, path, most_bytes)
 
     def _normal_form(self, path: str) -> str:
         """Return `path` spelled as the cluster stores it, in Unicode NFC or NFD. Does blocking I/O.
@@ -108,8 +125,8 @@ class FolderCopiesApi:
         Raises InvalidInput if `path` is not a valid key.
         """
 
-        def is_known(one: str) -> bool:
-            return self._catalog.current(one) is not None or bool(self._catalog.names(f"{one}/", "", 1))
+        def is_known(spelling: str) -> bool:
+            return self._catalog.current(spelling) is not None or bool(self._catalog.names(f"{spelling}/", "", 1))
 
         return known_normal_form(check_key(path.rstrip("/")), is_known)
 
@@ -119,34 +136,55 @@ class FolderCopiesApi:
         If `path` is empty, the list has the cluster's default first, and then every folder that has its own setting.
         With `sizes`, each item also counts its files and bytes, which requires reading the size of every file.
         """
-        layout, chosen = self._catalog.layout(), self._catalog.folder_copies()
+        layout = self._catalog.layout()
+        overrides = self._catalog.folder_copies()
         counts = self._catalog.counts()
-        found = {"": (counts.files, counts.logical_bytes - counts.hidden_bytes) if sizes else (0, 0)}
-        for each in dict.fromkeys((*filter(None, [path]), *chosen)):
-            if not path or each == path or each.startswith(f"{path}/"):
-                found[each] = self._size(each) if sizes else (0, 0)
-        own = dict(found)
-        for each, (files, size) in found.items():
-            if each:  # subtract its files from the enclosing folder
-                parent = each.rpartition("/")[0]
-                while parent not in found:
-                    parent = parent.rpartition("/")[0]
-                own[parent] = own[parent][0] - files, own[parent][1] - size
-        shown = [path] if path else [*own]
-        numbers = [copies or layout.copies for copies in self._catalog.copies_for(shown)]
-        return [
-            FolderCopies(each, copies, each in chosen, *own[each], own[each][1] * layout.target_copies(copies))
-            for each, copies in zip(shown, numbers, strict=True)
-        ]
+        if path:
+            shown_folders = [path]
+            measured_folders = [path, *(folder for folder in overrides if folder.startswith(f"{path}/"))]
+        else:
+            shown_folders = ["", *overrides]
+            measured_folders = list(overrides)
+        own_sizes = dict.fromkeys(shown_folders, _Size())
+        if sizes:
+            total_sizes = {"": _Size(counts.files, counts.logical_bytes - counts.hidden_bytes)}
+            for folder in measured_folders:
+                total_sizes[folder] = self._size(folder)
+            own_sizes = _without_nested_folders(total_sizes)
 
-    def _size(self, path: str) -> tuple[int, int]:
-        """Return the number and total size of the files in the folder `path`, including a file with exactly that
-        key.
-        """
-        file, after = self._catalog.current(path), ""
-        files, size = (1, file.size) if file else (0, 0)
+        items = []
+        for folder, override in zip(shown_folders, self._catalog.copies_for(shown_folders), strict=True):
+            copies = override or layout.copies
+            size = own_sizes[folder]
+            bytes_of_all_copies = size.bytes * layout.target_copies(copies)
+            items.append(FolderCopies(folder, copies, folder in overrides, size.files, size.bytes, bytes_of_all_copies))
+        return items
+
+    def _size(self, path: str) -> _Size:
+        """Return the size of the files in the folder `path`, including a file with exactly that key."""
+        files = 0
+        total_bytes = 0
+        if file := self._catalog.current(path):
+            files = 1
+            total_bytes = file.size
+        after = ""
         while True:
-            sums, after = self._catalog.folder_sums(f"{path}/", after)
-            files, size = files + sum(one.files for one in sums), size + sum(one.bytes for one in sums)
+            subfolders, after = self._catalog.folder_sums(f"{path}/", after)
+            files += sum(subfolder.files for subfolder in subfolders)
+            total_bytes += sum(subfolder.bytes for subfolder in subfolders)
             if not after:
-                return files, size
+                return _Size(files, total_bytes)
+
+
+def _without_nested_folders(total_sizes: Mapping[str, _Size]) -> dict[str, _Size]:
+    """Subtract each folder's size from that of the nearest enclosing folder in `total_sizes`, which has the root ""."""
+    own_sizes = dict(total_sizes)
+    for folder, size in total_sizes.items():
+        if not folder:
+            continue
+        parent = folder.rpartition("/")[0]
+        while parent not in total_sizes:
+            parent = parent.rpartition("/")[0]
+        parent_size = own_sizes[parent]
+        own_sizes[parent] = _Size(parent_size.files - size.files, parent_size.bytes - size.bytes)
+    return own_sizes
