@@ -75,14 +75,19 @@ ENTRY_BYTES = 512  # the size of an entry in a message, without its key
 # A cache of decrypted heads, by version id, oldest first.
 # Versions never change, and reading and decrypting heads is most of the work of a listing.
 HeadCache = dict[bytes, ListedHead]
-CACHED_HEADS_MAX, CACHED_HEAD_BYTES_MAX = 8192, 512  # the cache's approximate limit, and the largest head in it: 8 MiB
+CACHED_HEADS_MAX = 8192  # an approximate limit, at which the cache takes 8 MiB
+CACHED_HEAD_BYTES_MAX = 512  # larger heads are not cached
+_MEASURED_FOLDER_BYTES = 16  # the size of a measured folder in a message, without its name
 
 
 class KeyListings:
     """Handles clients' requests to list and search keys. Every listing first catches up with the log."""
 
     def __init__(self, *, log: LogProgress, catalog: CatalogReader, lookup: Lookup, describer: KeyDescriber) -> None:
-        self._log, self._catalog, self._lookup, self._describer = log, catalog, lookup, describer
+        self._log = log
+        self._catalog = catalog
+        self._lookup = lookup
+        self._describer = describer
         self._inline = InlineRunner()
         self._heads: HeadCache = {}
         self._prepared = PreparedPages(catalog, self._list_with_delimiter)
@@ -95,20 +100,20 @@ class KeyListings:
             names, after = await asyncio.to_thread(self._names, request)
             await exchange.respond(KeyPage([], after, stale, names))
             return
-        hashes, heads = request.hashes and not request.removed, self._head_cache()
+        hashes = request.hashes and not request.removed
+        heads = self._head_cache()
         query = partial(self._catalog.list, heads=hashes, known=heads, removed=request.removed, at_ms=request.at_ms)
         prefix = await asyncio.to_thread(_listed_prefix, query, request.prefix, request.after)
-        found = await asyncio.to_thread(_visible_page, partial(query, prefix), request.after, request.limit, prefix)
+        versions = await asyncio.to_thread(_visible_page, partial(query, prefix), request.after, request.limit, prefix)
         if request.removed:
-            found = await asyncio.to_thread(self._catalog.with_new_keys, found)
-        versions, more = _page_of(found, request.limit, heads)
-        if request.copies and (countable := _countable(versions)) < len(versions):
-            versions, more = versions[:countable], True
-        entries = (
-            await asyncio.to_thread(self._with_hashes, versions, heads)
-            if hashes
-            else [*map(self._describer.entry, versions)]
-        )
+            versions = await asyncio.to_thread(self._catalog.with_new_keys, versions)
+        versions, more = _fitting_versions(versions, request.limit, heads)
+        if request.copies:
+            countable = _countable(versions)
+            if countable < len(versions):
+                versions = versions[:countable]
+                more = True
+        entries = await self._entries(versions, heads, hashes=hashes)
         if request.copies and not request.removed:
             entries = await self._describer.with_copies(versions, entries)
         await exchange.respond(KeyPage(entries, versions[-1].key if more else "", stale))
@@ -118,8 +123,8 @@ class KeyListings:
         _check_limit(request.limit)
         stale = not await self._log.catch_up()
         # Listings of removed keys or of the past also scan versions that they do not return.
-        few = request.limit <= _INLINE_LIMIT and not (request.removed or request.at_ms)
-        run = self._inline.run if few else asyncio.to_thread
+        is_quick = request.limit <= _INLINE_LIMIT and not (request.removed or request.at_ms)
+        run = self._inline.run if is_quick else asyncio.to_thread
         page = await self._prepared.take(request) or await run(self._list_with_delimiter, request)
         await exchange.respond(msgspec.structs.replace(page, stale=stale))
         if following := next_request(request, page):
@@ -127,7 +132,8 @@ class KeyListings:
             await self._prepared.prepare(following)
 
     def _list_with_delimiter(self, request: ListLevel) -> LevelPage:
-        hashes, heads = request.hashes and not request.removed, self._head_cache()
+        hashes = request.hashes and not request.removed
+        heads = self._head_cache()
         query = partial(
             self._catalog.list_with_delimiter,
             delimiter=request.delimiter,
@@ -138,47 +144,49 @@ class KeyListings:
         )
         # A listing with `until` complements one of current keys, so it must spell the prefix like that one.
         prefix = _listed_prefix(self._catalog.names if request.until else query, request.prefix, request.after)
-        found = _visible_page(partial(query, prefix, until=request.until), request.after, request.limit, prefix)
+        items = _visible_page(partial(query, prefix, until=request.until), request.after, request.limit, prefix)
+        more = len(items) == request.limit
         entries: list[KeyEntry] = []
         folders: list[str] = []
-        last, size = "", 0
-        for one in found:
-            name = _name(one)
-            size += len(name.encode()) + ENTRY_BYTES
-            if isinstance(one, str):
-                entry = None
-            else:
-                entry = self._with_hash(one, heads) if hashes else self._describer.entry(one)
-                size += _head_bytes(one, heads)
-            if size > PAGE_BYTES_MAX:
+        last_name = ""
+        page_bytes = 0
+        for item in items:
+            name = _name(item)
+            page_bytes += len(name.encode()) + ENTRY_BYTES
+            entry = None  # a subfolder has only a name
+            if not isinstance(item, str):
+                entry = self._with_hash(item, heads) if hashes else self._describer.entry(item)
+                page_bytes += _head_bytes(item, heads)
+            if page_bytes > PAGE_BYTES_MAX:
+                more = True
                 break
-            last = name
+            last_name = name
             if entry is None:
                 folders.append(name)
             else:
                 entries.append(entry)
-        else:
-            last = last if len(found) == request.limit else ""
-        above = self._entries_above(last, prefix) if request.above and not (request.removed or request.at_ms) else None
-        return LevelPage(entries, folders, last, stale=False, above=above)
+        continue_after = last_name if more else ""
+        above = None
+        if request.above and not (request.removed or request.at_ms):
+            above = self._entries_above(continue_after, prefix)
+        return LevelPage(entries, folders, continue_after, stale=False, above=above)
 
     def _entries_above(self, key: str, prefix: str) -> list[KeyEntry]:
         """Return the entries that hold the metadata of the folders above `key`, limited to those under `prefix`."""
-        entries = [f"{key[: end + 1]}{FOLDER_PART}" for end, character in enumerate(key) if character == "/"]
-        found = self._catalog.currents([entry for entry in entries if entry.startswith(prefix)])
-        return [self._with_hash(version, {}) for version in found if version is not None]
+        entry_keys = [f"{key[: end + 1]}{FOLDER_PART}" for end, character in enumerate(key) if character == "/"]
+        versions = self._catalog.currents([entry_key for entry_key in entry_keys if entry_key.startswith(prefix)])
+        return [self._with_hash(version, {}) for version in versions if version is not None]
 
     def _names(self, request: ListKeys) -> tuple[str, str]:
-        """Return as many keys as fit in one message, joined by NUL, and the key to continue after (empty at the
-        end).
-        """
-        names = partial(self._catalog.names, at_ms=request.at_ms)
-        prefix = _listed_prefix(names, request.prefix, request.after)
-        found = _visible_page(partial(names, prefix), request.after, request.limit, prefix)
-        more = len(found) == request.limit
-        while len(text := "\0".join(found)) > PAGE_CHARACTERS_MAX:
-            found, more = found[: len(found) // 2], True
-        return text, found[-1] if more else ""
+        """Return as many keys as fit in one message, joined by NUL, and the key to continue after ("" at the end)."""
+        query = partial(self._catalog.names, at_ms=request.at_ms)
+        prefix = _listed_prefix(query, request.prefix, request.after)
+        keys = _visible_page(partial(query, prefix), request.after, request.limit, prefix)
+        more = len(keys) == request.limit
+        while len(text := "\0".join(keys)) > PAGE_CHARACTERS_MAX:
+            keys = keys[: len(keys) // 2]
+            more = True
+        return text, keys[-1] if more else ""
 
     def _head_cache(self) -> HeadCache:
         """Return the cache of decrypted file metadata (heads) that listings share.
@@ -189,6 +197,12 @@ class KeyListings:
             heads = self._heads.copy()
             self._heads = dict(islice(heads.items(), len(heads) - CACHED_HEADS_MAX // 4, None))
         return self._heads
+
+    async def _entries(self, versions: Sequence[Version], heads: HeadCache, *, hashes: bool) -> list[KeyEntry]:
+        """Return the listing entries for `versions`. With `hashes`, their heads are decrypted in a thread."""
+        if hashes:
+            return await asyncio.to_thread(self._with_hashes, versions, heads)
+        return [self._describer.entry(version) for version in versions]
 
     def _with_hashes(self, versions: Sequence[Version], heads: HeadCache) -> list[KeyEntry]:
         return [self._with_hash(version, heads) for version in versions]
@@ -201,8 +215,10 @@ class KeyListings:
         return self._describer.entry(version, self._listed_head(version, heads))
 
     def _listed_head(self, version: Version, heads: HeadCache) -> ListedHead | None:
-        if (known := heads.get(version.version_id)) or version.removed:
-            return known
+        if cached := heads.get(version.version_id):
+            return cached
+        if version.removed:
+            return None
         try:
             head = self._lookup.head_of(version)
         except IntegrityError:
@@ -215,13 +231,14 @@ class KeyListings:
     @answers(SumFolders)
     async def _sum_folders(self, exchange: Exchange, request: SumFolders) -> None:
         stale = not await self._log.catch_up()
-        sums = partial(self._catalog.folder_sums, at_ms=request.at_ms)
-        folder = await asyncio.to_thread(
-            known_normal_form, request.folder, lambda one: self._catalog.names(one, "", 1, at_ms=request.at_ms)
-        )
-        found, after = await asyncio.to_thread(sums, folder, request.after)
-        shown = [FolderTotal(*one) for one in found if is_hidden(folder) or not is_hidden(one.folder)]
-        await exchange.respond(FoldersSummed(shown, after, stale))
+
+        def has_keys(spelling: str) -> bool:
+            return bool(self._catalog.names(spelling, "", 1, at_ms=request.at_ms))
+
+        folder = await asyncio.to_thread(known_normal_form, request.folder, has_keys)
+        sums, after = await asyncio.to_thread(self._catalog.folder_sums, folder, request.after, at_ms=request.at_ms)
+        totals = [FolderTotal(*total) for total in sums if is_hidden(folder) or not is_hidden(total.folder)]
+        await exchange.respond(FoldersSummed(totals, after, stale))
 
     @answers(MeasureFolders)
     async def _measure_folders(self, exchange: Exchange, request: MeasureFolders) -> None:
@@ -229,9 +246,11 @@ class KeyListings:
         sizes: dict[str, int] = {}
         with contextlib.suppress(StoreFull):  # sorting very many files needs a temporary file
             sizes = await asyncio.to_thread(self._catalog.physical_folder_sizes, request.folder, request.at_ms)
-        fitting = PAGE_BYTES_MAX // (max((len(folder.encode()) for folder in sizes), default=0) + 16)
-        largest = nlargest(fitting, sizes.items(), key=lambda each: (each[1], -len(each[0])))
-        await exchange.respond(FoldersMeasured(dict(largest)))
+        longest_name_bytes = max((len(folder.encode()) for folder in sizes), default=0)
+        folders_max = PAGE_BYTES_MAX // (longest_name_bytes + _MEASURED_FOLDER_BYTES)
+        # Among equal sizes the shorter name wins, so that a folder comes before its subfolders.
+        largest = nlargest(folders_max, sizes, key=lambda folder: (sizes[folder], -len(folder)))
+        await exchange.respond(FoldersMeasured({folder: sizes[folder] for folder in largest}))
 
     @answers(ListChanges)
     async def _list_changes(self, exchange: Exchange, request: ListChanges) -> None:
@@ -242,19 +261,23 @@ class KeyListings:
     def _changes(self, request: ListChanges, stale: bool) -> ChangesListed:
         query = partial(self._catalog.changes, from_ms=request.from_ms, to_ms=request.to_ms)
         prefix = _listed_prefix(query, request.prefix, request.after)
-        found = query(prefix, request.after, request.limit)
+        pairs = query(prefix, request.after, request.limit)
+        renames = self._catalog.renames(pairs, from_ms=request.from_ms, to_ms=request.to_ms)
         changes: list[KeyChange] = []
-        last, size = "", 0
-        renames = self._catalog.renames(found, from_ms=request.from_ms, to_ms=request.to_ms)
-        for own, renamed in zip(found, renames, strict=True):
-            present = [one for one in (*own, *renamed) if one is not None]
-            size += sum(len(one.key.encode()) + ENTRY_BYTES + len(one.head) for one in present)
-            if size > PAGE_BYTES_MAX and changes:
-                return ChangesListed(changes, last, stale)
-            last = present[0].key
-            if is_hidden(prefix) or not is_hidden(last):
-                changes.append(KeyChange(*(self._with_hash(one, {}) if one else None for one in (*own, *renamed))))
-        return ChangesListed(changes, last if len(found) == request.limit else "", stale)
+        last_key = ""
+        page_bytes = 0
+        for (before, now), (origin, destination) in zip(pairs, renames, strict=True):
+            versions = (before, now, origin, destination)
+            existing = [version for version in versions if version is not None]
+            page_bytes += sum(len(version.key.encode()) + ENTRY_BYTES + len(version.head) for version in existing)
+            if page_bytes > PAGE_BYTES_MAX and changes:
+                return ChangesListed(changes, last_key, stale)
+            last_key = existing[0].key  # that of `before` or `now`
+            if is_hidden(prefix) or not is_hidden(last_key):
+                entries = [self._with_hash(version, {}) if version else None for version in versions]
+                changes.append(KeyChange(*entries))
+        more = len(pairs) == request.limit
+        return ChangesListed(changes, last_key if more else "", stale)
 
     @answers(FindKeys)
     async def _find_keys(self, exchange: Exchange, request: FindKeys) -> None:
@@ -263,8 +286,8 @@ class KeyListings:
             raise InvalidInput("enter some text to search for; 'dfs-core ls' lists all keys")
         stale = not await self._log.catch_up()
         query = partial(self._catalog.find, request.text, at_ms=request.at_ms)
-        found = await asyncio.to_thread(_visible_page, query, request.after, request.limit)
-        versions, more = _page_of(found, request.limit, {})
+        matches = await asyncio.to_thread(_visible_page, query, request.after, request.limit)
+        versions, more = _fitting_versions(matches, request.limit, {})
         entries = [self._describer.entry(version) for version in versions]
         await exchange.respond(KeyPage(entries, versions[-1].key if more else "", stale))
 
@@ -279,17 +302,13 @@ class KeyListings:
         query = self._catalog.file_history if request.follow else self._catalog.history
         if request.in_bucket:
             query = self._lookup.bucket_history
-        found = await asyncio.to_thread(query, key, request.limit, request.before, heads=request.hashes)
-        if not found and not request.before:
+        history = await asyncio.to_thread(query, key, request.limit, request.before, heads=request.hashes)
+        if not history and not request.before:
             raise KeyNotFound(key).set_stale(stale)
         if request.latest_keys:
-            found = await asyncio.to_thread(self._catalog.with_latest_keys, key, found)
-        versions, more = _page_of(found, request.limit, {})
-        entries = (
-            await asyncio.to_thread(self._with_hashes, versions, {})
-            if request.hashes
-            else [*map(self._describer.entry, versions)]
-        )
+            history = await asyncio.to_thread(self._catalog.with_latest_keys, key, history)
+        versions, more = _fitting_versions(history, request.limit, {})
+        entries = await self._entries(versions, {}, hashes=request.hashes)
         if request.in_bucket:
             entries = [msgspec.structs.replace(entry, key=key) for entry in entries]
         await exchange.respond(VersionPage(entries, versions[-1].number if more else 0, stale))
@@ -303,19 +322,22 @@ class KeyListings:
         await exchange.respond(await asyncio.to_thread(self._deleted, request, stale))
 
     def _deleted(self, request: ListDeleted, stale: bool) -> DeletedPage:
-        prefix = known_normal_form(request.prefix, lambda one: self._catalog.names_with_history(one, "", 1))
-        found = self._catalog.deleted(
+        prefix = known_normal_form(request.prefix, lambda spelling: self._catalog.names_with_history(spelling, "", 1))
+        rows = self._catalog.deleted(
             prefix, request.before, request.limit, flat=request.flat, by_subfolder=request.by_subfolder
         )
         entries: list[DeletedEntry] = []
-        before, size = 0, 0
-        for row, last in found:
-            size += 2 * len(row.key.encode()) + ENTRY_BYTES
-            if size > PAGE_BYTES_MAX:
-                return DeletedPage(entries, before, stale)
-            before, entry = row.number, self._describer.entry(last) if last else None
+        last_number = 0
+        page_bytes = 0
+        for row, last_version in rows:
+            page_bytes += 2 * len(row.key.encode()) + ENTRY_BYTES  # the entry of the last version repeats the key
+            if page_bytes > PAGE_BYTES_MAX:
+                return DeletedPage(entries, last_number, stale)
+            last_number = row.number
+            entry = self._describer.entry(last_version) if last_version else None
             entries.append(DeletedEntry(row.key, row.deleted_ms, row.size, row.files, entry))
-        return DeletedPage(entries, before if len(found) == request.limit else 0, stale)
+        more = len(rows) == request.limit
+        return DeletedPage(entries, last_number if more else 0, stale)
 
     @answers(StatKey)
     async def _stat_key(self, exchange: Exchange, request: StatKey) -> None:
@@ -343,7 +365,7 @@ def _listed_prefix(query: Callable[[str, str, int], Sequence[object]], prefix: s
     The search begins at the page after `after`, because the first result may be far from the start of the folder.
     """
     starts = (after, "") if after else ("",)
-    return known_normal_form(prefix, lambda one: any(query(one, start, 1) for start in starts))
+    return known_normal_form(prefix, lambda spelling: any(query(spelling, start, 1) for start in starts))
 
 
 def _visible_page(
@@ -354,14 +376,14 @@ def _visible_page(
     Hidden keys are kept if `prefix` itself is hidden. Otherwise the page is filled up with the keys that follow them,
     so an empty page always means the end of the listing.
     """
-    found = query(after, limit)
+    page = query(after, limit)
     if is_hidden(prefix):
-        return found
-    for at, one in enumerate(found):
-        if is_hidden(_name(one)):
-            following = (one for one in query(_AFTER_MULTIPART_KEYS, limit - at) if not is_hidden(_name(one)))
-            return [*found[:at], *following]
-    return found
+        return page
+    for position, item in enumerate(page):
+        if is_hidden(_name(item)):
+            rest = query(_AFTER_MULTIPART_KEYS, limit - position)
+            return [*page[:position], *(later for later in rest if not is_hidden(_name(later)))]
+    return page
 
 
 def _name(listed: Version | str) -> str:
@@ -375,18 +397,19 @@ def _head_bytes(version: Version, heads: HeadCache) -> int:
 
 def _countable(versions: Sequence[Version]) -> int:
     """Return how many of the leading versions have at most COUNTED_CHUNKS_MAX chunks together, but at least 1."""
-    return max(bisect_right(list(accumulate(version.chunks for version in versions)), COUNTED_CHUNKS_MAX), 1)
+    running_chunks = list(accumulate(version.chunks for version in versions))
+    return max(bisect_right(running_chunks, COUNTED_CHUNKS_MAX), 1)
 
 
-def _page_of(found: Sequence[Version], limit: int, heads: HeadCache) -> tuple[Sequence[Version], bool]:
-    """Return the leading versions of `found` that surely fit in one message, and whether more may follow."""
-    size = 0
-    for index, version in enumerate(found):
+def _fitting_versions(versions: Sequence[Version], limit: int, heads: HeadCache) -> tuple[Sequence[Version], bool]:
+    """Return the leading `versions` that surely fit in one message, and whether more may follow."""
+    page_bytes = 0
+    for position, version in enumerate(versions):
         names = version.key + version.renamed_from + version.renamed_to
-        size += len(names.encode()) + ENTRY_BYTES + _head_bytes(version, heads)
-        if size > PAGE_BYTES_MAX:
-            return found[:index], True
-    return found, len(found) == limit
+        page_bytes += len(names.encode()) + ENTRY_BYTES + _head_bytes(version, heads)
+        if page_bytes > PAGE_BYTES_MAX:
+            return versions[:position], True
+    return versions, len(versions) == limit
 
 
 assert 2 * KEY_BYTES_MAX + ENTRY_BYTES + LARGE_HEAD_BYTES_MAX <= PAGE_BYTES_MAX, "a page must fit at least one entry"
