@@ -54,6 +54,8 @@ from dfs_core.server.dispatch import answers
 from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.transport.exchange import Exchange
 
+_NO_SUCH_ID = "-"  # replaces an empty id, for which the catalog would return all keys
+
 
 class AccessApi:
     """Handles requests to create, list, revoke and look up S3 access keys."""
@@ -67,31 +69,41 @@ class AccessApi:
         levels: FeatureLevels,
         buckets: BucketSettings,
     ) -> None:
+        self._consensus = context.consensus
+        self._catalog = context.catalog
+        self._cluster = context.cluster
+        self._clock = context.clock
+        self._events = context.events
+        self._writer = writer
+        self._secrets = secrets
+        self._levels = levels
         self._buckets = buckets
-        self._consensus, self._catalog, self._cluster = context.consensus, context.catalog, context.cluster
-        self._clock, self._events = context.clock, context.events
-        self._writer, self._secrets, self._levels = writer, secrets, levels
 
     @answers(CreateAccess)
     async def _create(self, exchange: Exchange, request: CreateAccess) -> None:
         rules = _requested_rules(request)
-        secrets, given, sealed = self._secrets(), request.access_key_id, b""
-        if given or request.secret_access_key:
-            check_imported(given, request.secret_access_key)
+        secrets = self._secrets()
+        imported_id = request.access_key_id  # a key from another service comes with its id and its secret
+        sealed = b""
+        if imported_id or request.secret_access_key:
+            check_imported(imported_id, request.secret_access_key)
             sealed = seal_secret(
                 request.secret_access_key,
-                key_id=given,
+                key_id=imported_id,
                 secrets=secrets,
                 epoch=secrets.current,
                 cluster_id=self._cluster,
             )
         can, bucket, prefix = await self._columns(rules)
-        await self._levels.require(
-            LEVEL_IMPORTED_SECRETS if given else LEVEL_PERMISSIONS if can or prefix else LEVEL_S3
-        )
+        if imported_id:
+            await self._levels.require(LEVEL_IMPORTED_SECRETS)
+        elif can or prefix:
+            await self._levels.require(LEVEL_PERMISSIONS)
+        else:
+            await self._levels.require(LEVEL_S3)
         command = GrantAccess(
             id=self._writer.command_id(),
-            access_key_id=given or access_key_id(self._writer.command_id()[:ID_RANDOM_BYTES], request.public),
+            access_key_id=imported_id or access_key_id(self._writer.command_id()[:ID_RANDOM_BYTES], request.public),
             name=request.name,
             read_only=request.read_only,
             bucket=bucket,
@@ -109,12 +121,16 @@ class AccessApi:
         await exchange.respond(_with_secret(command.name, command.access_key_id, secret, command.read_only, rules))
 
     async def _columns(self, rules: AccessRules) -> tuple[str, str, str]:
-        """Return `can`, `bucket` and `prefix` for the log, and raise the feature level if `rules` need that."""
+        """Return `can`, `bucket` and `prefix` for the log, and raise the feature level if `rules` need that.
+
+        Rules that these three fields cannot express are encoded as a text, which is stored in `prefix`.
+        """
         if not rules.needs_encoding:
             return rules.can, rules.summary.bucket, rules.summary.prefix
         text = rules.encode()
         keys = await asyncio.to_thread(self._catalog.access_keys)
-        if len(text.encode()) + sum(len(key.prefix.encode()) for key in keys) > ALL_RULES_BYTES_MAX:
+        stored_bytes = sum(len(key.prefix.encode()) for key in keys)
+        if stored_bytes + len(text.encode()) > ALL_RULES_BYTES_MAX:
             raise InvalidInput("the permissions of all access keys together are too large: revoke unused keys")
         await self._levels.require(LEVEL_ACCESS_RULES)
         return RULES, "", text
@@ -125,9 +141,9 @@ class AccessApi:
         keys = await asyncio.to_thread(self._catalog.access_keys)
         knows_rules = exchange.link.supports(CreateAccess, "write_only")
         entries = [_entry(key, knows_rules=knows_rules) for key in keys]
-        if public := {entry.bucket for entry in entries if entry.public}:
-            ended = await asyncio.to_thread(self._buckets.no_longer_public, public)
-            entries = [replace(each, ended=each.public and each.bucket in ended) for each in entries]
+        if public_buckets := {entry.bucket for entry in entries if entry.public}:
+            no_longer_public = await asyncio.to_thread(self._buckets.no_longer_public, public_buckets)
+            entries = [replace(entry, ended=entry.public and entry.bucket in no_longer_public) for entry in entries]
         await exchange.respond(AccessListed(entries, stale))
 
     @answers(DeleteAccess)
@@ -145,14 +161,17 @@ class AccessApi:
         Every S3 request needs this, so it must be fast. It reads the local catalog, and catches up with the log only if
         the access key is not found there.
         """
-        found = await asyncio.to_thread(self._catalog.access_keys, request.access_key_id or "-")
-        if not found:
+        key_id = request.access_key_id or _NO_SUCH_ID
+        matches = await asyncio.to_thread(self._catalog.access_keys, key_id)
+        if not matches:
             await self._consensus.catch_up()
-            found = await asyncio.to_thread(self._catalog.access_keys, request.access_key_id or "-")
-        if not found:
+            matches = await asyncio.to_thread(self._catalog.access_keys, key_id)
+        if not matches:
             raise KeyNotFound(request.access_key_id, ADVICE, noun="access key")
-        (key,) = found
-        if ((key.can or key.prefix) and not request.limits) or (key.can == RULES and not request.rules):
+        (key,) = matches
+        ignores_limits = bool(key.can or key.prefix) and not request.limits
+        ignores_rules = key.can == RULES and not request.rules
+        if ignores_limits or ignores_rules:
             raise NotAllowed(
                 "this S3 gateway is too old to enforce the access key's permissions: restart 'dfs-core serve'"
             )
@@ -174,46 +193,56 @@ def _requested_rules(request: CreateAccess) -> AccessRules:
         raise InvalidInput("an access key's permission must be 'add' or empty (unrestricted)")
     if request.write_only and request.read_only:
         raise InvalidInput("an access key cannot be both read-only and write-only")
-    one = (BucketScope(request.bucket, request.prefix),) if request.bucket else ()
-    buckets = tuple(dict.fromkeys((*one, *request.buckets)))
+    scopes = list(request.buckets)
+    if request.bucket:
+        scopes.insert(0, BucketScope(request.bucket, request.prefix))
+    buckets = tuple(dict.fromkeys(scopes))
     if request.policies and (buckets or request.can or request.read_only or request.write_only or request.objects_only):
         raise InvalidInput("an access key with policies cannot have other restrictions")
-    can = POLICY if request.policies else WRITE_ONLY if request.write_only else request.can
-    if request.objects_only and not (can or request.read_only):
-        can = OBJECTS
-    rules = AccessRules(can, buckets, request.policies)
+    rules = AccessRules(_requested_permission(request), buckets, request.policies)
     if rules.needs_encoding and request.public:
         raise InvalidInput("public access cannot be write-only or objects-only, or have policies or several buckets")
-    if not all(each.bucket for each in buckets):
+    if not all(scope.bucket for scope in buckets):
         raise InvalidInput("a bucket name must not be empty")
     return rules
 
 
+def _requested_permission(request: CreateAccess) -> str:
+    """Return the value of `AccessRules.can` that a request asks for."""
+    if request.policies:
+        return POLICY
+    if request.write_only:
+        return WRITE_ONLY
+    if request.objects_only and not request.can and not request.read_only:
+        return OBJECTS
+    return request.can
+
+
 def _with_secret(name: str, key_id: str, secret: str, read_only: bool, rules: AccessRules) -> AccessKey:
-    one = rules.summary
-    return AccessKey(
-        name, key_id, secret, read_only, one.bucket, rules.can, one.prefix, _several(rules), rules.policies
-    )
+    scope = rules.summary
+    buckets = _listed_buckets(rules)
+    return AccessKey(name, key_id, secret, read_only, scope.bucket, rules.can, scope.prefix, buckets, rules.policies)
 
 
 def _entry(key: AccessKeyRecord, *, knows_rules: bool) -> AccessEntry:
     rules = stored_rules(key.can, key.bucket, key.prefix)
-    one = rules.summary
+    scope = rules.summary
     if rules.can == WRITE_ONLY and not knows_rules:  # an older client would show only "read, write"
-        one = BucketScope(f"n/a (write-only: {one if one.bucket else 'all'})")
+        scope = BucketScope(f"n/a (write-only: {scope if scope.bucket else 'all'})")
     return AccessEntry(
         key.name,
         key.access_key_id,
         key.read_only,
-        one.bucket,
+        scope.bucket,
         key.stored_ms,
         rules.can,
-        one.prefix,
+        scope.prefix,
         key.made_by.hex(),
-        _several(rules),
+        _listed_buckets(rules),
         rules.policies,
     )
 
 
-def _several(rules: AccessRules) -> tuple[BucketScope, ...]:
+def _listed_buckets(rules: AccessRules) -> tuple[BucketScope, ...]:
+    """Return the field `buckets` of a reply. It is empty for a single bucket, which `bucket` and `prefix` describe."""
     return rules.buckets if len(rules.buckets) > 1 else ()
