@@ -1,5 +1,8 @@
 """The node's side of uploads from remote clients: find and sign bases, and rebuild files from delta streams.
 
+A *base* is a stored version that probably resembles the client's file. Its *signature* lists checksums of its blocks,
+from which the client builds a *delta stream*: the new bytes, and references to ranges of the base.
+
 A rebuilt file goes through the same writer as any other, even if all of it comes from its base. Conditions,
 reservations and the write quorum therefore apply as usual, and storing a file again restores its missing copies. If a
 base cannot be read, the upload is refused with BASE_UNUSABLE, and the client sends the whole file.
@@ -51,7 +54,8 @@ from dfs_core.transport.exchange import Exchange
 _SECTION_BYTES = 4 * MIB  # a base is read in sections of this size, or of one chunk if that is larger
 _SECTIONS_IN_USE = 3  # going back to one of the last sections is no jump
 # A file that jumps around in its base costs a section for each jump. Beyond this, the whole file is cheaper.
-_SECTIONS_FREE, _READ_AMPLIFICATION_MAX = 64, 8
+_SECTIONS_FREE = 64  # the sections that any file may read
+_READ_AMPLIFICATION_MAX = 8  # the further bytes that it may read for each byte that it uses
 _STREAM_SLACK_BYTES = 4 * KIB
 _BATCHES_BYTES = BATCH_BASES_BYTES_MAX + BATCH_BYTES_MAX  # for the batches that are being signed, or being rebuilt
 
@@ -60,35 +64,40 @@ class BasesApi:
     """Handles the requests with which a client prepares a delta upload."""
 
     def __init__(self, lookup: Lookup, reader: FileReader, places: TransferPlaces) -> None:
-        self._lookup, self._reader, self._places = lookup, reader, places
+        self._lookup = lookup
+        self._reader = reader
+        self._places = places
         self._signing = Budget(_BATCHES_BYTES)
 
     @answers(FindBases)
     async def _find_bases(self, exchange: Exchange, request: FindBases) -> None:
         files = request.files
         _check_count(files)
-        if any(len(file.hash) != blake3.digest_size for file in files) and (len(files) > 1 or files[0].hash):
+        is_single_unhashed_file = len(files) == 1 and not files[0].hash
+        if not is_single_unhashed_file and any(len(file.hash) != blake3.digest_size for file in files):
             raise InvalidInput("malformed request: a content hash must have 32 bytes")
         currents = await self._lookup.find_currents([file.key for file in files])
         pairs = list(zip(files, currents, strict=True))
-        changed = [file.hash for file, current in pairs if _has_other_content(file, current)]
+        changed_hashes = [file.hash for file, current in pairs if _has_other_content(file, current)]
         by_hash: dict[bytes, Version] = {}
         with suppress(DfsError):  # an upload needs no base
-            by_hash = await self._reader.versions_with_contents(changed)
+            by_hash = await self._reader.versions_with_contents(changed_hashes)
         bases = [await self._base_for(file, current, by_hash.get(file.hash)) for file, current in pairs]
         await exchange.respond(BasesFound(bases))
 
     async def _base_for(self, file: BaseQuery, current: OpenVersion | DfsError, equal: Version | None) -> BaseVersion:
         """Choose between the `current` version of the file's key, and a version of any key with `equal` content."""
-        found = current if isinstance(current, OpenVersion) else None
+        base = current if isinstance(current, OpenVersion) else None
         if equal is not None and _has_other_content(file, current):
             with suppress(DfsError):
-                found = await self._reader.open(equal)
-        size_exists = not file.hash and await asyncio.to_thread(self._reader.catalog.has_size, file.size)
-        if found is None:
+                base = await self._reader.open(equal)
+        size_exists = False
+        if not file.hash:  # hashing the file is worthwhile only if some version has its size
+            size_exists = await asyncio.to_thread(self._reader.catalog.has_size, file.size)
+        if base is None:
             return BaseVersion(size_exists=size_exists)
-        same = (found.head.content_hash, found.head.size) == (file.hash, file.size)
-        return BaseVersion(found.version.key, found.version.number, found.head.size, same, size_exists)
+        is_same = base.head.content_hash == file.hash and base.head.size == file.size
+        return BaseVersion(base.version.key, base.version.number, base.head.size, is_same, size_exists)
 
     @answers(SignVersions)
     async def _sign_versions(self, exchange: Exchange, request: SignVersions) -> None:
@@ -106,12 +115,14 @@ class BasesApi:
             return await asyncio.to_thread(_sign_each, await _read_bases(self._reader, versions))
 
     async def _send_signature(self, exchange: Exchange, version: OpenVersion) -> None:
-        layout, rest = BlockLayout.of(version.head.size), b""
+        layout = BlockLayout.of(version.head.size)
+        partial_block = b""  # the end of the previous part, which is signed with the next one
         async with aclosing(self._reader.stream(version, 0, layout.signed_bytes)) as parts:
             while part := await _next_part(parts):
-                data = memoryview(rest + part) if rest else part
+                data = memoryview(partial_block + part) if partial_block else part
                 signature = await asyncio.to_thread(sign, data, layout.block_bytes)
-                rest = bytes(data[len(data) - len(data) % layout.block_bytes :])
+                signed_bytes = len(data) - len(data) % layout.block_bytes
+                partial_block = bytes(data[signed_bytes:])
                 del part, data  # see `FileReader.stream`
                 await exchange.send(signature)
 
@@ -144,8 +155,10 @@ async def _next_part(parts: AsyncIterator[memoryview]) -> memoryview | None:
 
 
 async def _open_bases(lookup: Lookup, files: Sequence[FileVersion]) -> list[OpenVersion]:
+    if not files:
+        return []
     with _reading_base():
-        return await lookup.find_all([(file.key, file.version) for file in files]) if files else []
+        return await lookup.find_all([(file.key, file.version) for file in files])
 
 
 async def _read_range(reader: FileReader, version: OpenVersion, start: int, end: int) -> bytes | memoryview:
@@ -163,25 +176,31 @@ def _size_of_bases(versions: Sequence[OpenVersion]) -> int:
 
 async def _read_bases(reader: FileReader, versions: Sequence[OpenVersion]) -> list[bytes]:
     """Return the contents of the bases of a batch."""
+    # The batch reader takes only versions with at most one manifest page. Those that it leaves out are read singly.
+    batched = [version if version.version.page_count <= 1 else None for version in versions]
     with _reading_base():
-        async with read_opened_batch(
-            reader, [one if one.version.page_count <= 1 else None for one in versions]
-        ) as read:
-            contents = await asyncio.to_thread(lambda: [one and b"".join(one.content) for one in read])
-    return [
-        content or bytes(await _read_range(reader, version, 0, version.head.size))
-        for version, content in zip(versions, contents, strict=True)
-    ]
+        async with read_opened_batch(reader, batched) as files:
+            batch_contents = await asyncio.to_thread(
+                lambda: [b"".join(file.content) if file else b"" for file in files]
+            )
+    contents = []
+    for version, content in zip(versions, batch_contents, strict=True):
+        if content:
+            contents.append(content)
+        else:
+            contents.append(bytes(await _read_range(reader, version, 0, version.head.size)))
+    return contents
 
 
 class _BaseReader:
     """Reads ranges of a stored version in any order, with its last sections in the node's `RecentContent`."""
 
     def __init__(self, reader: FileReader, version: OpenVersion) -> None:
-        self._reader, self._version = reader, version
+        self._reader = reader
+        self._version = version
         self._section_bytes = max(_SECTION_BYTES, version.head.chunk_bytes)
         self._in_use: deque[int] = deque(maxlen=_SECTIONS_IN_USE)  # their offsets, the most recently used last
-        self._allowance = _SECTIONS_FREE * self._section_bytes
+        self._allowed_bytes = _SECTIONS_FREE * self._section_bytes
 
     async def read(self, offset: int, length: int) -> memoryview:
         """Return up to `length` bytes from `offset`, or none if that is outside the version."""
@@ -191,15 +210,16 @@ class _BaseReader:
         self._count_use(start)
         section = self._reader.recent.get((self, start)) or await self._load(start)
         part = section[offset - start : offset - start + length]
-        self._allowance += _READ_AMPLIFICATION_MAX * len(part)
+        self._allowed_bytes += _READ_AMPLIFICATION_MAX * len(part)
         return part
 
     def _count_use(self, start: int) -> None:
+        """Charge for the section at `start`, unless it was used recently. Raises Refused if too much was read."""
         if start in self._in_use:
             self._in_use.remove(start)
         else:
-            self._allowance -= self._section_bytes
-        if self._allowance < 0:
+            self._allowed_bytes -= self._section_bytes
+        if self._allowed_bytes < 0:
             raise Refused(BASE_UNUSABLE, "the file uses too many scattered ranges of the older version")
         self._in_use.append(start)
 
@@ -218,13 +238,15 @@ class DeltaSource:
     """
 
     def __init__(self, exchange: Exchange, size: int, base: _BaseReader | None, receipts: Receipts | None) -> None:
-        self._exchange, self._size = exchange, size
+        self._exchange = exchange
+        self._size = size  # negative if the client has not announced it
         self._decoder = DeltaDecoder(
             exchange.read_into, base.read if base else None, redeem=receipts.redeem if receipts else None
         )
-        self._hasher = blake3() if 0 <= size <= BATCHED_FILE_BYTES_MAX else None
-        self.confirm = self._confirm if self._hasher is None else None
-        self._done = 0
+        is_small = 0 <= size <= BATCHED_FILE_BYTES_MAX
+        self._hasher = blake3() if is_small else None
+        self.confirm = None if is_small else self._confirm
+        self._rebuilt_bytes = 0
 
     @classmethod
     async def open(
@@ -236,22 +258,30 @@ class DeltaSource:
 
     async def read_into(self, buffer: memoryview) -> int:
         """Fill `buffer` and return the number of bytes, which is smaller only at the end of the file."""
-        buffer, filled = memoryview(buffer), 0
-        while filled < len(buffer) and (count := await self._decoder.read_into(buffer[filled:][:CLIENT_BLOCK_BYTES])):
-            filled, self._done = filled + count, self._done + count
-            if self._done > self._size >= 0:
+        buffer = memoryview(buffer)
+        filled = 0
+        while filled < len(buffer):
+            count = await self._decoder.read_into(buffer[filled : filled + CLIENT_BLOCK_BYTES])
+            if not count:
+                break
+            filled += count
+            self._rebuilt_bytes += count
+            if self._size >= 0 and self._rebuilt_bytes > self._size:
                 raise FileChanged("the client sent more bytes than it had announced; nothing was stored")
-            if self._done % CLIENT_BLOCK_BYTES < count:
-                await self._exchange.event(FileMoved(self._done))
-        if (hasher := self._hasher) is not None:
+            has_completed_block = self._rebuilt_bytes % CLIENT_BLOCK_BYTES < count
+            if has_completed_block:
+                await self._exchange.event(FileMoved(self._rebuilt_bytes))
+        hasher = self._hasher
+        if hasher is not None:
             await asyncio.to_thread(hasher.update, buffer[:filled])
-            if filled < len(buffer):
+            if filled < len(buffer):  # the file has ended
                 self._hasher = None
                 await self._confirm(hasher.digest())
         return filled
 
     async def _confirm(self, content_hash: bytes) -> None:
-        await self._exchange.event(FileMoved(self._done, content_hash.hex()))
+        """Send the hash of the rebuilt file, and wait until the client confirms it by ending its stream."""
+        await self._exchange.event(FileMoved(self._rebuilt_bytes, content_hash.hex()))
         if await self._exchange.read(1):
             raise InvalidInput("malformed delta stream: data follows its end")
 
@@ -260,7 +290,8 @@ class BatchRebuilder:
     """Rebuilds batches from their delta streams. It reads bases only for a stream that has arrived completely."""
 
     def __init__(self, lookup: Lookup, reader: FileReader) -> None:
-        self._lookup, self._reader = lookup, reader
+        self._lookup = lookup
+        self._reader = reader
         self._memory = Budget(_BATCHES_BYTES)
 
     @staticmethod
@@ -289,5 +320,7 @@ class BatchRebuilder:
             return base[offset : offset + length]
 
         decoder = DeltaDecoder(BytesSource(stream).read_into, read_base)
-        if await decoder.read_into(into) != len(into) or await decoder.read_into(memoryview(bytearray(1))):
+        is_too_short = await decoder.read_into(into) != len(into)
+        one_more_byte = memoryview(bytearray(1))
+        if is_too_short or await decoder.read_into(one_more_byte):
             raise InvalidInput("malformed delta stream: it does not have the announced length")
