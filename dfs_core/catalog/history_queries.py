@@ -1,8 +1,13 @@
-"""The queries that follow files across renames, for histories, comparisons and the expiry of versions."""
+"""The queries that follow files across renames, for histories, comparisons and the expiry of versions.
+
+A *row* is a version or a tombstone. A file's history has one *stretch* of rows for each name that it has had, the
+current name first. A `Move` ends a stretch with the tombstone `move.number`, and the file continues with the version
+`move.arrival` of `move.target`. `model/history/file_history.py` has the details.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
@@ -31,37 +36,52 @@ def followed_history(connection: SqliteConnection, key: str) -> list[HistoryRow]
     """
     moves = Moves.reading(connection)
     file = moves.file(key)
-    origins = {each.move.arrival: each.key for each in file if each.move and each.key != each.move.target}
-    found = [HistoryRow(row.number, each.key, origins.get(row.number, "")) for each in file for row in each.versions]
-    exists = bool(file) and not file[0].rows[-1].removed
-    own = {each.move for each in file}
+    old_keys = _old_keys_by_arrival(stretch.move for stretch in file if stretch.move)
+    history = []
+    for stretch in file:
+        history += [HistoryRow(row.number, stretch.key, old_keys.get(row.number, "")) for row in stretch.versions]
+
+    key_exists = bool(file) and not file[0].rows[-1].removed
+    own_moves = {stretch.move for stretch in file}
     for move in moves.of_key(key):
-        if move not in own:
-            now = moves.current_key(key, move.number)
-            found.append(HistoryRow(move.number, key, renamed_to=now))
-            if file and file[0].rows[0].number < move.number:
-                continue
-            if not (exists and connection.execute("SELECT 1 FROM current WHERE key = ?", (now,)).fetchone()):
-                origins = {each.arrival: each.key for each in moves.into(key, move) if each.key != key}
-                found += [
-                    HistoryRow(row.number, key, origins.get(row.number, "")) for row in moves.rows(key, move)[:-1]
-                ]
-    return sorted(found, reverse=True)
+        if move in own_moves:
+            continue
+        new_key = moves.current_key(key, move.number)
+        history.append(HistoryRow(move.number, key, renamed_to=new_key))
+        has_passed_through = bool(file) and file[0].rows[0].number < move.number
+        if has_passed_through:
+            continue
+        if key_exists and connection.execute("SELECT 1 FROM current WHERE key = ?", (new_key,)).fetchone():
+            continue
+        old_keys = _old_keys_by_arrival(moves.into(key, move))
+        versions = moves.rows(key, move)[:-1]  # the last row is the tombstone
+        history += [HistoryRow(row.number, key, old_keys.get(row.number, "")) for row in versions]
+    return sorted(history, reverse=True)
+
+
+def _old_keys_by_arrival(moves: Iterable[Move]) -> dict[int, str]:
+    """Return the key that each move came from, by the number of the version that it created under another key."""
+    return {move.arrival: move.key for move in moves if move.key != move.target}
 
 
 def earlier_key(connection: SqliteConnection, key: str, number: int) -> str:
     """Return the key under which the file at `key` has the row `number`, or "" if it has no such row."""
-    file = Moves.reading(connection).file(key)
-    return next((each.key for each in file if any(row.number == number for row in each.rows)), "")
+    for stretch in Moves.reading(connection).file(key):
+        if any(row.number == number for row in stretch.rows):
+            return stretch.key
+    return ""
 
 
 def earlier_keys(connection: SqliteConnection, keys: Collection[str]) -> Iterator[str]:
     """Yield the names that are not in `keys`, and under which the files at `keys` have versions."""
-    moves, seen = Moves.reading(connection), set(keys)
-    for key in keys if moves.exist else ():
+    moves = Moves.reading(connection)
+    if not moves.exist:
+        return
+    excluded_keys = set(keys)
+    for key in keys:
         for stretch in moves.file(key)[1:]:
-            if stretch.versions and stretch.key not in seen:
-                seen.add(stretch.key)
+            if stretch.versions and stretch.key not in excluded_keys:
+                excluded_keys.add(stretch.key)
                 yield stretch.key
 
 
@@ -70,16 +90,22 @@ def moved_away(connection: SqliteConnection, paths: Collection[str], *, folders:
 
     Files whose new key is itself in or below `paths` are left out.
     """
-    moves, seen = Moves.reading(connection), set[tuple[str, str]]()
-    keys, prefixes = (set(), tuple(f"{path}/" for path in paths)) if folders else (set(paths), ())
+    moves = Moves.reading(connection)
+    keys = set() if folders else set(paths)
+    prefixes = tuple(f"{path}/" for path in paths) if folders else ()
+    yielded: set[tuple[str, str]] = set()
     for path in paths:
-        for move in moves.below(path) if folders else moves.of_key(path):
-            names = (move.key, moves.current_key(move.key, move.number))
-            if names[1] in keys or names[1].startswith(prefixes):
+        departures = moves.below(path) if folders else moves.of_key(path)
+        for move in departures:
+            new_key = moves.current_key(move.key, move.number)
+            if new_key in keys or new_key.startswith(prefixes):
                 continue
-            if names not in seen and not all(row.removed for row in moves.rows(move.key, move)):
-                seen.add(names)
-                yield names
+            rename = (move.key, new_key)
+            if rename in yielded:
+                continue
+            if any(not row.removed for row in moves.rows(move.key, move)):
+                yielded.add(rename)
+                yield rename
 
 
 def later_name(connection: SqliteConnection, key: str, number: int, until_ms: int) -> tuple[str, int] | None:
@@ -87,27 +113,32 @@ def later_name(connection: SqliteConnection, key: str, number: int, until_ms: in
 
     Returns None if the file was not moved until then, or did not exist then.
     """
-    last = None
+    last_move = None
     for move in Moves.reading(connection).onward(key, number):
         if until_ms and _moved_ms(connection, move) > until_ms:
             break
-        last = move
-    return _version_at(connection, last.target, last.arrival - 1, NEWEST, until_ms) if last else None
+        last_move = move
+    if last_move is None:
+        return None
+    return _version_at(connection, last_move.target, after=last_move.arrival - 1, before=NEWEST, at_ms=until_ms)
 
 
 def earlier_name(connection: SqliteConnection, key: str, number: int, at_ms: int) -> tuple[str, int] | None:
-    """Return the key and version, at the time `at_ms`, of a file that was moved since, and became version `number` of
-    `key`. Returns None if there is no such file.
+    """Return the key and version, at the time `at_ms`, of the file that later became version `number` of `key`.
+
+    Returns None if that file was not moved since, or did not exist then.
     """
     moves = Moves.reading(connection)
-    waiting = [move for move in moves.into(key, moves.ending(key, number)) if move.arrival <= number]
-    while waiting:
-        move = waiting.pop()
-        if _moved_ms(connection, move) > at_ms:
-            found = _version_at(connection, move.key, move.start, move.number, at_ms)
-            if found and moves.ending(*found) == move:
-                return found
-            waiting += moves.into(move.key, move)
+    arrivals = moves.into(key, moves.ending(key, number))
+    moves_to_visit = [move for move in arrivals if move.arrival <= number]
+    while moves_to_visit:
+        move = moves_to_visit.pop()  # the newest first
+        if _moved_ms(connection, move) <= at_ms:
+            continue
+        version = _version_at(connection, move.key, after=move.start, before=move.number, at_ms=at_ms)
+        if version and moves.ending(*version) == move:  # otherwise it belongs to another file that had this key
+            return version
+        moves_to_visit += moves.into(move.key, move)
     return None
 
 
@@ -123,7 +154,10 @@ def _version_at(connection: SqliteConnection, key: str, after: int, before: int,
         " ORDER BY number DESC LIMIT 1",
         (key, after, before, at_ms or NEWEST),
     ).fetchone()
-    return (key, row[0]) if row and not row[1] else None
+    if row is None:
+        return None
+    number, removed = row
+    return None if removed else (key, number)
 
 
 def histories(
@@ -135,21 +169,31 @@ def histories(
     so are those that were also renamed once after the log time `renamed_after_ms`.
     """
     query = f"SELECT key, {AGE_COLUMNS} FROM version WHERE key > ? ORDER BY key, number LIMIT ?"
-    read = connection.execute(query, (after, rows)).fetchall()
-    if not read:
+    page = connection.execute(query, (after, rows)).fetchall()
+    if not page:
         return [], ""
-    moves, by_key = Moves.reading(connection), dict[str, list[VersionAge]]()
-    for key, *columns in read:
-        by_key.setdefault(key, []).append(version_age(*columns))
-    is_cut = len(read) == rows  # the last key may have more versions
-    if is_cut and len(by_key) > 1:
-        by_key.popitem()
-    first, last = read[0][0], next(reversed(by_key))
-    incomplete = moves.keys_between(first, last) | ({read[-1][0]} if is_cut else set())
-    for key in moves.vacated(first, last) | moves.only_renamed(first, last, renamed_after_ms):
-        by_key.pop(key, None)  # following the moves of each file in a renamed folder would be slow
-    files = (moves.file(key) if key in incomplete else [Stretch(key, aged)] for key, aged in by_key.items())
-    return [file for file in files if file and _has_old_rows(file)], last if is_cut else ""
+    moves = Moves.reading(connection)
+    rows_by_key: dict[str, list[VersionAge]] = {}
+    for key, *columns in page:
+        rows_by_key.setdefault(key, []).append(version_age(*columns))
+
+    is_full_page = len(page) == rows
+    cut_key = page[-1][0] if is_full_page else None  # this key may have more versions
+    if is_full_page and len(rows_by_key) > 1:
+        rows_by_key.popitem()  # the next call begins with it
+    first_key = next(iter(rows_by_key))
+    last_key = next(reversed(rows_by_key))
+    moved_keys = moves.keys_between(first_key, last_key)
+    for key in moves.vacated(first_key, last_key) | moves.only_renamed(first_key, last_key, renamed_after_ms):
+        rows_by_key.pop(key, None)  # following the moves of each file in a renamed folder would be slow
+
+    files = []
+    for key, key_rows in rows_by_key.items():
+        has_other_rows = key in moved_keys or key == cut_key
+        file = moves.file(key) if has_other_rows else [Stretch(key, key_rows)]
+        if file and _has_old_rows(file):
+            files.append(file)
+    return files, last_key if is_full_page else ""
 
 
 def histories_of(connection: SqliteConnection, keys: Sequence[str]) -> Sequence[FileHistory]:
@@ -157,10 +201,17 @@ def histories_of(connection: SqliteConnection, keys: Sequence[str]) -> Sequence[
     moves = Moves.reading(connection)
     if not keys:
         return []
-    moved, vacated = moves.keys_between(keys[0], keys[-1]), moves.vacated(keys[0], keys[-1])
-    unmoved = Moves(connection.execute, 0)  # its queries are much simpler
-    files = ((moves if key in moved else unmoved).file(key) for key in keys if key not in vacated)
-    return [file for file in files if file and _has_old_rows(file)]
+    moved_keys = moves.keys_between(keys[0], keys[-1])
+    vacated_keys = moves.vacated(keys[0], keys[-1])
+    no_moves = Moves(connection.execute, count=0)  # its queries are much simpler
+    files = []
+    for key in keys:
+        if key in vacated_keys:
+            continue
+        file = moves.file(key) if key in moved_keys else no_moves.file(key)
+        if file and _has_old_rows(file):
+            files.append(file)
+    return files
 
 
 def _has_old_rows(file: FileHistory) -> bool:
@@ -178,16 +229,24 @@ def last_row_until(connection: SqliteConnection, log_ms: int) -> RowPosition:
     """Return the position of the last row that was stored at the log time `log_ms` or earlier."""
     query = "SELECT log_index, number, log_ms FROM version WHERE log_index <= ?"
     query += " ORDER BY log_index DESC, number DESC LIMIT 1"
-    found, low, high = RowPosition(-1, 0), 0, NEWEST
-    middle = high
+    # The column `log_ms` has no index, but it grows with `log_index`, so this is a binary search of the log indexes.
+    position = RowPosition(-1, 0)  # before all rows
+    low = 0
+    high = NEWEST
+    probe = high  # the first step finds the newest row
     while low <= high:
-        row = connection.execute(query, (middle,)).fetchone()
-        if row is not None and row[2] > log_ms:
-            high = row[0] - 1
+        row = connection.execute(query, (probe,)).fetchone()
+        if row is None:
+            low = probe + 1
         else:
-            found, low = RowPosition(*row[:2]) if row else found, middle + 1
-        middle = (low + high) // 2
-    return found
+            log_index, number, row_log_ms = row
+            if row_log_ms > log_ms:
+                high = log_index - 1
+            else:
+                position = RowPosition(log_index, number)
+                low = probe + 1
+        probe = (low + high) // 2
+    return position
 
 
 def rows_until(
@@ -207,9 +266,10 @@ def rows_until(
         " WHERE (log_index, number) > (?, ?) ORDER BY log_index, number LIMIT ?"
     )
     cursor = connection.execute(query, (*after, limit))
-    rows = [*takewhile(lambda row: row[2] <= log_ms, cursor)]
+    rows = list(takewhile(lambda row: row[2] <= log_ms, cursor))
     cursor.close()
-    return [
-        (RowPosition(index, number), removed == 1, moves.current_key(key, number) if removed or others else "")
-        for index, number, _, removed, key, others in rows
-    ]
+    results = []
+    for log_index, number, _, removed, key, has_other_rows in rows:
+        current_key = moves.current_key(key, number) if removed or has_other_rows else ""
+        results.append((RowPosition(log_index, number), removed == 1, current_key))
+    return results
