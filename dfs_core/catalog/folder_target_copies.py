@@ -12,6 +12,9 @@ the number that applies to its key at that moment, so uploads, moves and further
 
 The versions that a renamed file has under earlier keys use the number of its current key. A second row in `recount`
 visits the moves into the folder, and schedules those keys.
+
+A row of `recount` is (path, key, version number, page): the folder or key to recount, and the position that its pass
+has reached. The page is the last one of that version that is done, or 0.
 """
 
 from __future__ import annotations
@@ -33,12 +36,14 @@ AFTER_SLASH = "0"  # the character after "/": `folder` + AFTER_SLASH sorts after
 MOVED_INTO = "/"  # precedes the path of a row in `recount` that visits the moves into a folder; no key starts with it
 _KEY_COST = 4  # visiting a key counts as much as this many references
 
+# The first version with chunks from a (key, number) on.
 NEXT = (
     "SELECT key, number, version_id, page_count FROM version"
     " WHERE (key, number) >= (?, ?) AND key < ? AND page_count > 0 ORDER BY key, number LIMIT 1"
 )
 _ADDRESSES = "SELECT addresses FROM page WHERE version_id = ? AND number = ?"
-_NUMBER = "SELECT copies FROM folder_copies WHERE path = ?"
+_OVERRIDE = "SELECT copies FROM folder_copies WHERE path = ?"
+# For each chunk: its address, its largest override, and whether it also has references without an override.
 NUMBERS = (
     "SELECT address, max(copies), sum(chunk_copies.count) < reference.count"
     " FROM chunk_copies JOIN reference USING (address) WHERE address {} GROUP BY address"
@@ -53,15 +58,16 @@ def set_copies(context: ApplyContext, command: SetCopies) -> Outcome:
     before = context.rows.get(FOLDER_COPIES, command.path)
     after = (command.path, command.copies) if command.copies else None
     if before != after:
-        default = _setting(context.rows)
-        had = effective_copies(context, command.path) or default
+        default = _default_copies(context.rows)
+        old_copies = effective_copies(context, command.path) or default
         _write(context.rows, FOLDER_COPIES, before, after)
-        if (effective_copies(context, command.path) or default) < had:
+        new_copies = effective_copies(context, command.path) or default
+        if new_copies < old_copies:
             context.changes.append(CopiesLowered())
         schedule_recount(context, command.path)
         if Moves.applying(context.rows).exist:
-            moved = MOVED_INTO + command.path
-            _write(context.rows, RECOUNT, context.rows.get(RECOUNT, moved), (moved, "", 0, 0))
+            moves_path = MOVED_INTO + command.path
+            _write(context.rows, RECOUNT, context.rows.get(RECOUNT, moves_path), (moves_path, "", 0, 0))
         if "/" not in command.path:  # it may be a bucket, whose number applies to its multipart uploads
             schedule_recount(context, UPLOADS.rstrip("/"))
     return context.applied()
@@ -84,44 +90,67 @@ def recount(context: ApplyContext, command: Recount) -> Outcome:
     rows = context.rows
     if not rows.counter(RECOUNT.name):
         raise Refused("counted", "nothing to recount: the target number of copies of every chunk is up to date")
-    left = PAGE_CHUNKS_MAX  # one page of a large file, or as many small files
-    while left > 0 and (pending := rows.execute("SELECT * FROM recount ORDER BY path LIMIT 1").fetchone()):
-        step = _visit_moves if pending[0].startswith(MOVED_INTO) else _recount_pages
-        left = step(context, pending, left) - _KEY_COST
+    budget = PAGE_CHUNKS_MAX  # in references: one page of a large file, or as many small files
+    while budget > 0:
+        pending = rows.execute("SELECT * FROM recount ORDER BY path LIMIT 1").fetchone()
+        if pending is None:
+            break
+        path = pending[0]
+        if path.startswith(MOVED_INTO):
+            budget -= _visit_moves(context, pending)
+        else:
+            budget -= _recount_pages(context, pending, budget)
+        budget -= _KEY_COST
         if rows.counter("level") < LEVEL_MOVES:  # older releases handle one path in each entry
             break
     return context.applied()
 
 
-def _recount_pages(context: ApplyContext, pending: Row, left: int) -> int:
-    """Advance the row `pending` of the table `recount` by about `left` references. Return how many are left."""
-    rows, moves = context.rows, Moves.applying(context.rows)
+def _recount_pages(context: ApplyContext, pending: Row, budget: int) -> int:
+    """Advance the row `pending` of the table `recount` by about `budget` references. Return how many were counted."""
+    rows = context.rows
+    moves = Moves.applying(rows)
     path, key, number, page = pending
-    while left > 0:
+    counted = 0
+    while counted < budget:
         version = rows.execute(NEXT, (key, number, path + AFTER_SLASH)).fetchone()
         if version is None:
             _write(rows, RECOUNT, pending, None)
-            return left
-        found_key, found_number, version_id, pages = version
-        page = page + 1 if (found_key, found_number) == (key, number) else 1
-        key, number = found_key, found_number
-        (packed,) = rows.execute(_ADDRESSES, (version_id, page)).fetchone()
-        addresses = split_addresses(packed)
-        count_page(context, version_id, page, addresses, copies_for(rows.execute, moves.current_key(key, number)))
-        left -= len(addresses)
-        if page == pages:
-            number, page = number + 1, 0
+            return counted
+        next_key, next_number, version_id, page_count = version
+        if next_key == key and next_number == number:
+            page += 1
+        else:
+            key = next_key
+            number = next_number
+            page = 1
+        (packed_addresses,) = rows.execute(_ADDRESSES, (version_id, page)).fetchone()
+        addresses = split_addresses(packed_addresses)
+        copies = copies_for(rows.execute, moves.current_key(key, number))
+        count_page(context, version_id, page, addresses, copies)
+        counted += len(addresses)
+        if page == page_count:  # this version is done
+            number += 1
+            page = 0
     _write(rows, RECOUNT, pending, (path, key, number, page))
-    return left
+    return counted
 
 
-def _visit_moves(context: ApplyContext, pending: Row, left: int) -> int:
-    """Schedule the earlier keys of the next file that was moved into the folder of `pending`. Return the work left."""
-    path, after = pending[0].removeprefix(MOVED_INTO), pending[1]
-    query = f"SELECT min(target) FROM move WHERE target {'>' if after else '>='} ? AND target < ?"
-    (key,) = context.rows.execute(query, (after or path, path + AFTER_SLASH)).fetchone()
-    _write(context.rows, RECOUNT, pending, None if key is None else (pending[0], key, 0, 0))
-    return left if key is None else left - recount_earlier_keys(context, key)
+def _visit_moves(context: ApplyContext, pending: Row) -> int:
+    """Schedule the earlier keys of the next file that was moved into the folder of `pending`.
+
+    Returns the number of rows that were checked.
+    """
+    moves_path, last_key, _, _ = pending
+    path = moves_path.removeprefix(MOVED_INTO)
+    comparison = ">" if last_key else ">="  # the first step includes `path`, which may itself be a key
+    query = f"SELECT min(target) FROM move WHERE target {comparison} ? AND target < ?"
+    (key,) = context.rows.execute(query, (last_key or path, path + AFTER_SLASH)).fetchone()
+    if key is None:
+        _write(context.rows, RECOUNT, pending, None)
+        return 0
+    _write(context.rows, RECOUNT, pending, (moves_path, key, 0, 0))
+    return recount_earlier_keys(context, key)
 
 
 def recount_earlier_keys(context: ApplyContext, key: str) -> int:
@@ -129,7 +158,8 @@ def recount_earlier_keys(context: ApplyContext, key: str) -> int:
 
     Returns the number of rows that were checked.
     """
-    copies, earlier = effective_copies(context, key), Moves.applying(context.rows).file(key)[1:]
+    copies = effective_copies(context, key)
+    earlier = Moves.applying(context.rows).file(key)[1:]
     query = "SELECT version_id, page_count FROM version WHERE key = ? AND number = ? AND page_count > 0"
     for stretch in earlier:
         for row in stretch.versions:
@@ -146,7 +176,7 @@ def copies_for(execute: Callable[[str, tuple[str]], Cursor], key: str) -> int:
     if key.startswith(UPLOADS):
         key = key.removeprefix(UPLOADS).partition("/")[0].rpartition("~")[0]
     while key:
-        if (row := execute(_NUMBER, (key,)).fetchone()) is not None:
+        if (row := execute(_OVERRIDE, (key,)).fetchone()) is not None:
             return int(row[0])
         key = key.rpartition("/")[0]
     return 0
@@ -161,17 +191,24 @@ def count_page(context: ApplyContext, version_id: bytes, number: int, addresses:
     """Record that the chunks in page `number` of a version's manifest need `copies` copies (0: the cluster setting)."""
     rows = context.rows
     before = rows.get(PAGE_COPIES, version_id, number) if rows.counter(PAGE_COPIES.name) else None
-    known = before[2] if before else 0
-    if copies == known:
+    old_copies = before[2] if before else 0
+    if copies == old_copies:
         return
     _write(rows, PAGE_COPIES, before, (version_id, number, copies) if copies else None)
     context.references.changing_copies(addresses)
     for address, count in Counter(addresses).items():
-        for each, by in ((known, -count), (copies, count)):
-            if each:
-                row = rows.get(CHUNK_COPIES, address, each)
-                total = by + (row[2] if row else 0)
-                _write(rows, CHUNK_COPIES, row, (address, each, total) if total else None)
+        if old_copies:
+            _add_references(rows, address, old_copies, -count)
+        if copies:
+            _add_references(rows, address, copies, count)
+
+
+def _add_references(rows: Rows, address: bytes, copies: int, change: int) -> None:
+    """Add `change`, which may be negative, to the number of references to a chunk that need `copies` copies."""
+    before = rows.get(CHUNK_COPIES, address, copies)
+    old_count = before[2] if before else 0
+    new_count = old_count + change
+    _write(rows, CHUNK_COPIES, before, (address, copies, new_count) if new_count else None)
 
 
 def had_smaller_quorum(context: ApplyContext, pages: Sequence[ManifestPage], copies: int) -> bool:
@@ -181,11 +218,11 @@ def had_smaller_quorum(context: ApplyContext, pages: Sequence[ManifestPage], cop
     quorum). If the other upload's version is already deleted, its target is unknown, so any unreferenced chunk counts.
     """
     rows = context.rows
-    if not rows.counter(FOLDER_COPIES.name) + rows.counter(CHUNK_COPIES.name):
-        return False
-    default = _setting(rows)
-    half = (copies or default) // 2
-    if half > default // 2:
+    if not rows.counter(FOLDER_COPIES.name) and not rows.counter(CHUNK_COPIES.name):
+        return False  # all uploads have the same target
+    default = _default_copies(rows)
+    half = (copies or default) // 2  # a quorum is half the target plus 1, so comparing halves compares quorums
+    if half > default // 2:  # any upload without an override had a smaller quorum
         return True
     checks_unreferenced = half > 0 and rows.counter("level") >= LEVEL_QUORUM_AFTER_PURGE
     for page in pages:
@@ -204,14 +241,16 @@ def recount_if_changed(context: ApplyContext, key: str, version_id: bytes, copie
     Does nothing if all its pages are counted under `copies`, which is the case unless the number changed during the
     upload or the file was moved.
     """
-    if copies or context.rows.counter(PAGE_COPIES.name):
-        query = "SELECT copies, count(*) FROM page_copies WHERE version_id = ? GROUP BY copies"
-        found = context.rows.execute(query, (version_id,)).fetchall()
-        if found != ([(copies, pages)] if copies and pages else []):
-            schedule_recount(context, key)
+    if not copies and not context.rows.counter(PAGE_COPIES.name):
+        return
+    query = "SELECT copies, count(*) FROM page_copies WHERE version_id = ? GROUP BY copies"
+    recorded = context.rows.execute(query, (version_id,)).fetchall()
+    expected = [(copies, pages)] if copies and pages else []  # a page without an override has no row
+    if recorded != expected:
+        schedule_recount(context, key)
 
 
-def _setting(rows: Rows) -> int:
+def _default_copies(rows: Rows) -> int:
     row = rows.get(SETTING, "copies")
     return int(row[1]) if row else COPIES_DEFAULT
 
@@ -235,5 +274,8 @@ def target_copies(
 
     `default` is the cluster setting. `where` is an SQL condition on the address, with `values` as its parameters.
     """
-    for address, copies, others in connection.execute(NUMBERS.format(where), tuple(values)):
-        yield address, max(copies, default) if others else copies
+    for address, override, is_also_used_elsewhere in connection.execute(NUMBERS.format(where), tuple(values)):
+        if is_also_used_elsewhere:
+            yield address, max(override, default)
+        else:
+            yield address, override
