@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 
 from blake3 import blake3
@@ -29,7 +29,8 @@ from dfs_core.model.ids import VersionId
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshot, VaultSnapshots
 
 _FILES_PER_STEP = 256
-_WHOLE_HISTORY = 2**31
+_WHOLE_HISTORY = 2**31  # a limit that no history reaches
+_HEAD_PART = 0  # the parts of a manifest are its head and its pages, which are numbered from 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +66,7 @@ class _File:
     """A file whose current version is incomplete. Nearly all files may be such, so only a few exist at a time."""
 
     history: list[Version]  # newest first
-    floor: int  # the number of its newest intact version so far, or 0
+    intact_number: int  # the number of its newest intact version so far, or 0
 
 
 class EarlierVersionSearch:
@@ -73,75 +74,88 @@ class EarlierVersionSearch:
 
     def __init__(self, sheet: RecoverySheet, snapshots: VaultSnapshots, catalog: Path, epoch: int) -> None:
         """`catalog` must not be in the cache of `snapshots`. `epoch` is the secret epoch of its snapshot."""
-        self._sheet, self._snapshots, self._catalog, self._epoch = sheet, snapshots, catalog, epoch
+        self._sheet = sheet
+        self._snapshots = snapshots
+        self._catalog = catalog
+        self._epoch = epoch
 
     async def incomplete_files(self, paths: Sequence[str]) -> list[str]:
         """Return the keys at or below `paths` whose current version has a missing chunk. The path "" is the root."""
-        found: set[str] = set()
+        keys: set[str] = set()
         with closing(CatalogReader(self._catalog)) as reader:
             pages = _pages_below(reader, paths)
             while (page := await asyncio.to_thread(next, pages, None)) is not None:
-                incomplete = await self._incomplete(reader, page)
-                found.update(each.key for each in page if each.version_id in incomplete)
-        return sorted(found)
+                incomplete_ids = await self._incomplete_ids(reader, page)
+                keys.update(version.key for version in page if version.version_id in incomplete_ids)
+        return sorted(keys)
 
     async def run(self, keys: Sequence[str], older: Iterable[VaultSnapshot]) -> Replacements:
         """Search for the files `keys`, whose current versions are incomplete. `older` must be ordered newest first."""
         intact: dict[str, _Intact] = {}
-        unsettled = await self._search(self._catalog, keys, intact)
-        for state in older:
-            if unsettled:
-                with suppress(DfsError):  # the snapshot is itself incomplete
-                    path = await self._snapshots.catalog(state)
-                    if not await asyncio.to_thread(has_given_up, self._catalog, path):
-                        unsettled = await self._search(path, unsettled, intact)
+        open_keys = await self._search(self._catalog, keys, intact)
+        for snapshot in older:
+            if not open_keys:
+                break
+            with suppress(DfsError):  # the snapshot is itself incomplete
+                path = await self._snapshots.catalog(snapshot)
+                if not await asyncio.to_thread(has_given_up, self._catalog, path):
+                    open_keys = await self._search(path, open_keys, intact)
         return await asyncio.to_thread(self._replacements, keys, intact)
 
     def _replacements(self, keys: Sequence[str], intact: Mapping[str, _Intact]) -> Replacements:
-        found = Replacements()
+        replacements = Replacements()
         with closing(CatalogReader(self._catalog)) as reader:
             for key in keys:
-                if version := intact.get(key):
-                    history = reader.file_history(key, _WHOLE_HISTORY)
-                    later = (row for row in history if row.number > version.number)
-                    found.earlier.append(EarlierVersion(key, version.number, version.stored_ms, history[0].number))
-                    found.missing.update((row.key, row.number) for row in later if not row.removed)
-                    found.copies += [version.copy] if version.copy else []
-        return found
+                version = intact.get(key)
+                if version is None:
+                    continue
+                history = reader.file_history(key, _WHOLE_HISTORY)
+                later_rows = (row for row in history if row.number > version.number)
+                replacements.earlier.append(EarlierVersion(key, version.number, version.stored_ms, history[0].number))
+                replacements.missing.update((row.key, row.number) for row in later_rows if not row.removed)
+                if version.copy:
+                    replacements.copies.append(version.copy)
+        return replacements
 
     async def _search(self, catalog: Path, keys: Sequence[str], intact: dict[str, _Intact]) -> list[str]:
         """Add newer versions from `catalog` to `intact`. Return the keys for which older catalogs may have more."""
-        unsettled = []
-        with closing(CatalogReader(self._catalog)) as own, closing(CatalogReader(catalog)) as reader:
+        open_keys = []
+        with closing(CatalogReader(self._catalog)) as own_reader, closing(CatalogReader(catalog)) as reader:
             for start in range(0, len(keys), _FILES_PER_STEP):
-                some = keys[start : start + _FILES_PER_STEP]
-                files = await asyncio.to_thread(_files, own, some, intact)
-                histories = await asyncio.to_thread(list, map(partial(_candidates, reader), files))
-                incomplete = await self._incomplete(reader, [row for rows in histories for row in rows])
-                for key, file, rows in zip(some, files, histories, strict=True):
-                    if newest := next((row for row in rows if row.version_id not in incomplete), None):
+                batch = keys[start : start + _FILES_PER_STEP]
+                files = await asyncio.to_thread(_files, own_reader, batch, intact)
+                candidates_of_files = await asyncio.to_thread(list, map(partial(_candidates, reader), files))
+                incomplete_ids = await self._incomplete_ids(reader, list(chain.from_iterable(candidates_of_files)))
+                for key, file, candidates in zip(batch, files, candidates_of_files, strict=True):
+                    complete = [version for version in candidates if version.version_id not in incomplete_ids]
+                    if complete:
                         with suppress(DfsError):  # its manifest is damaged or forged
-                            intact[key] = await asyncio.to_thread(self._take, reader, file, newest)
-                    if rows and rows[0].number > _floor(intact, key):
-                        unsettled.append(key)
-        return unsettled
+                            intact[key] = await asyncio.to_thread(self._plan_restore, reader, file, complete[0])
+                    # If the newest candidate is unusable, an older catalog may have a version that has expired here.
+                    if candidates and candidates[0].number > _intact_number(intact, key):
+                        open_keys.append(key)
+        return open_keys
 
-    def _take(self, reader: CatalogReader, file: _File, intact: Version) -> _Intact:
+    def _plan_restore(self, reader: CatalogReader, file: _File, intact: Version) -> _Intact:
+        """Return how the version `intact`, from the catalog of `reader`, becomes the current version of `file`."""
         current = file.history[0]
-        rows = [row for row in reader.history(current.key, _WHOLE_HISTORY) if row.number >= intact.number]
-        is_below = current in rows and intact in rows and intact in file.history
-        is_below = is_below and not any(row.removed for row in rows)
-        return _Intact(intact.number, intact.stored_ms, None if is_below else self._copy(reader, intact, current))
+        rows_since = [row for row in reader.history(current.key, _WHOLE_HISTORY) if row.number >= intact.number]
+        is_in_same_history = current in rows_since and intact in rows_since and intact in file.history
+        has_tombstone = any(row.removed for row in rows_since)
+        if is_in_same_history and not has_tombstone:  # deleting the later versions is enough
+            return _Intact(intact.number, intact.stored_ms, copy=None)
+        return _Intact(intact.number, intact.stored_ms, self._copy_command(reader, intact, current))
 
-    def _copy(self, reader: CatalogReader, earlier: Version, missing: Version) -> Commit:
+    def _copy_command(self, reader: CatalogReader, earlier: Version, missing: Version) -> Commit:
         """Return the command that gives the key of `missing` a new version with the content of `earlier`."""
         version_id = blake3(earlier.version_id + missing.version_id).digest(VersionId.size)
-        secrets, cluster = self._sheet.secrets, self._sheet.cluster
+        secrets = self._sheet.secrets
+        cluster = self._sheet.cluster
 
         def reencrypted(sealed: bytes, part: int) -> bytes:
-            old, new = VersionId(earlier.version_id), VersionId(version_id)
+            old_id = VersionId(earlier.version_id)
             plain = open_manifest_part(
-                sealed, secrets=secrets, cluster_id=cluster, key=earlier.key, version_id=old, part=part
+                sealed, secrets=secrets, cluster_id=cluster, key=earlier.key, version_id=old_id, part=part
             )
             return seal_manifest_part(
                 plain,
@@ -149,11 +163,12 @@ class EarlierVersionSearch:
                 epoch=self._epoch,
                 cluster_id=cluster,
                 key=missing.key,
-                version_id=new,
+                version_id=VersionId(version_id),
                 part=part,
             )
 
         pages = reader.pages(earlier.version_id)
+        with_head = reader.version(earlier.key, earlier.number) or earlier  # a history is read without heads
         return Commit(
             id=version_id,
             version_id=version_id,
@@ -162,7 +177,7 @@ class EarlierVersionSearch:
             mtime_ns=earlier.mtime_ns,
             mode=earlier.mode,
             content_token=earlier.content_token,
-            head=reencrypted((reader.version(earlier.key, earlier.number) or earlier).head, 0),
+            head=reencrypted(with_head.head, _HEAD_PART),
             pages=[page.reencrypted(page.number, reencrypted(page.encrypted, page.number)) for page in pages],
             page_count=earlier.page_count,
             as_of=0,  # set when it is applied
@@ -170,38 +185,43 @@ class EarlierVersionSearch:
             wall_ms=missing.stored_ms,
         )
 
-    async def _incomplete(self, reader: CatalogReader, versions: Sequence[Version]) -> set[bytes]:
+    async def _incomplete_ids(self, reader: CatalogReader, versions: Sequence[Version]) -> set[bytes]:
         """Return the ids of those `versions` that have a chunk which no source has."""
-        ids = (each.version_id for each in versions if each.page_count)
-        references = ((address, id_) for id_ in ids for address, _ in reader.chunks_of(id_))
-        found: set[bytes] = set()
+        chunked_ids = (version.version_id for version in versions if version.page_count)
+        references = ((address, id_) for id_ in chunked_ids for address, _ in reader.chunks_of(id_))
+        incomplete_ids: set[bytes] = set()
         while batch := await asyncio.to_thread(lambda: list(islice(references, ASK_CHUNKS_MAX))):
-            lacking = await self._snapshots.sources.lacking(list(dict(batch)))
-            found.update(id_ for address, id_ in batch if address in lacking)
-        return found
+            addresses = list(dict.fromkeys(address for address, _ in batch))
+            lacking = await self._snapshots.sources.lacking(addresses)
+            incomplete_ids.update(id_ for address, id_ in batch if address in lacking)
+        return incomplete_ids
 
 
-def _floor(intact: Mapping[str, _Intact], key: str) -> int:
+def _intact_number(intact: Mapping[str, _Intact], key: str) -> int:
     return intact[key].number if key in intact else 0
 
 
 def _files(reader: CatalogReader, keys: Sequence[str], intact: Mapping[str, _Intact]) -> list[_File]:
-    return [_File(reader.file_history(key, _WHOLE_HISTORY), _floor(intact, key)) for key in keys]
+    return [_File(reader.file_history(key, _WHOLE_HISTORY), _intact_number(intact, key)) for key in keys]
 
 
 def _candidates(reader: CatalogReader, file: _File) -> list[Version]:
     """Return the versions of `file` in a catalog that are newer than its intact one, newest first."""
-    names = dict.fromkeys(row.key for row in file.history)
-    name = next(filter(reader.current, names), "")
-    rows = reader.file_history(name, _WHOLE_HISTORY, file.history[0].number + 1) if name else []
-    return [row for row in rows if row.number > file.floor and not row.removed]
+    names = dict.fromkeys(row.key for row in file.history)  # an older catalog may have the file under an earlier name
+    name = next((name for name in names if reader.current(name)), None)
+    if name is None:
+        return []
+    rows = reader.file_history(name, _WHOLE_HISTORY, before=file.history[0].number + 1)
+    return [row for row in rows if row.number > file.intact_number and not row.removed]
 
 
 def _pages_below(reader: CatalogReader, paths: Sequence[str]) -> Iterator[list[Version]]:
     """Yield the current versions at or below `paths`, a few at a time."""
     for path in paths:
-        yield [version] if (version := reader.current(path)) else []
+        file = reader.current(path)
+        yield [file] if file else []
+        prefix = f"{path}/" if path else ""
         after = ""
-        while page := reader.list(f"{path}/" if path else "", after):
+        while page := reader.list(prefix, after):
             yield page
             after = page[-1].key
