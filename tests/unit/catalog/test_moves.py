@@ -241,3 +241,27 @@ def test_the_trash_has_a_deleted_folder_once_and_no_renamed_one(files):
     assert (folder.files, folder.size) == (2, 2000)
     assert files.trash(before=folder.number) == ["old/a", "kept/a"]
     assert files.trash("gone/") == ["gone/sub/", "gone/a"]
+
+
+def test_a_comparison_follows_only_the_renames_between_its_two_times(files):
+    first = files.reader.version("a", files.store("a"))
+    moved = files.reader.version("b", files.move("a", "b"))
+    pairs = [(first, None), (None, moved)]
+    before_move, at_move = moved.stored_ms - 1, moved.stored_ms
+    assert files.reader.renames(pairs[:1], from_ms=1, to_ms=at_move) == [(None, moved)]
+    assert files.reader.renames(pairs[:1], from_ms=1, to_ms=before_move) == [(None, None)]
+    assert files.reader.renames(pairs[1:], from_ms=at_move) == [(None, None)]
+
+
+def test_old_rows_name_the_current_key_of_their_file_unless_they_are_its_only_version(files):
+    start = files.reader.last_row_until(0)
+    files.store("single")
+    files.store("a")
+    files.move("a", "b")
+    rows = files.reader.rows_until(start, files.reader.cluster().log_ms, 10)
+    assert sorted((is_tombstone, key) for _, is_tombstone, key in rows) == [
+        (False, ""),
+        (False, "b"),
+        (False, "b"),
+        (True, "b"),
+    ]

@@ -4,15 +4,17 @@ import asyncio
 import os
 import time
 from contextlib import asynccontextmanager
+from datetime import UTC, datetime
 
 import pytest
 from blake3 import blake3
 
 from dfs_core.client import IfExists, VersionChanged
 from dfs_core.client.transfers.batch import FIND_CONTENT_BYTES_MAX
+from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.encoding.batch_lookup_messages import FindFiles
 from dfs_core.encoding.codec import CODECS
-from dfs_core.encoding.control_messages import ChunkHolders, FileVersion, KeyDetail, KeyEntry
+from dfs_core.encoding.control_messages import ChunkHolders, FileVersion, KeyDetail, KeyEntry, SmallFile
 from dfs_core.errors import InvalidInput, KeyNotFound, NoMajority, Refused
 from dfs_core.limits import (
     COPIES_MAX,
@@ -430,3 +432,35 @@ async def test_keys_are_found_although_a_content_is_slow_to_arrive(world, monkey
 async def test_the_only_voter_confirms_a_read_although_its_process_was_held_up(world):
     asyncio.get_running_loop().call_soon(time.sleep, 2 * CHECK_S)  # as a long garbage collection does
     assert await world.node.full.consensus.catch_up()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_long_keys", [False, True])
+async def test_the_pages_of_a_planned_removal_have_each_key_once(own_world, has_long_keys):
+    client = own_world.client
+    count = key_listings.PAGE_BYTES_MAX // 4 // KEY_BYTES_MAX + 1 if has_long_keys else LIST_PAGE_MAX + 1
+    keys = [f"a/{number:05}".ljust(KEY_BYTES_MAX if has_long_keys else 0, "x") for number in range(count)]
+    for start in range(0, count, 100):
+        await client.store_files([SmallFile(key, new_upload_id(), 0, 0o644, b"") for key in keys[start : start + 100]])
+    await client.store("a/renamed", b"")
+    await client.move("a/renamed", "b")
+
+    pages = [await client.page_removal("a", prefix=True, purge=True)]
+    while pages[-1].after:
+        pages.append(await client.page_removal("a", prefix=True, purge=True, after=pages[-1].after))
+    first, *later = pages
+    assert [entry.key for page in pages for entry in page.entries] == keys
+    assert first.kept == {"b": "a/renamed"}
+    assert later and not any(page.kept or page.missing for page in later)
+
+
+async def test_a_page_of_changes_ends_when_its_message_is_full(world, monkeypatch):
+    monkeypatch.setattr(key_listings, "PAGE_BYTES_MAX", 1)
+    keys = [world.key("a"), world.key("b")]
+    for key in keys:
+        await world.client.store(key, b"x")
+    long_ago = datetime(2001, 1, 1, tzinfo=UTC)
+    first = await world.client.page_changes(world.key(), long_ago)
+    last = await world.client.page_changes(world.key(), long_ago, after=first.after)
+    assert [[change.now.key for change in page.changes] for page in (first, last)] == [keys[:1], keys[1:]]
+    assert last.after == ""

@@ -1,6 +1,7 @@
 """The lock and the inherited attributes of a new version, whichever request creates it."""
 
 from datetime import UTC, datetime
+from stat import S_IFLNK
 
 import pytest
 from msgspec.structs import replace
@@ -98,3 +99,11 @@ async def test_a_file_that_becomes_private_during_an_upload_stays_so(world):
 
     await world.client.store_stream(blocks(), world.key("a"))
     assert (await world.client.stat(world.key("a"))).entry.attributes == {ACL: "private"}
+
+
+@pytest.mark.parametrize(("old_mode", "new_mode"), [(0o600, 0o600), (S_IFLNK | 0o777, 0)])
+async def test_a_file_inherits_the_mode_of_a_file_but_not_of_a_link(world, old_mode, new_mode):
+    key = world.key("a")
+    await world.client.store(key, b"target", mode=old_mode)
+    await world.client.store(key, b"content", mode=0)
+    assert (await world.client.stat(key)).entry.mode == new_mode
