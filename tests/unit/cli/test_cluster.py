@@ -1,13 +1,25 @@
 """`status`, `peers`, `invite` and `drain` beyond the transcripts: terminal width, addresses and progress."""
 
+import sys
+
 import pytest
 from msgspec.structs import replace
 
 from dfs_core.cli import run as run_module
 from dfs_core.cli.commands.cluster import DrainRate
 from dfs_core.encoding.admin_messages import ChangeLayout, GetLayout
-from dfs_core.encoding.control_messages import GetStatus, ListPeers, OperatorStatus, PeersListed, RemoveMember
+from dfs_core.encoding.control_messages import (
+    GetStatus,
+    Invite,
+    Invited,
+    ListPeers,
+    OperatorStatus,
+    PeersListed,
+    RemoveMember,
+)
+from dfs_core.encoding.space_messages import HeldHere, Reservation, Room
 
+from .command import Typed
 from .states import ATTIC, well
 
 
@@ -130,3 +142,65 @@ async def test_layout_explains_more_stored_than_usable_space(at, world):
     world.answers = answers = await well(world)
     answers[GetLayout] = replace(answers[GetLayout], stored_bytes=224 << 20, usable_bytes=198 << 20)
     assert "224 MiB, but only about 198 MiB fit with 3 copies of everything" in (await at("layout")).out
+
+
+async def test_status_names_held_and_reserved_space(at, world):
+    status = (await well(world))[GetStatus]
+    reservations = [Reservation("film.mkv", 2 << 20, ATTIC), Reservation("b", 1024, "ef01")]
+    world.answers[GetStatus] = replace(status, held=HeldHere(3600, 2, 1024), reservations=reservations, room=Room())
+    shown = (await at("status")).out
+    assert "1.00 KiB of deleted chunks under the deletion hold; each is freed after" in shown
+    assert "2.00 MiB for the upload of film.mkv on attic, 1.00 KiB for the upload of b on ef01\n" in shown
+    assert "the cluster has space" not in shown, "an older node does not report it"
+
+
+async def test_peers_names_who_invited_each_operator(at, world):
+    world.answers = answers = await well(world)
+    operators = [
+        OperatorStatus("12" * 32, "desk", "manage", ATTIC, 5),
+        OperatorStatus("34" * 32, "laptop", "read", "12" * 32, -1),
+        OperatorStatus("56" * 32, "old", "store", "", -1),
+    ]
+    answers[ListPeers] = replace(answers[ListPeers], operators=operators)
+    _, *rows = (await at("peers", "--operators")).out.splitlines()
+    assert [row.split()[2:] for row in rows] == [
+        ["manage", "attic", "5", "s", "ago"],
+        ["read", "desk", "never"],
+        ["store", "?", "never"],
+    ]
+
+
+async def test_invite_prints_a_warning_once_for_several_invitations(at, world):
+    world.answers[Invite] = Invited("line", "full", 60, ["the clock is wrong"])
+    ended = await at("invite", "--count", "2", "--no-address")
+    assert (ended.out, ended.err.count("warning: the clock is wrong")) == ("line\nline\n", 1)
+    assert "each valid for one full node" in ended.err
+
+
+async def test_drain_ends_if_it_is_not_confirmed_or_another_command_cancels_it(at, world, monkeypatch):
+    world.answers = await well(world)
+    monkeypatch.setattr(sys, "stdin", Typed("n\n"))
+    refused = await at("drain", "attic", terminal=True)
+    assert refused.code == 0 and "not confirmed" in refused.out
+    assert [request.dry_run for request in world.asked(ChangeLayout)] == [True]
+    cancelled = await at("drain", "attic", "--yes")  # the layout still shows the node as joined
+    assert cancelled.code == 2 and "draining was cancelled by another command" in cancelled.err
+    assert (await at("drain", "attic", "--undo")).out == "attic stores chunks again\n"
+
+
+async def test_remove_changes_nothing_without_a_confirmation(at, world, monkeypatch):
+    world.answers = await well(world)
+    monkeypatch.setattr(sys, "stdin", Typed("n\n"))
+    ended = await at("remove", "attic", terminal=True)
+    assert (ended.code, world.asked(RemoveMember)) == (0, []) and "not confirmed" in ended.out
+
+
+@pytest.mark.slow
+async def test_a_stolen_node_is_removed_and_can_be_reported_again(own_at, own_world):
+    await own_world.join("vault")
+    (vault,) = [peer for peer in await own_world.client.peers() if peer.role == "vault"]
+    removed = await own_at("remove", vault.node[:12], "--stolen", "--force", "--yes")
+    assert removed.code == 0 and "; all nodes now reject it" in removed.out, removed
+    assert "shows each further step" in removed.err
+    again = await own_at("remove", vault.node, "--stolen", "--yes")
+    assert again.code == 0 and "was already removed" in again.out, again

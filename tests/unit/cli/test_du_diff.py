@@ -85,3 +85,23 @@ async def test_restoring_a_folder_moves_renamed_files_back_with_their_history(at
         await client.remove(world.key(f"new {name}"), purge=True)
         *_, oldest = [entry async for entry in client.history(key)]
         assert (await client.retrieve(key), await client.retrieve(key, version=oldest.version)) == (b"2", b"1")
+
+
+async def test_du_prints_physical_sizes_for_folders_but_not_for_files(at, world):
+    await world.client.store("a/b/c/file", b"x" * 100)
+    await world.client.store("single", b"x")
+    rows = [json.loads(line) for line in (await at("du", "a", "single", "--depth", "2", "--json")).out.splitlines()]
+    assert [(row["folder"], "physical_bytes" in row, "saved_bytes" in row) for row in rows] == [
+        ("a/", True, True),
+        ("a/b/", True, True),
+        ("a/b/c/", True, True),
+        ("single", False, False),
+    ]
+
+
+async def test_diff_takes_a_removed_and_an_added_file_with_the_same_content_for_a_rename(at, world):
+    await world.client.store("copied/old", b"content")
+    before = (await now()).isoformat()
+    await world.client.store("copied/new", b"content")
+    await world.client.remove(["copied/old"])
+    assert (await at("diff", "copied", "--from", before)).out == "R copied/old -> copied/new\n"

@@ -108,3 +108,10 @@ async def test_keys_work_in_a_deleted_ordinary_directory(scene, tmp_path, monkey
     monkeypatch.chdir(tmp_path / "gone")
     (tmp_path / "gone").rmdir()
     assert (await run_line("dfs-core cat top.txt")).out == "top.txt"
+
+
+@pytest.mark.parametrize(("line", "subject"), [("rm a.jpg", "a.jpg"), ("put new.txt", "the destination")])
+def test_a_working_directory_whose_mount_is_gone_makes_relative_keys_ambiguous(run, monkeypatch, line, subject):
+    monkeypatch.setattr(mounts, "is_in_lost_mount", lambda: True)
+    ended = run(*line.split())
+    assert ended.code == 2 and f"has been unmounted or removed, so {subject} is ambiguous" in ended.err

@@ -1,15 +1,17 @@
-"""`lost`, `verify` and `workers` beyond the transcripts."""
+"""`lost`, `verify`, `workers` and `free` beyond the transcripts."""
 
 import json
 import unicodedata
 
 import pytest
+from msgspec.structs import replace
 
 from dfs_core.cli.commands import maintenance
 from dfs_core.cli.commands.maintenance import format_repair
 from dfs_core.client import FileMended, HealthItem, KeyVerified, Repair
 from dfs_core.encoding.admin_messages import GiveUpVersions, ItemsListed, ListItems, MendFile, SetWorker, VerifyKey
-from dfs_core.encoding.control_messages import StatKey
+from dfs_core.encoding.control_messages import ChunkHolders, StatKey
+from dfs_core.encoding.space_messages import Freeable, FreeableFolder, FreeableFound, MeasureSpace
 from dfs_core.model.ids import Address
 from dfs_core.replication.workers import audit
 from tests.support.virtual_time import advance_until
@@ -88,3 +90,36 @@ async def test_one_worker_or_all_can_be_paused_and_slowed(own_at, own_world):
     assert {one["paused"] for one in await told("pause", "all")} == {True}
     await told("resume", "scrub")
     assert [one["name"] for one in await told() if not one["paused"]] == ["scrub"]
+
+
+@pytest.mark.parametrize(("older", "named"), [(0, ""), (2, " (2, 1)"), (6, " (6, 5, 4, 3, 2, …)")])
+async def test_lost_from_names_the_older_versions_if_the_base_of_a_delta_is_lost(at, world, tmp_path, older, named):
+    (tmp_path / "tea").write_bytes(b"tea")
+    detail = await world.client.stat((await world.client.store("tea", b"tea")).key)
+    history = [replace(detail.entry, version=version) for version in (9, 8, *range(older, 0, -1))]
+    lost_base = ChunkHolders("00", 0, [], [])
+    world.answers[StatKey] = replace(detail, entry=history[1], history=history, chunks=[lost_base])
+    world.answers[MendFile] = FileMended("tea", 8, 1, 0, 1)
+    ended = await at("lost", "tea", "--from", str(tmp_path / "tea"), "--version", "8")
+    assert ended.code == 1 and "the file was stored" not in ended.err
+    assert f"version 8 needs a lost chunk of an older version{named}. Pass the copies that you have of" in ended.err
+
+
+async def test_a_version_that_was_repaired_meanwhile_is_not_given_up(at, world):
+    stored = await world.client.store("tea", b"tea" * 5000)
+    world.answers[ListItems] = ItemsListed([HealthItem("tea", stored.version, 9, 1, 1, 0, 1)], "", 0, 1)
+    ended = await at("lost", "--give-up", "--yes")
+    assert (ended.code, world.asked(GiveUpVersions)) == (0, [])
+    assert f"tea: version {stored.version} has been repaired and was not deleted" in ended.err
+
+
+async def test_free_advises_the_folder_that_holds_the_most(at, world):
+    folders = [FreeableFolder("big", {"removed": 1024, "versions": 4096}), FreeableFolder("small", {"removed": 1024})]
+    kinds = [Freeable("removed", 2, 2048), Freeable("versions", 1, 4096)]
+    world.answers[MeasureSpace] = FreeableFound(kinds, [], folders=folders)
+    shown = (await at("free")).out
+    assert [line.split() for line in shown.splitlines() if line.startswith(("big", "small"))] == [
+        ["big", "1.00", "KiB", "4.00", "KiB"],
+        ["small", "1.00", "KiB", "-"],
+    ]
+    assert "spare the others, run: dfs-core free versions --folder big" in shown

@@ -108,3 +108,13 @@ async def test_the_dashboard_restores_nothing_into_an_existing_repository_and_sa
     await bridge.files.load_past(past)
     await bridge.files.restore_from(deleted, [world.key()], past)
     assert (await world.names(), outcomes) == ([".git/HEAD", "db"], ["0 files restored, 2 left out"])
+
+
+async def test_only_twenty_repositories_with_left_out_files_are_named(at, world):
+    repositories = [f"r{number:02}/.git" for number in range(21)]
+    branches = [f"{repository}/refs/heads/gone" for repository in repositories]
+    await world.put(*branches, *(f"{repository}/HEAD" for repository in repositories))
+    await remove(world, *branches)
+    ended = await at("restore", "-r", world.folder)
+    assert ended.err.count("left out 1 file of the repository") == 20
+    assert "left out such files in 1 more repository\n" in ended.err and "restore -r REPOSITORY --at" in ended.err

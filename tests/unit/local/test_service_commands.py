@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from dfs_core.cli import service_report, service_setup
+from dfs_core.cli.commands import service as service_commands
 from dfs_core.cli.commands.node import how_to_start
 from dfs_core.cli.main import dfs_core_command, main
 from dfs_core.cli.new_node import place_for_node
@@ -593,3 +594,26 @@ async def test_giving_up_a_setup_removes_only_a_node_that_has_never_run(machine)
         begun_setup.give_up_setup(directory)
     assert (list(new.iterdir()), sorted(old.rglob("*"))) == ([], files)
     assert await machine_state.examine() == machine_state.Machine(State.STOPPED, str(old))
+
+
+def test_restart_without_any_service_says_so(machine):
+    result = run("service", "restart")
+    assert result.return_value == 13 and "there is no service dfs for this user" in result.output
+
+
+def test_root_restarts_the_clients_of_all_users_although_there_is_no_node(machine, monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    running = [RunningService("mount.service", None, "mount"), RunningService("s3.service", None, "serve")]
+    monkeypatch.setattr(service_commands, "running_services", lambda: running)
+    result = run("service", "restart", "--system")
+    assert (result.return_value, result.output) == (0, "restarting mount.service of the system\n")
+
+
+@pytest.mark.parametrize(("state", "code"), [("active", 0), ("activating", 13)])
+def test_restart_all_names_the_services_that_have_not_started(machine, monkeypatch, state, code):
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(service_commands, "running_services", lambda: [RunningService("s3.service", None, "serve")])
+    monkeypatch.setattr(service_commands, "_RESTART_ALL_S", 0)
+    (machine / "state").write_text(f"ActiveState={state}\n")
+    result = run("service", "restart", "--all")
+    assert (result.return_value, "has not started yet" in result.output) == (code, code != 0)
