@@ -67,7 +67,7 @@ SYNONYMS = {  # a command of another program → the command of dfs that takes t
     "vault": "invite --role vault",
     "versions": "history",
 }
-_WITHOUT_ARGUMENTS = {  # commands whose meaning depends on whether they have an argument → without one, with one
+_BY_ARGUMENT = {  # commands whose meaning depends on whether they have an argument → without one, with one
     "df": ("layout", "du -s"),
     "log": ("", "history"),
     "logs": ("", "history"),
@@ -88,11 +88,12 @@ _LIFE_CYCLE = {  # → the commands for the local cluster, and those for a machi
 }
 _RECURSIVE = ("rm", "restore", "get", "retrieve", "cp", "mv")  # commands that need -r for a stored folder
 _FILES_ONLY = ("cat", "history", "share")
+_ONLY_KEYS = ("mv", "cp", "rm", "mkdir", "stat", "history", "restore", "share")  # no argument is local: 'dfs:' can go
 _FILTERS = ("head", "tail", "less", "more", "wc")  # programs that read a file from a pipe
 _CHECKSUMS = ("md5sum", "sha1sum", "sha256sum", "sha512sum", "b3sum")
 _ASKING = re.compile("-[rRfv]*[iI][rRfv]*")  # options with which rm(1) asks first
 _HOST = re.compile(r"^(?!\d+:)[\w.@-]*:(?!//)")  # the host or remote before a path, but not the hour of a time
-_WITH_HOST = frozenset(  # commands of these programs
+_WITH_HOST = frozenset(  # commands of scp, rsync and rclone, whose paths may begin with a host or a remote
     ("scp", "rsync", "copy", "copyto", "move", "moveto", "delete", "deletefile", "purge", "rmdir", "rmdirs", "size")
 ) | {"lsd", "lsf", "lsjson", "lsl", "md5sum", "rcat", "sha1sum"}
 _FOLDER_REMOVALS = ("rmdir", "rmdirs", "rb", "purge")
@@ -121,7 +122,8 @@ def _is_complete(command: click.Command, values: Mapping[str, object]) -> bool:
         return command.invoke_without_command
     for param in command.params:
         value = values.get(param.name or "")
-        if param.required and not (isinstance(value, str | list | tuple) and value):
+        is_given = isinstance(value, str | list | tuple) and bool(value)
+        if param.required and not is_given:
             return False
         if isinstance(param.type, click.Choice) and isinstance(value, str) and value not in param.type.choices:
             return False
@@ -132,93 +134,130 @@ class _Line:
     """A command line, split into its command, arguments, options that select the node, and other options."""
 
     def __init__(self, words: Sequence[str], find: CommandFinder) -> None:
-        self.name, rest, self._find = words[0], iter(words[1:]), find
-        self.arguments, self.options, self.node = list[str](), list[str](), list[str]()
-        self.rest: list[str] = []  # the arguments and other options, in their order
-        for word in rest:
+        self.name = words[0]
+        self.arguments: list[str] = []
+        self.node_options: list[str] = []  # with their values
+        self.options: list[str] = []  # all other options, with their values
+        self.rest: list[str] = []  # `arguments` and `options`, in their order
+        self._find = find
+        remaining = iter(words[1:])
+        for word in remaining:
             if word.partition("=")[0] in _NODE_OPTIONS:
-                self.node += [word] if "=" in word else [word, next(rest, "")]
-                continue
-            is_option = word.startswith("-") and word != "-"
-            if self.name in _WITH_HOST and not is_option and not os.path.lexists(word):
-                word = _HOST.sub("dfs:", word)  # noqa: PLW2901
-            found = [word, *islice(rest, word in WITH_VALUE)]
-            self.rest += found
-            (self.options if is_option else self.arguments).extend(found)
+                self.node_options.append(word)
+                if "=" not in word:
+                    self.node_options.append(next(remaining, ""))
+            elif word.startswith("-") and word != "-":
+                option = [word]
+                if word in WITH_VALUE:
+                    option += islice(remaining, 1)  # the value may be missing
+                self.options += option
+                self.rest += option
+            else:
+                argument = self._with_host_as_mark(word)
+                self.arguments.append(argument)
+                self.rest.append(argument)
         if self.arguments and self.arguments[0] in _SUBCOMMANDS.get(self.name, ()):
-            self.rest.remove(self.arguments.pop(0))
+            subcommand = self.arguments.pop(0)
+            self.rest.remove(subcommand)
+
+    def _with_host_as_mark(self, argument: str) -> str:
+        """Return an argument such as 'nas:photos' as 'dfs:photos', unless a local file has that name."""
+        if self.name in _WITH_HOST and not os.path.lexists(argument):
+            return _HOST.sub("dfs:", argument)
+        return argument
 
     def command(self, name: str, *words: str) -> str:
         """Return a command with the options that select the node.
 
         Raises _NoEquivalent if it lacks an option in `words`, and _OtherArguments if they do not fit it otherwise.
         """
-        end = words.index("--") if "--" in words else len(words)
-        context = self._find([*name.split(), *words])
-        own = [*name.split(), *words][len(context.command_path.split()) - 1 :]
+        all_words = [*name.split(), *words]
+        context = self._find(all_words)
+        name_length = len(context.command_path.split()) - 1  # the path begins with 'dfs-core'
+        parser = context.command.make_parser(context)
         try:
-            values, extra, _ = context.command.make_parser(context).parse_args([*self.node, *own])
+            values, extra_arguments, _ = parser.parse_args([*self.node_options, *all_words[name_length:]])
         except click.NoSuchOption as error:
             raise _NoEquivalent(f"the closest command, '{context.command_path}', has no {error.option_name}") from None
         except click.UsageError:  # such as a missing value
             raise _OtherArguments(context.command_path) from None
-        if values.get("help") is not True and (extra or not _is_complete(context.command, values)):
+        asks_for_help = values.get("help") is True
+        if not asks_for_help and (extra_arguments or not _is_complete(context.command, values)):
             raise _OtherArguments(context.command_path)
-        return shell_line(["dfs-core", *name.split(), *words[:end], *self.node, *words[end:]])
+        options_end = words.index("--") if "--" in words else len(words)
+        return shell_line(["dfs-core", *name.split(), *words[:options_end], *self.node_options, *words[options_end:]])
 
     def with_options(self, name: str, *words: str) -> str:
         """Return the command `name` with `words` and all options of this line."""
         options = own_words(self.options, self.name, name.split()[0])
-        return self.command(name, *words, *(one for one in options if one != "-r" or "-r" not in words))
+        if "-r" in words:
+            options = [option for option in options if option != "-r"]
+        return self.command(name, *words, *options)
 
 
-def add_meant_commands(error: Exception, words: Sequence[str], known: Sequence[str], find: CommandFinder) -> None:
+def add_meant_commands(
+    error: Exception, words: Sequence[str], command_names: Sequence[str], find: CommandFinder
+) -> None:
     """Add to `error` the commands that do what the invalid command line `words` probably asks for, if there are any.
 
-    `known` are the names of all commands. If an option has no equivalent, it is named instead.
+    If an option has no equivalent, it is named instead.
     """
     is_s3 = words[0] == "s3" and len(words) > 1  # as in 'aws s3 ls'
-    line = _Line(words[is_s3:], find)
+    line = _Line(words[1:] if is_s3 else words, find)
     if line.name.startswith("-"):
         return
     try:
-        commands = _meant_commands(line, known)
-        if is_s3 and not commands and line.name in known:
+        commands = _meant_commands(line, command_names)
+        if is_s3 and not commands and line.name in command_names:
             commands = {"": line.command(line.name, *line.rest)}
     except _NoEquivalent as reason:
         error.add_note(str(reason))
     except _OtherArguments as closest:
-        if line.name not in known:  # otherwise the error already points to this help
+        if line.name not in command_names:  # otherwise the error already points to this help
             with_commands(error, {"see how the closest command is used": f"{closest} --help"})
     else:
         with_commands(error, commands)
 
 
-def _meant_commands(line: _Line, known: Sequence[str]) -> dict[str, str]:
+def _meant_commands(line: _Line, command_names: Sequence[str]) -> dict[str, str]:
     """Return the commands by their purpose, or {} if the line resembles no other program's."""
+    if commands := _commands_for_special_case(line):
+        return commands
+    copy_commands = _copy_commands(line)
+    if copy_commands or line.name == "rsync":  # `sync` reads the same arguments differently
+        return copy_commands
+    command = ""
+    if "--" not in line.options:
+        command = _other_form(line) or _backup_tool_form(line)
+    if not command:
+        command = _with_own_words(line, command_names)
+    return {"": command} if command else {}
+
+
+def _commands_for_special_case(line: _Line) -> dict[str, str]:
+    """Return the commands by their purpose for a line that dfs serves in another way, or {} for any other line."""
     keys = [plain_key(argument) for argument in line.arguments]
     if line.name in ("grep", "egrep", "rg"):
         raise _NoEquivalent(f"to search the content of files, run {line.name} in a mount; see 'dfs-core mount --help'")
     if line.name in _FOLDER_REMOVALS and keys:
         return {"remove a folder with everything in it": line.with_options("rm", "-r", *keys)}
-    if line.name in ("log", "logs") and (not keys or (line.options and all(map(str.isdigit, keys)))):  # as in '-n 5'
-        return {"read the nodes' log, open the dashboard's Log view": shell_line(["dfs-tui", *line.node])}
+    if line.name in ("log", "logs"):
+        are_option_values = bool(line.options) and all(key.isdigit() for key in keys)  # as in '-n 5'
+        if not keys or are_option_values:
+            return {"read the nodes' log, open the dashboard's Log view": shell_line(["dfs-tui", *line.node_options])}
     if line.name in _LIFE_CYCLE:
-        names = _LIFE_CYCLE[line.name][bool(line.node) or not uses_local_cluster()]
+        for_local_cluster, for_own_node = _LIFE_CYCLE[line.name]
+        names = for_own_node if line.node_options or not uses_local_cluster() else for_local_cluster
         return {"": " && ".join(line.command(name, *line.rest) for name in names)}
     if line.name == "undo" and not keys:
         return {"list the files that 'dfs-core restore' can bring back": line.with_options("ls --deleted")}
     if line.name == "rm" and keys and any(map(_ASKING.fullmatch, line.options)):
-        rest = [re.sub("[iI]", "", word) if _ASKING.fullmatch(word) else word for word in line.rest]
-        preview = line.command("rm --dry-run", *(word for word in rest if word != "-"))
-        return {"see first what would be removed": preview}
+        without_asking = [re.sub("[iI]", "", word) if _ASKING.fullmatch(word) else word for word in line.rest]
+        words = [word for word in without_asking if word != "-"]  # all that is left of '-i'
+        return {"see first what would be removed": line.command("rm --dry-run", *words)}
     if line.name == "ls" and keys and line.options in (["-d"], ["-ld"], ["-dl"]):
         return {"show a folder in one line": line.command("du -s", *keys)}
-    if (copies := _copy_commands(line)) or line.name == "rsync":  # `sync` reads the same arguments differently
-        return copies
-    command = "" if "--" in line.options else _other_form(line) or _backup_tool_form(line)
-    command = command or _with_own_words(line, known)
-    return {"": command} if command else {}
+    return {}
 
 
 def _copy_commands(line: _Line) -> dict[str, str]:
@@ -227,18 +266,22 @@ def _copy_commands(line: _Line) -> dict[str, str]:
     if not is_copy or len(line.arguments) < 2 or "--" in line.options:
         return {}
     *sources, target = line.arguments
-    is_rsync = line.name == "rsync" and len(sources) == 1
-    if is_rsync and (folders := rsync_folders(sources[0], target, deletes="--delete" in line.options)):
-        return {"": line.with_options("sync", *folders)}
-    readings = copy_readings(line.name, sources, target, recursive=bool({"-r", "--recursive"} & {*line.options}))
-    if (words := readings.get("")) and words[-1] == "dfs:" and any(word.endswith("/.") for word in words):
+    if line.name == "rsync" and len(sources) == 1:
+        folders = rsync_folders(sources[0], target, deletes="--delete" in line.options)
+        if folders:
+            return {"": line.with_options("sync", *folders)}
+    recursive = "-r" in line.options or "--recursive" in line.options
+    readings = copy_readings(line.name, sources, target, recursive=recursive)
+    only_reading = readings.get("")  # it needs no purpose to tell it from others
+    if only_reading and only_reading[-1] == "dfs:" and any(word.endswith("/.") for word in only_reading):
         raise _NoEquivalent("'dfs-core put -r' stores the content of a directory only into a folder; name one")
     return {purpose: line.with_options(*words) for purpose, words in readings.items()}
 
 
 def _backup_tool_form(line: _Line) -> str:
     """Return the command for a line as restic, rclone, mc or git would take it, or ""."""
-    name, keys = line.name, [plain_key(argument) for argument in line.arguments]
+    name = line.name
+    keys = [plain_key(argument) for argument in line.arguments]
     if name == "admin" and keys[:1] == ["info"]:
         return line.with_options("status")
     if name == "snapshots" or (name == "ls" and "--versions" in line.options and not any(keys)):
@@ -255,20 +298,24 @@ def _backup_tool_form(line: _Line) -> str:
         line.options.remove("--versions")
         return line.with_options("history", keys[0])
     if name in ("show", "checkout") and (numbered := _NUMBERED.fullmatch(keys[0])):
-        return line.with_options(SYNONYMS[name], numbered[1], "--version", numbered[2])
+        key, version = numbered.groups()
+        return line.with_options(SYNONYMS[name], key, "--version", version)
     if name == "backup":
         path = line.arguments[0]
-        return line.with_options("put", *["-r"] * Path(path).is_dir(), path)
+        if Path(path).is_dir():
+            return line.with_options("put", "-r", path)
+        return line.with_options("put", path)
     return ""
 
 
 def _other_form(line: _Line) -> str:
     """Return the command for a line whose arguments have to be arranged differently, or ""."""
-    name, arguments = SYNONYMS.get(line.name, line.name), line.arguments
+    name = SYNONYMS.get(line.name, line.name)
+    arguments = line.arguments
     if (name in _FILTERS and arguments) or (name in _CHECKSUMS and len(arguments) == 1):
-        others = list(line.rest)
-        others.remove(arguments[-1])
-        return f"{line.command('cat', arguments[-1])} | {shell_line([name, *others])}"
+        program_words = list(line.rest)
+        program_words.remove(arguments[-1])
+        return f"{line.command('cat', arguments[-1])} | {shell_line([name, *program_words])}"
     if name == "touch" and len(line.rest) == len(arguments) == 1:  # the first command protects an existing file
         key = plain_key(arguments[0])
         return f"{line.command('stat', key)} || {line.command('put', '-', '--key', key)} < /dev/null"
@@ -288,59 +335,89 @@ def _other_form(line: _Line) -> str:
 
 def _find_command(line: _Line) -> str:
     """Return the command for find(1) with -name or '-type f', or "" if the line has other tests."""
-    tests = dict(zip(line.options[::2], line.options[1::2], strict=False))
-    if len(tests) * 2 != len(line.options) or tests.pop("-type", "f") != "f":
+    tests = dict(zip(line.options[::2], line.options[1::2], strict=False))  # such as {"-name": "*.jpg"}
+    if len(tests) * 2 != len(line.options):  # a test has no value, or is repeated
+        return ""
+    file_type = tests.pop("-type", "f")
+    if file_type != "f":
         return ""
     folder = plain_key("".join(line.arguments)).rstrip("/")
     if not tests:
-        return line.command("ls -R", *[f"{folder}/"] * bool(folder))
-    name = tests.pop("-name", None) or tests.pop("-iname", None)
-    return line.command("find", f"{folder}/**/{name}" if folder else name) if name and not tests else ""
-
-
-def _with_own_words(line: _Line, known: Sequence[str]) -> str:
-    """Return the line with dfs's words for its command and options, or "" if that changes nothing."""
-    name = SYNONYMS.get(line.name, line.name)
-    if line.name in _WITHOUT_ARGUMENTS:
-        name = _WITHOUT_ARGUMENTS[line.name][bool(line.arguments)]
-    elif line.name not in SYNONYMS and line.name not in known:
-        name = _similar_command(line, known)
-    rest = own_words(line.rest, line.name, name)
-    if not name or (name == line.name and _as_letters(rest) == _as_letters(line.rest)):
+        return line.command("ls -R", f"{folder}/") if folder else line.command("ls -R")
+    pattern = tests.pop("-name", None) or tests.pop("-iname", None)
+    if not pattern or tests:
         return ""
-    if name != line.name and name.split()[0] in ("ls", "du"):
-        rest = [*filter(None, map(_unmarked, rest))]  # the top folder needs no argument
-    elif name in ("mv", "cp") or (name != line.name and name in ("rm", "mkdir", "stat", "history", "restore", "share")):
-        rest = [*map(_unmarked, rest)]
-    if name != line.name and line.arguments and not {"-r", "-R", "--recursive"} & {*rest}:
-        return _for_file_or_folder(line, name, rest)
-    return line.command(name, *rest)
+    return line.command("find", f"{folder}/**/{pattern}" if folder else pattern)
+
+
+def _with_own_words(line: _Line, command_names: Sequence[str]) -> str:
+    """Return the line with dfs's words for its command and options, or "" if that changes nothing."""
+    name = _own_name(line, command_names)
+    words = own_words(line.rest, line.name, name)
+    if not name:
+        return ""
+    if name == line.name:  # only the options can have been wrong
+        if _as_letters(words) == _as_letters(line.rest):
+            return ""
+        if name in ("mv", "cp"):
+            words = [_unmarked(word) for word in words]
+        return line.command(name, *words)
+    if name.split()[0] in ("ls", "du"):
+        words = [_unmarked(word) for word in words]
+        words = [word for word in words if word]  # the top folder needs no argument
+    elif name in _ONLY_KEYS:
+        words = [_unmarked(word) for word in words]
+    is_recursive = any(word in ("-r", "-R", "--recursive") for word in words)
+    if line.arguments and not is_recursive:
+        return _for_file_or_folder(line, name, words)
+    return line.command(name, *words)
+
+
+def _own_name(line: _Line, command_names: Sequence[str]) -> str:
+    """Return dfs's name for the command of `line`, or "" if there is none."""
+    if line.name in _BY_ARGUMENT:
+        without_argument, with_argument = _BY_ARGUMENT[line.name]
+        return with_argument if line.arguments else without_argument
+    if line.name in SYNONYMS:
+        return SYNONYMS[line.name]
+    if line.name in command_names:
+        return line.name
+    return _similar_command(line, command_names)
 
 
 def _for_file_or_folder(line: _Line, name: str, words: Sequence[str]) -> str:
     """Return the command `name`, in the form that it needs if the first argument of `line` is a folder."""
-    command, first = line.command(name, *words), line.arguments[0]
+    command_for_file = line.command(name, *words)  # first, so that a line that does not fit causes no lookup
+    first = line.arguments[0]
     if name in ("put", "store") and Path(first).is_dir():
         return line.command(name, "-r", *words)
     if name in (*_RECURSIVE, *_FILES_ONLY):
         from dfs_core.cli.habit_lookup import is_stored_folder  # imports the client
 
         key = plain_key(first).rstrip("/")
-        if is_stored_folder(key, line.node, removed=name == "restore"):
-            return line.command(name, "-r", *words) if name in _RECURSIVE else line.command("ls -l", f"{key}/")
-    return command
+        if is_stored_folder(key, line.node_options, removed=name == "restore"):
+            if name in _RECURSIVE:
+                return line.command(name, "-r", *words)
+            return line.command("ls -l", f"{key}/")
+    return command_for_file
 
 
-def _similar_command(line: _Line, known: Sequence[str]) -> str:
+def _similar_command(line: _Line, command_names: Sequence[str]) -> str:
     """Return the command whose name the line's may be a typo of, or "". A guess must never destroy anything."""
     from difflib import get_close_matches  # only needed after a typo
 
-    swapped = [one for one in known if sorted(one) == sorted(line.name)]
-    name = next(iter(swapped or get_close_matches(line.name, known, 1, _SIMILAR)), "")
-    return "" if name in _DESTRUCTIVE or {"--delete", "--purge"} & {*line.options} else name
+    with_same_letters = [name for name in command_names if sorted(name) == sorted(line.name)]
+    candidates = with_same_letters or get_close_matches(line.name, command_names, n=1, cutoff=_SIMILAR)
+    if not candidates:
+        return ""
+    if candidates[0] in _DESTRUCTIVE or "--delete" in line.options or "--purge" in line.options:
+        return ""
+    return candidates[0]
 
 
 def _unmarked(word: str) -> str:
+    """Return the key of a word that begins with 'dfs:' or 's3://', and any other word as it is."""
+
     return plain_key(word) if is_marked_remote(word) else word
 
 
