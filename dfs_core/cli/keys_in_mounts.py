@@ -35,9 +35,23 @@ Folders = Mapping[Path, _Shown]  # by mount point
 
 
 class _Word(str):
-    """A word of the command line, which can be told from an equal one by its identity."""
+    """A word of the command line, which can be told from an equal one by its identity.
+
+    click's parser returns the same objects. So in `put a a`, `id` shows which of the two words is the key.
+    """
 
     __slots__ = ()
+
+
+# By the `id` of a word: the key that a mount shows at that path, or None if it is unknown.
+_KeysByWord = Mapping[int, str | None]
+
+
+class _Place(NamedTuple):
+    """Where a path lies in a mount."""
+
+    mount_point: Path
+    names: tuple[str, ...]  # the parts of the path below the mount point
 
 
 def refuse_paths_in_mounts(ctx: click.Context, typed: Sequence[str]) -> None:
@@ -51,37 +65,58 @@ def refuse_paths_in_mounts(ctx: click.Context, typed: Sequence[str]) -> None:
         return
     is_lost = _check_lost_mount(keys, sources)
     ctx.meta[IN_MOUNT] = is_lost
-    if not (folders := _mounted_folders()):
+    folders = _mounted_folders()
+    if not folders:
         return
-    inside = ctx.meta[IN_MOUNT] = is_lost or _place(".", folders) is not None
-    meant = {id(word): _key_at(word, folders) for word in keys if _is_path_in_mount(word, folders, inside=inside)}
-    # `put` would take a last argument that the mount shows for one more source.
-    unclear = [word for word in keys if id(word) in meant and (sources or not _is_same(word, meant[id(word)]))]
-    if not unclear:
-        if inside and sources and (not keys or _is_outside_source(keys[0], folders)):
+    inside = is_lost or _place(".", folders) is not None  # whether the working directory is in a mount
+    ctx.meta[IN_MOUNT] = inside
+    paths = [word for word in keys if _is_path_in_mount(word, folders, inside=inside)]
+    shown_keys = {id(word): _key_at(word, folders) for word in paths}
+    ambiguous = paths
+    if not sources:  # `put` would take any last argument that the mount shows for one more source
+        ambiguous = [word for word in paths if not _is_same(word, shown_keys[id(word)])]
+    if not ambiguous:
+        if inside and _lacks_destination(keys, sources, folders):
             _refuse_missing_destination(typed, sources[0], folders)
         return
     is_upload = words[0] in ("put", "store")  # its key is a destination, and so cannot mean an old version
-    if not is_upload and (old := next((word for word in unclear if _is_past(word, folders)), None)):
-        raise _old_version_error(old, inside=inside)
-    for word in unclear:
-        _refuse_substitute(word, meant[id(word)] or "", inside=inside)
-
-    def command(replaced: Mapping[int, str | None], *more: str) -> str:
-        marked = inside or bool(sources)
-        name, *rest = (_spelled(key, marked) if (key := replaced.get(id(one))) is not None else one for one in words)
-        return shell_line(["dfs-core", name, *more, *rest])
-
-    commands = {}
-    if None not in meant.values():
-        commands["use what the mount shows there"] = command(meant)
-    if inside and not any(word.startswith("/") or ".." in word.split("/") for word in unclear):
-        from_top = command({id(word): plain_key(word) for word in unclear})
-        commands |= {} if from_top in commands.values() else {"start at the top of the cluster": from_top}
+    if not is_upload:
+        for word in ambiguous:
+            if _is_past(word, folders):
+                raise _old_version_error(word, inside=inside)
+    for word in ambiguous:
+        _refuse_substitute(word, shown_keys[id(word)] or "", inside=inside)
+    commands = _commands_by_meaning(words, ambiguous, shown_keys, marked=inside or bool(sources), inside=inside)
     if sources and _place(sources[0], folders):
-        commands[f"store {unclear[0]} too, at the top of the cluster"] = command({}, "--prefix", "/")
+        as_source = shell_line(["dfs-core", words[0], "--prefix", "/", *words[1:]])
+        commands[f"store {ambiguous[0]} too, at the top of the cluster"] = as_source
     problem = "can be read in two ways in this mount" if len(commands) > 1 else "is a path in a mount, not a key"
-    raise with_commands(InvalidInput(f"{unclear[0]} {problem}; nothing was done"), commands)
+    raise with_commands(InvalidInput(f"{ambiguous[0]} {problem}; nothing was done"), commands)
+
+
+def _commands_by_meaning(
+    words: Sequence[str], ambiguous: Sequence[str], shown_keys: _KeysByWord, *, marked: bool, inside: bool
+) -> dict[str, str]:
+    """Return the commands that read the `ambiguous` words as paths in the mount, and as keys, where that can be."""
+    commands = {}
+    if None not in shown_keys.values():
+        commands["use what the mount shows there"] = _command_with_keys(words, shown_keys, marked=marked)
+    can_be_keys = not any(word.startswith("/") or ".." in word.split("/") for word in ambiguous)
+    if inside and can_be_keys:
+        literal_keys = {id(word): plain_key(word) for word in ambiguous}
+        from_top = _command_with_keys(words, literal_keys, marked=marked)
+        if from_top not in commands.values():
+            commands["start at the top of the cluster"] = from_top
+    return commands
+
+
+def _command_with_keys(words: Sequence[str], keys: _KeysByWord, *, marked: bool) -> str:
+    """Return the command line `words`, in which each word that has a key in `keys` is replaced by it."""
+    new_words = []
+    for word in words:
+        key = keys.get(id(word))
+        new_words.append(word if key is None else _spelled(key, marked))
+    return shell_line(["dfs-core", *new_words])
 
 
 def _check_lost_mount(keys: Sequence[str], sources: Sequence[str]) -> bool:
@@ -94,14 +129,22 @@ def _check_lost_mount(keys: Sequence[str], sources: Sequence[str]) -> bool:
     if not is_in_lost_mount():
         return False
     relative = [word for word in keys if not word.startswith("/") and _is_path_in_mount(word, {}, inside=True)]
-    if relative or (sources and (not keys or _is_outside_source(keys[0], {}))):
+    if relative or _lacks_destination(keys, sources, {}):
+        subject = relative[0] if relative else "the destination"
         error = InvalidInput(
             "the working directory was in a mount, but has been unmounted or removed, so"
-            f" {relative[0] if relative else 'the destination'} is ambiguous; nothing was done"
+            f" {subject} is ambiguous; nothing was done"
         )
         error.add_note("leave the directory with 'cd', and write the whole key, as in dfs:FOLDER/NAME")
         raise error
     return True
+
+
+def _lacks_destination(keys: Sequence[str], sources: Sequence[str], folders: Folders) -> bool:
+    """Return whether the command is a `put` whose arguments are all sources."""
+    if not sources:
+        return False
+    return not keys or _is_outside_source(keys[0], folders)
 
 
 def _is_outside_source(word: str, folders: Folders) -> bool:
@@ -112,16 +155,16 @@ def _is_outside_source(word: str, folders: Folders) -> bool:
 
 def _refuse_missing_destination(typed: Sequence[str], source: str, folders: Folders) -> None:
     """Raise InvalidInput for a `put` without a destination, unless the working directory shows the cluster's top."""
-    here = _key_at(".", folders)
-    if here == "" or source == "-":
+    working_folder = _key_at(".", folders)
+    if working_folder == "" or source == "-":
         return
     if _is_past(source, folders):
         raise _old_version_error(source, inside=True)
-    prefixes = {f"store into {here}": f"dfs:{here}"} if here else {}
+    prefixes = {f"store into {working_folder}": f"dfs:{working_folder}"} if working_folder else {}
     prefixes["store at the top of the cluster"] = "/"
-    end = typed.index("--") if "--" in typed else len(typed)
+    options_end = typed.index("--") if "--" in typed else len(typed)
     commands = {
-        purpose: shell_line(["dfs-core", *typed[:end], "--prefix", prefix, *typed[end:]])
+        purpose: shell_line(["dfs-core", *typed[:options_end], "--prefix", prefix, *typed[options_end:]])
         for purpose, prefix in prefixes.items()
     }
     raise with_commands(InvalidInput("in this mount, the command needs a destination; nothing was stored"), commands)
@@ -133,9 +176,11 @@ def _refuse_substitute(path: str, key: str, *, inside: bool) -> None:
 
     if looks_like_substitute(key):
         folder = key.partition("~")[0].rpartition("/")[0]
-        listing = shell_line(["dfs-core", "ls", "-R", *[_spelled(f"{folder}/", inside)] * bool(folder)])
+        listing = ["dfs-core", "ls", "-R"]
+        if folder:
+            listing.append(_spelled(f"{folder}/", inside))
         error = InvalidInput(f"{path} may be the mount's substitute for another name; nothing was done")
-        raise with_commands(error, {"list the real keys": listing})
+        raise with_commands(error, {"list the real keys": shell_line(listing)})
 
 
 def _old_version_error(path: str, *, inside: bool) -> InvalidInput:
@@ -150,36 +195,52 @@ def _old_version_error(path: str, *, inside: bool) -> InvalidInput:
 
 def split_words(typed: Sequence[str]) -> list[str]:
     """Return a command line as `key_words` needs it: each key is a word of its own, with its own identity."""
-    return [_Word(part) for word in typed for part in (word.split("=", 1) if word.startswith(_KEY_OPTIONS) else [word])]
+    words: list[str] = []
+    for word in typed:
+        parts = word.split("=", 1) if word.startswith(_KEY_OPTIONS) else [word]
+        words += map(_Word, parts)
+    return words
 
 
 def key_words(ctx: click.Context, words: Sequence[str]) -> tuple[list[str], list[str]]:
     """Return those of `words` that may name keys, and the sources of `put` if no option names its destination."""
-    command, rest = ctx.command, list(words)
+    command = ctx.command
+    rest = list(words)
     while isinstance(command, click.Group):
-        found = command.get_command(ctx, rest[0]) if rest else None
-        if found is None:
+        if not rest:
             return [], []
-        command, ctx, rest = found, click.Context(found, ctx, rest[0]), rest[1:]
+        name = rest.pop(0)
+        subcommand = command.get_command(ctx, name)
+        if subcommand is None:
+            return [], []
+        command = subcommand
+        ctx = click.Context(command, ctx, name)
     try:
         values = command.make_parser(ctx).parse_args(rest)[0]
     except click.UsageError:  # click reports it later
         return [], []
 
-    def given(name: str | None) -> list[str]:
-        value = values.get(name or "")
-        return [one for one in (value if isinstance(value, list | tuple) else [value]) if isinstance(one, _Word)]
+    def typed_for(parameter: str | None) -> list[str]:
+        value = values.get(parameter or "")
+        items = value if isinstance(value, list | tuple) else [value]
+        return [item for item in items if isinstance(item, _Word)]
 
     if values.get("help") is True or command.name == "find":  # its argument is any part of a key
         return [], []
     if command.name == "retrieve":
-        return (given("names") if given("output") else given("names")[:-1] or given("names")), []
-    keys = [
-        word for param in command.params if getattr(param.type, "completed", "") == "keys" for word in given(param.name)
-    ]
+        names = typed_for("names")
+        if len(names) > 1 and not typed_for("output"):
+            return names[:-1], []  # the last one is the local destination
+        return names, []
+    keys = []
+    for param in command.params:
+        if getattr(param.type, "completed", "") == "keys":
+            keys += typed_for(param.name)
     if command.name == "store" and not keys:
-        paths = given("paths")
-        return (paths[-1:], paths[:-1]) if len(paths) > 1 else ([], paths)
+        paths = typed_for("paths")
+        if len(paths) > 1:
+            return paths[-1:], paths[:-1]  # the last one may be the destination
+        return [], paths
     return keys, []
 
 
@@ -198,19 +259,20 @@ def _is_path_in_mount(word: str, folders: Folders, *, inside: bool) -> bool:
     return word.startswith(("/", "./", "../")) and _place(word, folders) is not None
 
 
-def _place(text: str, folders: Folders) -> tuple[Path, tuple[str, ...]] | None:
-    """Return the mount point above the path `text` and the names below it, or None. Follows only symlinks outside."""
+def _place(text: str, folders: Folders) -> _Place | None:
+    """Return where the path `text` lies in a mount, or None if it is in none. Follows only symlinks outside mounts."""
     try:
         path = Path(os.path.abspath(text))  # noqa: PTH100 - `resolve` would ask the mount
         for _ in range(_SYMLINKS_MAX):
             for above in (*reversed(path.parents), path):
                 if above in folders:
-                    return above, path.relative_to(above).parts
+                    return _Place(above, path.relative_to(above).parts)
                 if above.is_symlink():
-                    path = Path(os.path.normpath(above.parent / above.readlink() / path.relative_to(above)))
-                    break
+                    target = above.parent / above.readlink()
+                    path = Path(os.path.normpath(target / path.relative_to(above)))
+                    break  # start again with the new path
             else:
-                break
+                return None
     except (OSError, ValueError):  # such as a working directory that was deleted
         pass
     return None
@@ -219,10 +281,11 @@ def _place(text: str, folders: Folders) -> tuple[Path, tuple[str, ...]] | None:
 def _is_past(word: str, folders: Folders) -> bool:
     """Return whether the path `word` is in a mount made with --at, or in a directory of `.history`."""
     place = _place(word, folders)
-    return place is not None and (
-        folders[place[0]].is_past
-        or any(_HISTORY.fullmatch(name) and _is_in_history(below) for name, below in pairwise(place[1]))
-    )
+    if place is None:
+        return False
+    if folders[place.mount_point].is_past:
+        return True
+    return any(_HISTORY.fullmatch(name) and _is_in_history(below) for name, below in pairwise(place.names))
 
 
 def _is_in_history(name: str) -> bool:
@@ -240,18 +303,27 @@ def _key_at(word: str, folders: Folders) -> str | None:
     from dfs_core.client.filename_key_mapping import key_part
 
     place = _place(word, folders)
-    if place is None or (folder := folders[place[0]].folder) is None or _is_past(word, folders):
+    if place is None:
         return None
-    key = "/".join(filter(None, (folder, *map(key_part, place[1]))))
-    return f"{key}/" if key and word.rpartition("/")[2] in ("", ".", "..") else key
+    folder = folders[place.mount_point].folder
+    if folder is None or _is_past(word, folders):
+        return None
+    parts = [folder, *map(key_part, place.names)]
+    key = "/".join(part for part in parts if part)
+    is_spelled_as_folder = word.rpartition("/")[2] in ("", ".", "..")
+    return f"{key}/" if key and is_spelled_as_folder else key
 
 
 def _is_same(word: str, key: str | None) -> bool:
     """Return whether `word` means the same as a key and as a path, as it does at the top of the cluster."""
     from dfs_core.client.filename_key_mapping import key_part
 
-    return key == "/".join(map(key_part, plain_key(word).split("/"))) and not word.startswith("/")
+    literal_key = "/".join(map(key_part, plain_key(word).split("/")))
+    return key == literal_key and not word.startswith("/")
 
 
 def _spelled(key: str, marked: bool) -> str:
-    return f"dfs:{key}" if marked or key.startswith("-") else key or "/"
+    """Return `key` as an argument. With `marked`, it gets 'dfs:', so that it cannot be taken for a path."""
+    if marked or key.startswith("-"):
+        return f"dfs:{key}"
+    return key or "/"
