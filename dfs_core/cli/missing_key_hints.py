@@ -49,12 +49,23 @@ async def with_advice(client: Client, error: KeyNotFound) -> KeyNotFound:
 
 def _with_plain_keys() -> str:
     """Return the running command without 'dfs:', './' and the like in its keys, or "" if it has none of them."""
-    typed = typed_arguments() if is_top_level_command() else []
-    words = [plain_key(text) if getattr(param.type, "completed", "") == "keys" else text for param, text in typed]
-    is_changed = words != [text for _, text in typed]
-    if is_changed and words == [""] and not typed[0][0].required:
-        return retyped()
-    return retyped(*words) if is_changed and all(word and ".." not in word.split("/") for word in words) else ""
+    if not is_top_level_command():
+        return ""
+    arguments = typed_arguments()
+    typed_words = [text for _, text in arguments]
+    plain_words = [plain_key(text) if _takes_keys(param) else text for param, text in arguments]
+    if plain_words == typed_words:
+        return ""
+    first_param, _ = arguments[0]
+    if plain_words == [""] and not first_param.required:
+        return retyped()  # the top folder needs no argument
+    if any(not word or ".." in word.split("/") for word in plain_words):
+        return ""  # that would be no key either
+    return retyped(*plain_words)
+
+
+def _takes_keys(param: click.Argument) -> bool:
+    return getattr(param.type, "completed", "") == "keys"
 
 
 def _other_notation(name: str) -> str:
@@ -88,7 +99,9 @@ async def with_right_key(client: Client, error: InvalidInput) -> InvalidInput:
 def _must_exist(text: str, typed: list[str]) -> bool:
     """Return whether the argument `text` names something stored, and not a destination."""
     command = click.get_current_context().command.name
-    return text != typed[-1] if command in ("mv", "cp") else command not in _COMMANDS_WITH_NEW_KEYS
+    if command in ("mv", "cp"):
+        return text != typed[-1]
+    return command not in _COMMANDS_WITH_NEW_KEYS
 
 
 async def note_synced_path(client: Client, error: NotFound) -> None:
@@ -101,38 +114,42 @@ async def note_synced_path(client: Client, error: NotFound) -> None:
 
 
 async def _advice(client: Client, key: str) -> str:
-    typed = shell_word(key)
+    """Return what `key` is or was instead of a stored file, with a command for it, or "" if nothing is known."""
+    quoted_key = shell_word(key)
     if await is_folder(client, key):
         return f"it is a folder: {_folder_hint(key)}"
-    if versions := await _newest_entry(client, key):
-        if versions[0].renamed_to:
-            return "it was renamed: " + suggest(f"dfs-core history {shell_word(versions[0].renamed_to)}", "shows it")
-        if versions[0].removed:
-            return "it was removed: " + suggest(f"dfs-core restore {typed}", "restores it")
-        return "it is a file: " + suggest(f"dfs-core stat {typed}", "shows it")
-    if removals := (await client.page_keys(f"{key}/", removed=True)).entries:
+    newest = await _newest_entry(client, key)
+    if newest is not None:
+        if newest.renamed_to:
+            return "it was renamed: " + suggest(f"dfs-core history {shell_word(newest.renamed_to)}", "shows it")
+        if newest.removed:
+            return "it was removed: " + suggest(f"dfs-core restore {quoted_key}", "restores it")
+        return "it is a file: " + suggest(f"dfs-core stat {quoted_key}", "shows it")
+    removals = (await client.page_keys(f"{key}/", removed=True)).entries
+    if removals:
         if all(entry.renamed_to for entry in removals):
             example = await describe_move(client, key, removals[0].key, removals[0].renamed_to)
             return f"its files were moved; for example, {example}"
-        return "it was removed: " + suggest(f"dfs-core restore -r {typed}", "restores it")
+        return "it was removed: " + suggest(f"dfs-core restore -r {quoted_key}", "restores it")
     if await asyncio.to_thread(Path(key).is_dir):
         return f"it is a local directory: {_local_directory_hint(key)}"
     if await asyncio.to_thread(Path(key).exists):
-        return "it is a local file: " + suggest(f"dfs-core put {typed}", "stores it")
+        return "it is a local file: " + suggest(f"dfs-core put {quoted_key}", "stores it")
     return _pattern_hint(key)
 
 
 async def describe_move(client: Client, folder: str, old: str, new: str) -> str:
     """Say that the file `old`, below `folder`, was moved to `new`, and what has happened to it there since."""
-    moved, newest = f"{old} was moved to {new}", await _newest_entry(client, new)
-    if not newest or newest[0].renamed_from:
+    moved = f"{old} was moved to {new}"
+    newest = await _newest_entry(client, new)
+    if newest is None or newest.renamed_from:
         return moved
-    if not newest[0].removed:
-        return f"{moved}, and changed or replaced there; " + suggest(
-            command_line(["history"], new), "lists its versions"
-        )
-    target = new.removesuffix(old.removeprefix(folder))
-    command = command_line(["restore"] if target == new else ["restore", "-r"], target)
+    if not newest.removed:
+        hint = suggest(command_line(["history"], new), "lists its versions")
+        return f"{moved}, and changed or replaced there; {hint}"
+    new_folder = new.removesuffix(old.removeprefix(folder))
+    was_moved_with_folder = new_folder != new  # it has kept its path within the folder
+    command = command_line(["restore", "-r"], new_folder) if was_moved_with_folder else command_line(["restore"], new)
     return f"{moved}, and deleted there; " + suggest(command, "restores it")
 
 
@@ -150,35 +167,44 @@ async def report_no_keys(client: Client, prefix: str, at: datetime | None = None
     `at` is the point in time that was listed, or None for the present.
     """
     name = prefix.removesuffix("/")
-    if at is not None:
-        why = await synced_path_hint(client, name) or _other_notation(name)
-        say(
-            f"no key {'matched' if has_wildcards(name) else 'began with'} {prefix!r} at that time"
-            + (f": {why}" if why else "")
-        )
-        return
-    say(f"no key {'matches' if has_wildcards(name) else 'begins with'} {prefix!r}{await _reason(client, name)}")
+    if at is None:
+        verb = "matches" if has_wildcards(name) else "begins with"
+        reason = await _why_missing(client, name)
+        say(_with_reason(f"no key {verb} {prefix!r}", reason))
+    else:
+        verb = "matched" if has_wildcards(name) else "began with"
+        reason = await _why_no_key(client, name)
+        say(_with_reason(f"no key {verb} {prefix!r} at that time", reason))
 
 
 async def report_no_file_or_folder(client: Client, key: str) -> None:
     """Report on standard error that no file or folder is called `key`, and add the likely reason if there is one."""
-    say(f"there is no file or folder {key!r}{await _reason(client, key.removesuffix('/'))}")
+    reason = await _why_missing(client, key.removesuffix("/"))
+    say(_with_reason(f"there is no file or folder {key!r}", reason))
 
 
-async def _reason(client: Client, name: str) -> str:
-    why = await _why_missing(client, name)
-    return f": {why}" if why else ""
+def _with_reason(statement: str, reason: str) -> str:
+    return f"{statement}: {reason}" if reason else statement
 
 
 async def _why_missing(client: Client, name: str) -> str:
-    hint = await synced_path_hint(client, name) or _other_notation(name)
-    return hint or (await _advice(client, name) if name else "")
+    """Return the likely reason why `name` does not exist now, or ""."""
+    if hint := await _why_no_key(client, name):
+        return hint
+    return await _advice(client, name) if name else ""
+
+
+async def _why_no_key(client: Client, name: str) -> str:
+    """Return a hint if `name` is a path and not a key, or "". Unlike `_advice`, it also holds for a past time."""
+    return await synced_path_hint(client, name) or _other_notation(name)
 
 
 def _pattern_hint(key: str) -> str:
     """Return a hint for a key with wildcards, unless the running command has expanded them."""
+    if "*" not in key and "?" not in key:
+        return ""
     context = click.get_current_context(silent=True)
-    if not {"*", "?"}.intersection(key) or (context and context.command.name in _COMMANDS_WITH_PATTERNS):
+    if context and context.command.name in _COMMANDS_WITH_PATTERNS:
         return ""
     return "'*' and '?' are ordinary characters here; " + suggest(command_line(["ls"], key), "lists the matching keys")
 
@@ -187,25 +213,32 @@ async def no_match_error(client: Client, pattern: str, at: datetime | None) -> N
     """Return the error for a pattern that matches no file."""
     if folders := await outermost_matches(client, pattern, at, folders=True):
         return NotFound(f"{pattern!r} matches only folders: {_folder_hint(folders[0].key.rstrip('/'))}")
-    why = _other_notation(pattern.rstrip("/"))
-    return NotFound(f"no key matches {pattern!r}" + (f": {why}" if why else ""))
+    reason = _other_notation(pattern.rstrip("/"))
+    return NotFound(_with_reason(f"no key matches {pattern!r}", reason))
 
 
 async def note_skipped_folders(client: Client, pattern: str, at: datetime | None) -> None:
     """Report the folders that match `pattern`, which a command without -r leaves out. '**' reaches their files."""
-    if "**" not in pattern and (
-        folders := [item.key async for item in matching(client, pattern, at) if not item.entry]
-    ):
-        more = f" and {len(folders) - 1:,} more" if len(folders) > 1 else ""
-        say(f"skipped the folder {folders[0]}{more}" + "; -r includes folders" * _command_has_recursive_option())
+    if "**" in pattern:
+        return
+    folders = [item.key async for item in matching(client, pattern, at) if not item.entry]
+    if not folders:
+        return
+    note = f"skipped the folder {folders[0]}"
+    if len(folders) > 1:
+        note += f" and {len(folders) - 1:,} more"
+    if _command_has_recursive_option():
+        note += "; -r includes folders"
+    say(note)
 
 
-async def _newest_entry(client: Client, key: str) -> list[KeyEntry]:
-    """Return the newest history entry of `key` (a version or a removal) in a list, or [] if it has no history."""
+async def _newest_entry(client: Client, key: str) -> KeyEntry | None:
+    """Return the newest history entry of `key` (a version or a removal), or None if it has no history."""
     try:
-        return (await client.page_history(key, limit=1, follow=True)).entries
+        page = await client.page_history(key, limit=1, follow=True)
     except KeyNotFound:
-        return []
+        return None
+    return page.entries[0] if page.entries else None
 
 
 def refuse_folders(*keys: str) -> None:
@@ -231,8 +264,12 @@ def _command_has_recursive_option() -> bool:
 
 async def warn_if_expired(client: Client, at: datetime | None) -> None:
     """Warn that files may be missing if `at` is older than the history that the cluster keeps in full."""
-    if at is not None and at < (since := await client.kept_since()):
+    if at is None:
+        return
+    complete_since = await client.kept_since()
+    if at < complete_since:
+        since_ms = int(complete_since.timestamp() * 1000)
         say(
-            f"files may be missing: history is only complete since {format_wall(int(since.timestamp() * 1000))}"
+            f"files may be missing: history is only complete since {format_wall(since_ms)}"
             " (see the settings history_ms and removed_ms)"
         )
