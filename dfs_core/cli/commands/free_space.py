@@ -63,33 +63,29 @@ async def free(client: Client, kinds: tuple[str, ...], folder: str | None, yes: 
     """
     if folder is not None:
         check_kinds_of_folder([kind for kind in kinds if kind != "all"])
-    found = await with_wait_notice(client, client.space(folder=folder, progress=say))
-    chosen = HARMLESS if not kinds else tuple(FREEABLE) if "all" in kinds else kinds
-    to_free = [each for each in available(found) if each.kind in chosen]
-    if found.paused and yes:
-        raise Refused("held", found.paused)
+    space = await with_wait_notice(client, client.space(folder=folder, progress=say))
+    chosen_kinds = _chosen_kinds(kinds)
+    to_free = [category for category in available(space) if category.kind in chosen_kinds]
+    if space.paused and yes:
+        raise Refused("held", space.paused)
     if as_json and not (yes and to_free):
-        out_json(found)
+        out_json(space)
         return 0
     if not as_json:
-        _show(found, chosen)
+        _show(space, chosen_kinds)
     if not to_free:
-        if not available(found) and not found.paused:
-            out(f"nothing can be deleted now {scope_text(found)}" if folder else "nothing can be deleted now")
+        if not available(space) and not space.paused:
+            out(f"nothing can be deleted now {scope_text(space)}" if folder else "nothing can be deleted now")
         return 0
     require_permission(client.permission, "manage")
-    size = freed_text(to_free)
-    names = " and ".join(f"'{each.kind}'" for each in to_free)
-    described = f"about to free {size} in the {'category' if len(to_free) == 1 else 'categories'} {names}"
-    if any(each.kind in HISTORY_KINDS for each in to_free):
-        described += f", {scope_text(found)}"
-    if not confirm_with_yes([described], yes=yes, otherwise="nothing was deleted"):
+    kinds_to_free = [category.kind for category in to_free]
+    announcement = _announcement(space, kinds_to_free, freed_text(to_free))
+    if not confirm_with_yes([announcement], yes=yes, otherwise="nothing was deleted"):
         return 1
-    freed_kinds = [each.kind for each in to_free]
-    at_stake = await paths_at_stake(client, freed_kinds, found.folder)
-    freed = await client.free(freed_kinds, folder=folder, as_of=found.as_of, report=False, progress=say)
+    at_stake = await paths_at_stake(client, kinds_to_free, space.folder)
+    freed = await client.free(kinds_to_free, folder=folder, as_of=space.as_of, report=False, progress=say)
     if as_json:
-        out_json(replace(found, unerased=freed.unerased))
+        out_json(replace(space, unerased=freed.unerased))
     else:
         for line in freed_lines(to_free, freed):
             out(line)
@@ -100,18 +96,40 @@ async def free(client: Client, kinds: tuple[str, ...], folder: str | None, yes: 
     return 0
 
 
+def _chosen_kinds(arguments: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the kinds of data that the arguments WHAT select."""
+    if not arguments:
+        return HARMLESS
+    if "all" in arguments:
+        return tuple(FREEABLE)
+    return arguments
+
+
+def _announcement(space: FreeableFound, kinds: Sequence[str], size: str) -> str:
+    """Return the sentence that the user must confirm."""
+    noun = "category" if len(kinds) == 1 else "categories"
+    names = " and ".join(f"'{kind}'" for kind in kinds)
+    text = f"about to free {size} in the {noun} {names}"
+    if any(kind in HISTORY_KINDS for kind in kinds):
+        text += f", {scope_text(space)}"
+    return text
+
+
 def _show_accounts(accounts: Sequence[SpaceAccount]) -> None:
     """Print one column for each node, in as many tables as needed."""
     for start in range(0, len(accounts), NODES_PER_TABLE):
-        some = accounts[start : start + NODES_PER_TABLE]
-        rows = [(label, *(size_text(each, category) for each in some)) for category, label in categories_in(accounts)]
-        rows += [
-            ("total", *(total_text(each) for each in some)),
-            ("free for chunks", *(_size(each.free) for each in some)),
-            ("reserved by uploads", *(_size(each.reservations) for each in some)),
-            ("reserve for deleting", *(_size(each.reserve) for each in some)),
+        columns = accounts[start : start + NODES_PER_TABLE]
+        rows = [
+            (label, *(size_text(account, category) for account in columns))
+            for category, label in categories_in(accounts)
         ]
-        out_table(("SPACE", *(each.name for each in some)), rows, right=frozenset(range(1, len(some) + 1)))
+        rows += [
+            ("total", *(total_text(account) for account in columns)),
+            ("free for chunks", *(_size(account.free) for account in columns)),
+            ("reserved by uploads", *(_size(account.reservations) for account in columns)),
+            ("reserve for deleting", *(_size(account.reserve) for account in columns)),
+        ]
+        out_table(("SPACE", *(account.name for account in columns)), rows, right=frozenset(range(1, len(columns) + 1)))
         out("")
 
 
@@ -119,35 +137,42 @@ def _size(size: int) -> str:
     return format_size(size) if size >= 0 else "?"
 
 
-def _show(found: FreeableFound, chosen: tuple[str, ...]) -> None:
-    _show_accounts(found.accounts)
-    for note in notes(found):
+def _show(space: FreeableFound, chosen_kinds: tuple[str, ...]) -> None:
+    """Print the nodes' accounts, what can be deleted, and the commands for what `chosen_kinds` leave out."""
+    _show_accounts(space.accounts)
+    for note in notes(space):
         out(note)
-    rows = [
-        (each.kind, count_text(each), format_size(each.bytes), _size(each.disk_bytes), FREEABLE[each.kind][1])
-        for each in available(found)
-    ]
-    if rows and found.folder:
-        out(f"{scope_text(found)}:")
+    categories = available(space)
+    rows = []
+    for category in categories:
+        _, loss = FREEABLE[category.kind]
+        sizes = (format_size(category.bytes), _size(category.disk_bytes))
+        rows.append((category.kind, count_text(category), *sizes, loss))
     if rows:
+        if space.folder:
+            out(f"{scope_text(space)}:")
         out_table(("WHAT", "NUMBER", "SIZE", "ON DISK", "WHAT YOU LOSE"), rows, right=frozenset((1, 2, 3)))
-    _show_folders(found, [kind for kind in HISTORY_KINDS if kind in chosen] or HISTORY_KINDS)
-    if others := [each.kind for each in available(found) if each.kind not in chosen]:
-        advice = with_sudo(f"to delete these {scope_text(found)}, run: {escaped(free_command(others, found.folder))}")
-        out(f"not selected: {' and '.join(others)}; {advice}")
+    chosen_history_kinds = [kind for kind in HISTORY_KINDS if kind in chosen_kinds]
+    _show_folders(space, chosen_history_kinds or HISTORY_KINDS)
+    other_kinds = [category.kind for category in categories if category.kind not in chosen_kinds]
+    if other_kinds:
+        command = escaped(free_command(other_kinds, space.folder))
+        advice = with_sudo(f"to delete these {scope_text(space)}, run: {command}")
+        out(f"not selected: {' and '.join(other_kinds)}; {advice}")
 
 
-def _show_folders(found: FreeableFound, kinds: Sequence[str]) -> None:
+def _show_folders(space: FreeableFound, kinds: Sequence[str]) -> None:
     """Print the folders that hold data of `kinds`, and the narrowest command that frees much of it."""
-    folders = folders_to_free(found, kinds)
+    folders = folders_to_free(space, kinds)
     if not folders:
         return
-    rows = [
-        (each.folder, *(format_size(each.sizes[kind]) if kind in each.sizes else "-" for kind in HISTORY_KINDS))
-        for each in folders
-    ]
+    rows = []
+    for history in folders:
+        sizes = [format_size(history.sizes[kind]) if kind in history.sizes else "-" for kind in HISTORY_KINDS]
+        rows.append((history.folder, *sizes))
     out("")
     out_table(("FOLDER", "REMOVED", "VERSIONS"), rows, right=frozenset((1, 2)))
     first = folders[0]
-    largest = max(kinds, key=lambda kind: first.sizes.get(kind, 0))
-    out(with_sudo(f"to free one folder and spare the others, run: {escaped(free_command([largest], first.folder))}"))
+    largest_kind = max(kinds, key=lambda kind: first.sizes.get(kind, 0))
+    command = escaped(free_command([largest_kind], first.folder))
+    out(with_sudo(f"to free one folder and spare the others, run: {command}"))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections import Counter
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from itertools import pairwise
@@ -30,7 +29,7 @@ from dfs_core.client.operations.warning_types import (
 from dfs_core.errors import NotFound
 from dfs_core.util.format import counted, format_duration, format_wall, shell_word
 
-_LEFT_OUT_NAMED = 20  # further journals and repositories are only counted
+_LEFT_OUT_NAMED = 20  # how many journals, and how many repositories, are named; further ones are only counted
 
 
 async def _execute(client: Client, plan: RestorePlan, *, as_json: bool) -> tuple[Outcome, set[str]]:
@@ -46,8 +45,9 @@ async def _execute(client: Client, plan: RestorePlan, *, as_json: bool) -> tuple
     outcome = Outcome(note, say_failure)
     await plan.execute(caller_of(client), outcome)
     if outcome.stopped_by is not None:
-        if done := _count_files(restored):
-            say(f"stopped after {done:,} of {counted(_count_files(plan.keys), 'key')}; repeat the command for the rest")
+        if restored_count := _count_files(restored):
+            planned = counted(_count_files(plan.keys), "key")
+            say(f"stopped after {restored_count:,} of {planned}; repeat the command for the rest")
         raise outcome.stopped_by
     return outcome, restored
 
@@ -81,16 +81,19 @@ async def restore_removed(client: Client, prefix: str, since: datetime | None, *
 
 
 async def _say_old_names(client: Client, prefix: str, left_out: Sequence[LeftOut]) -> None:
-    if renamed := [one for one in left_out if one.reason == "renamed"]:
-        example = await describe_move(client, prefix, renamed[0].key, renamed[0].related)
-        say(f"left out {counted(len(renamed), 'old name')} of renamed files; for example, {example}")
-        say("to get a copy under an old name, run 'dfs-core restore KEY'; --at restores all names of an earlier time")
+    old_names = [file for file in left_out if file.reason == "renamed"]
+    if not old_names:
+        return
+    first = old_names[0]
+    example = await describe_move(client, prefix, old=first.key, new=first.related)
+    say(f"left out {counted(len(old_names), 'old name')} of renamed files; for example, {example}")
+    say("to get a copy under an old name, run 'dfs-core restore KEY'; --at restores all names of an earlier time")
 
 
 def _say_journals(left_out: Sequence[LeftOut]) -> None:
-    journals = [one for one in left_out if one.reason == "journal"]
-    for one in journals[:_LEFT_OUT_NAMED]:
-        say(one.text)
+    journals = [file for file in left_out if file.reason == "journal"]
+    for journal in journals[:_LEFT_OUT_NAMED]:
+        say(journal.text)
     if len(journals) > _LEFT_OUT_NAMED:
         say(f"left out {len(journals) - _LEFT_OUT_NAMED:,} more journals and lock files")
     if journals:
@@ -98,30 +101,39 @@ def _say_journals(left_out: Sequence[LeftOut]) -> None:
 
 
 def _say_repositories(left_out: Sequence[LeftOut]) -> None:
-    files = {one.related: one.key for one in left_out if one.reason == "repository"}
-    counts = Counter(one.related for one in left_out if one.reason == "repository")
-    for folder, key in [*files.items()][:_LEFT_OUT_NAMED]:
+    keys_by_repository: dict[str, list[str]] = {}
+    for file in left_out:
+        if file.reason == "repository":
+            keys_by_repository.setdefault(file.related, []).append(file.key)
+    repositories = list(keys_by_repository)
+    if not repositories:
+        return
+    for repository in repositories[:_LEFT_OUT_NAMED]:
+        keys = keys_by_repository[repository]
         say(
-            f"left out {counted(counts[folder], 'file')} of the repository {folder}, such as {key}: a file that was"
+            f"left out {counted(len(keys), 'file')} of the repository {repository}, such as {keys[-1]}: a file that was"
             " not deleted together with its repository could damage it or move a branch back"
         )
-    if len(files) > _LEFT_OUT_NAMED:
-        say(f"left out such files in {counted(len(files) - _LEFT_OUT_NAMED, 'more repository', 'more repositories')}")
-    if files:
-        folder = shell_word(next(iter(files))) if len(files) == 1 else "REPOSITORY"
-        say(
-            f"to return a repository to an earlier time, run 'dfs-core restore -r {folder} --at TIME --delete';"
-            " to get one file anyway, run 'dfs-core restore KEY'"
-        )
+    unnamed = len(repositories) - _LEFT_OUT_NAMED
+    if unnamed > 0:
+        say(f"left out such files in {counted(unnamed, 'more repository', 'more repositories')}")
+    folder = shell_word(repositories[0]) if len(repositories) == 1 else "REPOSITORY"
+    say(
+        f"to return a repository to an earlier time, run 'dfs-core restore -r {folder} --at TIME --delete';"
+        " to get one file anyway, run 'dfs-core restore KEY'"
+    )
 
 
 def _suggest_since(removals: Sequence[KeyEntry]) -> None:
     """Suggest --since if the keys to be restored come from several deletions. The user may mean only the latest."""
     times_ms = sorted(entry.stored_ms for entry in removals if not is_folder_key(entry.key))
-    if starts_ms := [later for earlier, later in pairwise(times_ms) if later - earlier > DELETION_PAUSE_MS]:
-        first, last = format_wall(times_ms[0]), format_wall(times_ms[-1])
-        since = format_wall(starts_ms[-1]).replace(" ", "T")
-        say(f"restoring keys removed from {first} to {last}; '--since {since}' restores only the latest")
+    # After a pause, a new deletion starts.
+    starts_ms = [later for earlier, later in pairwise(times_ms) if later - earlier > DELETION_PAUSE_MS]
+    if not starts_ms:
+        return
+    period = f"from {format_wall(times_ms[0])} to {format_wall(times_ms[-1])}"
+    since = format_wall(starts_ms[-1]).replace(" ", "T")
+    say(f"restoring keys removed {period}; '--since {since}' restores only the latest")
 
 
 def _print_dry_run(to_restore: Sequence[KeyEntry], *, as_json: bool) -> None:
@@ -129,8 +141,8 @@ def _print_dry_run(to_restore: Sequence[KeyEntry], *, as_json: bool) -> None:
         if as_json:
             out_json(entry)
         elif not is_folder_key(entry.key):
-            done = "removed" if entry.removed else "version of"
-            out(f"{printable(entry.key)}: {done} {format_wall(entry.stored_ms)}")
+            label = "removed" if entry.removed else "version of"
+            out(f"{printable(entry.key)}: {label} {format_wall(entry.stored_ms)}")
     say(f"{counted(_count_files(entry.key for entry in to_restore), 'key')} would be restored; nothing was changed")
 
 
@@ -170,16 +182,25 @@ def _say_planned_removals(plan: RestorePlan, *, delete: bool) -> None:
     for old, move in plan.moves.items():
         if not is_folder_key(old):
             say(f"{move.source} would be renamed back to {old}")
-    for key in plan.newer if delete else ():
+    newer_keys = counted(_count_files(plan.newer), "newer key")
+    if not delete:
+        say(f"{newer_keys} would stay")
+        return
+    for key in plan.newer:
         if not is_folder_key(key):
             say(f"{key} would be removed")
-    say(f"{counted(_count_files(plan.newer), 'newer key')} would {'be removed' if delete else 'stay'}")
+    say(f"{newer_keys} would be removed")
 
 
 def _print_result(plan: RestorePlan, outcome: Outcome, restored: set[str], below: str, *, delete: bool) -> None:
     out(f"restored {counted(_count_files(restored), 'key')} below {printable(below)}")
     if moved := _count_files(restored & plan.moves.keys()):
         out(f"renamed {moved:,} of them back")
-    removed = (effect.key for effect in outcome.effects if not effect.stored)
-    if newer := _count_files(removed if delete else plan.newer):
-        out(f"{'removed' if delete else 'kept'} {counted(newer, 'newer key')}")
+    if delete:
+        verb = "removed"
+        newer_count = _count_files(effect.key for effect in outcome.effects if not effect.stored)
+    else:
+        verb = "kept"
+        newer_count = _count_files(plan.newer)
+    if newer_count:
+        out(f"{verb} {counted(newer_count, 'newer key')}")
