@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -52,7 +52,8 @@ from dfs_core.errors import InvalidInput
 from dfs_core.paths import default_node, node_data_dir, operator_dir, own_node
 from dfs_core.util.format import format_wall, tilde
 
-_NEEDS_CONFIRMATION, _STOPPED = EXIT_CODES["unconfirmed"], EXIT_CODES["not_running"]
+_NEEDS_CONFIRMATION = EXIT_CODES["unconfirmed"]
+_NOT_RUNNING = EXIT_CODES["not_running"]
 
 
 @click.group()
@@ -111,7 +112,7 @@ def add(
     requested = new_synced_folder(
         path,
         key,
-        direction="down" if down else "up" if up else "both",
+        direction=_direction(down=down, up=up),
         delete=not no_delete,
         excludes=excluded.patterns,
         includes=excluded.includes,
@@ -123,14 +124,14 @@ def add(
 
     async def validate(client: Client) -> SyncedFolder:
         await refuse_marked_folder(client, key)
-        found = await examine(client, requested)
-        if found.warning and not yes:
-            say(found.warning)
+        examined = await examine(client, requested)
+        if examined.warning and not yes:
+            say(examined.warning)
             if not await asyncio.to_thread(confirmed, "Add it anyway?"):
                 raise InvalidInput("nothing was changed")
-        if found.note:
-            say(found.note)
-        return found.folder
+        if examined.note:
+            say(examined.note)
+        return examined.folder
 
     added = with_client(where, validate)
     add_to_list(added)
@@ -140,6 +141,12 @@ def add(
         out(f"{printable(tilde(added.path))} is now synced with {printable(added.key)}/")
         say("'dfs-core folder list' shows its status")
     return _keep_running()
+
+
+def _direction(*, down: bool, up: bool) -> str:
+    if down:
+        return "down"
+    return "up" if up else "both"
 
 
 def _node_target(where: NodeSelector) -> NodeTarget:
@@ -152,13 +159,16 @@ def _node_target(where: NodeSelector) -> NodeTarget:
         return NodeTarget(connect=address, operator_dir=str((where.operator_dir or operator_dir()).absolute()))
     if where.control:
         return NodeTarget(control=str(where.control.absolute()))
-    data_dir = where.data_dir or (node_data_dir() if os.environ.get("DFS_DATA_DIR") else None)
+    data_dir = where.data_dir
+    if data_dir is None and os.environ.get("DFS_DATA_DIR"):
+        data_dir = node_data_dir()
     if data_dir is None and own_node() is None:  # stay with the system node, also if the user creates a node later
         data_dir = default_node()
     return NodeTarget.of_directory(data_dir) if data_dir else NodeTarget()
 
 
 def _keep_running() -> int:
+    """Make sure that the sync service runs, and return the exit code of a command that has succeeded."""
     from dfs_core.local.folder_service import ensure_running  # `folder list` does not need this import
 
     if hint := ensure_running():
@@ -182,40 +192,48 @@ def list_(of_all: bool, as_json: bool, where: NodeSelector) -> int:
     if of_all:
         _list_remembered(with_client(where, Client.remembered_folders), as_json)
         return OK
-    found = [(each, current_state(each)) for each in load_folders()]
+    folder_states = [(synced, current_state(synced)) for synced in load_folders()]
     if as_json:
-        for each, _ in found:
-            _out_json(each)
-    elif not found:
+        for synced, _ in folder_states:
+            _out_json(synced)
+    elif not folder_states:
         say("there are no synced folders; add one, for example with 'dfs-core folder add ~/Documents'")
     else:
-        rows = [(tilde(each.path), f"{each.key}/", _when(state.run_ms), summary(state)) for each, state in found]
-        notes = [[*details(each, state)] for each, state in found]
+        rows = [
+            (tilde(synced.path), f"{synced.key}/", _when(state.run_ms), summary(state))
+            for synced, state in folder_states
+        ]
+        notes = [[*details(synced, state)] for synced, state in folder_states]
         out_table(("FOLDER", "KEY", "LAST RUN", "STATE"), rows, width=line_width(), spare=(2, 1), notes=notes)
-    states = [state for _, state in found]
+    states = [state for _, state in folder_states]
     if any(state.state == "waits" for state in states):
         return _NEEDS_CONFIRMATION
     if any(state.state == "stopped" for state in states):
         say(STOPPED)
-        return _STOPPED
-    return PARTIAL if any(state.state == "trouble" or state.problems for state in states) else OK
+        return _NOT_RUNNING
+    if any(state.state == "trouble" or state.problems for state in states):
+        return PARTIAL
+    return OK
 
 
 def _list_remembered(folders: list[RememberedFolder], as_json: bool) -> None:
     if as_json:
-        for each in folders:
-            out_json(each)
+        for remembered in folders:
+            out_json(remembered)
     elif not folders:
         say("no machine has reported a synced folder")
     else:
-        rows = [(each.machine, each.path, f"{each.key}/", _when(each.success_ms), each.state) for each in folders]
-        notes = [[last_error(each)] if each.error else [] for each in folders]
+        rows = [
+            (remembered.machine, remembered.path, f"{remembered.key}/", _when(remembered.success_ms), remembered.state)
+            for remembered in folders
+        ]
+        notes = [[last_error(remembered)] if remembered.error else [] for remembered in folders]
         header = ("MACHINE", "FOLDER", "KEY", "LAST SUCCESS", "STATE")
         out_table(header, rows, width=line_width(), spare=(2,), notes=notes)
 
 
-def _out_json(one: SyncedFolder) -> None:
-    out_json(current_state(one), path=one.path, key=one.key, direction=one.direction, delete=one.delete)
+def _out_json(synced: SyncedFolder) -> None:
+    out_json(current_state(synced), path=synced.path, key=synced.key, direction=synced.direction, delete=synced.delete)
 
 
 def _when(wall_ms: int) -> str:
@@ -228,10 +246,15 @@ def _change(names: tuple[str, ...], change: Callable[[SyncedFolder], SyncedFolde
     A folder for which `change` returns None is removed from the list. Raises InvalidInput if the list is empty.
     """
     with edit_folders() as folders:
-        chosen = [folders[find(folders, name)] for name in names] if names else [*folders]
+        chosen = [folders[find(folders, name)] for name in names] if names else list(folders)
         if not chosen:
             raise InvalidInput("there are no synced folders; add one with 'dfs-core folder add FOLDER'")
-        folders[:] = [new for one in folders if (new := change(one) if one in chosen else one) is not None]
+        new_folders = []
+        for synced in folders:
+            changed = change(synced) if synced in chosen else synced
+            if changed is not None:
+                new_folders.append(changed)
+        folders[:] = new_folders
     return chosen
 
 
@@ -239,8 +262,8 @@ def _change(names: tuple[str, ...], change: Callable[[SyncedFolder], SyncedFolde
 @click.argument("names", metavar="[FOLDER]...", nargs=-1, type=SYNCED)
 def pause(names: tuple[str, ...]) -> int:
     """Pause syncing of FOLDER, or of all folders. 'dfs-core folder resume' ends the pause."""
-    for one in _change(names, lambda one: msgspec.structs.replace(one, paused=True)):
-        out(f"{printable(tilde(one.path))} is paused")
+    for synced in _change(names, lambda synced: msgspec.structs.replace(synced, paused=True)):
+        out(f"{printable(tilde(synced.path))} is paused")
     return OK
 
 
@@ -262,41 +285,61 @@ def resume(names: tuple[str, ...], accept: bool, undo: bool, delete: bool, bring
     answer with --accept or --undo. If a new folder has files that were deleted or renamed in the cluster, --accept
     uploads them again, and --undo deletes them here.
     """
-    answers = "--delete and --bring-back" if (delete or bring_back) and not (accept or undo) else "--accept and --undo"
-    accept, undo = accept or delete, undo or bring_back
+    uses_former_name = delete or bring_back
+    options = "--delete and --bring-back" if uses_former_name and not (accept or undo) else "--accept and --undo"
+    accept = accept or delete
+    undo = undo or bring_back
     if accept and undo:
-        raise click.UsageError(f"{answers} cannot be combined")
-    if (accept or undo) and len(names) != 1:
-        raise click.UsageError(f"{answers} need exactly one FOLDER")
-    asked: list[Question] = []
+        raise click.UsageError(f"{options} cannot be combined")
+    is_answer = accept or undo
+    if is_answer and len(names) != 1:
+        raise click.UsageError(f"{options} need exactly one FOLDER")
+    all_questions: list[Question] = []
 
-    def change(one: SyncedFolder) -> SyncedFolder:
-        questions = current_state(one).questions
-        asked.extend(questions)
-        if (accept or undo) and not questions:
-            raise InvalidInput(f"{one.path} has nothing to confirm; 'dfs-core folder list' shows its status")
-        if accept and not any(question.wish for question in questions):
-            raise InvalidInput(
-                f"{one.path} is missing; if it was moved, use 'dfs-core folder move'. To stop syncing it, use"
-                " 'dfs-core folder remove'"
-            )
-        if undo and one.direction == "down" and any(question.wish for question in questions):
-            raise InvalidInput(f"{one.path} is download-only; restore the files with 'dfs-core restore -r {one.key}'")
-        if (delete or bring_back) and any(question.returned for question in questions):  # they would do the opposite
-            raise InvalidInput(f"{one.path}: use --accept to upload the files again, or --undo to delete them here")
-        action = "remove" if accept else "keep" if undo else "run"
-        return with_request(one, action, question_digests(questions))
+    def add_request(synced: SyncedFolder) -> SyncedFolder:
+        questions = current_state(synced).questions
+        all_questions.extend(questions)
+        if not is_answer:
+            return with_request(synced, "run", question_digests(questions))
+        _check_answer(synced, questions, accept=accept, uses_former_name=uses_former_name)
+        return with_request(synced, "remove" if accept else "keep", question_digests(questions))
 
-    for one in _change(names, change):
-        effect = "; the missing files are being " + ("deleted everywhere" if accept else "copied back")
-        if any(question.returned for question in asked):
-            effect = "; the files are being " + ("uploaded again" if accept else "deleted here")
-        elif any(question.went_back for question in asked):
-            effect = "; all machines get the changed files" if accept else "; it gets the cluster's versions back"
-        elif accept and not any(question.deletes for question in asked):
-            effect = "; the disk is synced as it is now"
-        out(f"{printable(tilde(one.path))} is being compared{effect if accept or undo else ''}")
+    for synced in _change(names, add_request):
+        line = f"{printable(tilde(synced.path))} is being compared"
+        if is_answer:
+            line += f"; {_effect_of_answer(all_questions, accept=accept)}"
+        out(line)
     return _keep_running()
+
+
+def _check_answer(synced: SyncedFolder, questions: Sequence[Question], *, accept: bool, uses_former_name: bool) -> None:
+    """Raise InvalidInput if the answer does not fit the folder's `questions`. Unless `accept`, the answer is --undo."""
+    if not questions:
+        raise InvalidInput(f"{synced.path} has nothing to confirm; 'dfs-core folder list' shows its status")
+    can_be_accepted = any(question.wish for question in questions)  # a missing directory cannot
+    if accept and not can_be_accepted:
+        raise InvalidInput(
+            f"{synced.path} is missing; if it was moved, use 'dfs-core folder move'. To stop syncing it, use"
+            " 'dfs-core folder remove'"
+        )
+    if not accept and can_be_accepted and synced.direction == "down":
+        raise InvalidInput(f"{synced.path} is download-only; restore the files with 'dfs-core restore -r {synced.key}'")
+    # For files that the cluster has deleted, --delete and --bring-back would do the opposite of what they say.
+    if uses_former_name and any(question.returned for question in questions):
+        raise InvalidInput(f"{synced.path}: use --accept to upload the files again, or --undo to delete them here")
+
+
+def _effect_of_answer(questions: Sequence[Question], *, accept: bool) -> str:
+    """Return what the sync service does after --accept, or else after --undo."""
+    if any(question.returned for question in questions):
+        return "the files are being uploaded again" if accept else "the files are being deleted here"
+    if any(question.went_back for question in questions):
+        return "all machines get the changed files" if accept else "it gets the cluster's versions back"
+    if not accept:
+        return "the missing files are being copied back"
+    if any(question.deletes for question in questions):
+        return "the missing files are being deleted everywhere"
+    return "the disk is synced as it is now"
 
 
 @folder.command()
@@ -320,10 +363,10 @@ def move(name: str, path: Path) -> int:
 @click.argument("names", metavar="FOLDER...", nargs=-1, required=True, type=SYNCED)
 def remove(names: tuple[str, ...]) -> int:
     """Stop syncing FOLDER. No files are deleted, locally or in the cluster."""
-    removed = _change(names, lambda one: None)
-    for one in removed:
-        remaining = f"its files remain locally and in {printable(one.key)}/"
-        out(f"{printable(tilde(one.path))} is no longer synced; {remaining}")
+    removed = _change(names, lambda synced: None)
+    for synced in removed:
+        remaining = f"its files remain locally and in {printable(synced.key)}/"
+        out(f"{printable(tilde(synced.path))} is no longer synced; {remaining}")
     if not run_async(await_removal(removed, default_config_dir())):
         say(NOT_TOLD)
     elif not load_folders():
@@ -344,8 +387,8 @@ async def forget(client: Client, machine: str, name: str) -> None:
     shows it. No files are deleted. If the machine still syncs the folder, the cluster remembers it again within an
     hour; run 'dfs-core folder remove' there instead.
     """
-    for one in await client.forget_folders(machine, name):
-        out(f"the cluster has forgotten {printable(one.path)} of {printable(one.machine)}")
+    for forgotten in await client.forget_folders(machine, name):
+        out(f"the cluster has forgotten {printable(forgotten.path)} of {printable(forgotten.machine)}")
 
 
 @folder.command()
@@ -370,7 +413,9 @@ def run() -> int:
 
         async def run_daemon() -> None:
             daemon = SyncDaemon(state_dir, log.warning)
-            loop, task = asyncio.get_running_loop(), asyncio.current_task()
+            loop = asyncio.get_running_loop()
+            task = asyncio.current_task()
+
             assert task is not None
             loop.add_signal_handler(WAKE_SIGNAL, daemon.reload)
             loop.add_signal_handler(signal.SIGTERM, task.cancel)
