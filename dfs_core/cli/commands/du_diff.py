@@ -47,7 +47,7 @@ async def list_folder(client: Client, folder: str, at: datetime | None, *, as_js
     """Print the files and subfolders directly in `folder`, sorted by name, and return the exit code."""
     await warn_if_expired(client, at)
     summed = await client.folder_totals(folder, at=at)
-    totals = {one.folder: one for one in summed.totals}
+    totals = {total.folder: total for total in summed.totals}
     titles = ("FILES", "SIZE", "STORED", "KEY")
     prefix = _prefix(folder)
     is_only_page = True
@@ -55,7 +55,8 @@ async def list_folder(client: Client, folder: str, at: datetime | None, *, as_js
         if page.after:
             is_only_page = False
         files = {entry.key: entry for entry in page.entries}
-        names = sorted([*files, *(name for name in page.folders if name in totals)], key=str.encode)
+        subfolders = [name for name in page.folders if name in totals]
+        names = sorted([*files, *subfolders], key=str.encode)
         rows = [files.get(name) or totals[name] for name in names]
         if prefix and is_only_page and not rows:
             await report_no_keys(client, prefix, at)
@@ -63,14 +64,14 @@ async def list_folder(client: Client, folder: str, at: datetime | None, *, as_js
             out_json(*rows)
         elif rows:
             out_table(titles, map(_row, rows), right=frozenset((0, 1)))
-            titles = ("", "", "", "")
+            titles = ("", "", "", "")  # only the first page has titles
     return 0
 
 
-def _row(one: KeyEntry | FolderTotal) -> tuple[str, str, str, str]:
-    if isinstance(one, FolderTotal):
-        return f"{one.files:,}", format_size(one.bytes), "", one.folder
-    return "", format_size(one.size), format_wall(one.stored_ms), one.key
+def _row(item: KeyEntry | FolderTotal) -> tuple[str, str, str, str]:
+    if isinstance(item, FolderTotal):
+        return f"{item.files:,}", format_size(item.bytes), "", item.folder
+    return "", format_size(item.size), format_wall(item.stored_ms), item.key
 
 
 @click.command()
@@ -95,23 +96,32 @@ async def du(
     For very large folders, PHYSICAL is an estimate.
     """
     await warn_if_expired(client, at)
-    found: list[FolderTotal] = []
-    physical: dict[str, int] = {}
-    for item in [item for key in keys or ("",) for item in await _named(client, key, at)]:
+    items: list[Item] = []
+    for key in keys or ("",):
+        items += await _named(client, key, at)
+    totals: list[FolderTotal] = []  # a file is listed like a folder with one file
+    physical: dict[str, int] = {}  # bytes by folder
+    for item in items:
         if item.entry is not None:
-            found.append(FolderTotal(item.key, 1, item.entry.size))
+            totals.append(FolderTotal(item.key, 1, item.entry.size))
             continue
         folders = await _sizes(client, item.key, 0 if summary else depth, at)
         physical |= await _physical_sizes(client, folders, at)
-        found += folders
-    found.sort(key=lambda one: (-one.bytes, one.folder))
+        totals += folders
+    totals.sort(key=lambda total: (-total.bytes, total.folder))
     if as_json:
-        for one in found:
-            size = physical.get(one.folder)
-            out_json(one, **({} if size is None else {"physical_bytes": size, "saved_bytes": max(0, one.bytes - size)}))
+        for total in totals:
+            _out_total_json(total, physical.get(total.folder))
         return
-    titles = ("SIZE", *(("PHYSICAL", "SAVED") if physical else ()), "FILES", "FOLDER")
-    out_table(titles, (_du_row(one, physical) for one in found), right=frozenset(range(len(titles) - 1)))
+    titles = ("SIZE", "PHYSICAL", "SAVED", "FILES", "FOLDER") if physical else ("SIZE", "FILES", "FOLDER")
+    out_table(titles, (_du_row(total, physical) for total in totals), right=frozenset(range(len(titles) - 1)))
+
+
+def _out_total_json(total: FolderTotal, physical_bytes: int | None) -> None:
+    if physical_bytes is None:
+        out_json(total)
+    else:
+        out_json(total, physical_bytes=physical_bytes, saved_bytes=max(0, total.bytes - physical_bytes))
 
 
 async def _named(client: Client, text: str, at: datetime | None) -> list[Item]:
@@ -125,23 +135,36 @@ async def _named(client: Client, text: str, at: datetime | None) -> list[Item]:
     return [Item(entry.key, entry) if entry else Item(_prefix(key))]
 
 
-def _du_row(one: FolderTotal, physical: Mapping[str, int]) -> tuple[str, ...]:
-    measured: tuple[str, ...] = ()
-    if physical:
-        measured = ("?", "?") if one.folder[-1:] in ("", "/") else ("", "")  # a single file is not measured
-    if (size := physical.get(one.folder)) is not None:
-        measured = format_size(size), saving_text(one.bytes, size)
-    return format_size(one.bytes), *measured, f"{one.files:,}", one.folder or "(everything)"
+def _du_row(total: FolderTotal, physical: Mapping[str, int]) -> tuple[str, ...]:
+    measured = _physical_cells(total, physical) if physical else ()
+    return format_size(total.bytes), *measured, f"{total.files:,}", total.folder or "(everything)"
+
+
+def _physical_cells(total: FolderTotal, physical: Mapping[str, int]) -> tuple[str, str]:
+    """Return the cells of the columns PHYSICAL and SAVED."""
+    size = physical.get(total.folder)
+    if size is not None:
+        return format_size(size), saving_text(total.bytes, size)
+    if not total.folder or total.folder.endswith("/"):
+        return "?", "?"
+    return "", ""  # a single file is not measured
 
 
 async def _physical_sizes(client: Client, folders: Sequence[FolderTotal], at: datetime | None) -> dict[str, int]:
     """Return the physical sizes of `folders`, which are a folder and its subfolders. Empty if the node is too old."""
-    top = min((one.folder for one in folders), key=len)
-    parents = {one.folder[: one.folder.rfind("/", 0, -1) + 1] for one in folders if one.folder != top}
+    top = min((total.folder for total in folders), key=len)
+    # One request measures a folder and its direct subfolders.
+    parents = {_parent(total.folder) for total in folders if total.folder != top}
     sizes: dict[str, int] = {}
     for parent in sorted({top, *parents}):
         sizes |= await client.physical_sizes(parent, at=at)
     return sizes
+
+
+def _parent(folder: str) -> str:
+    """Return 'a/' for 'a/b/', and "" for 'a/'."""
+    parent, slash, _ = folder[:-1].rpartition("/")
+    return parent + slash
 
 
 async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> list[FolderTotal]:
@@ -152,19 +175,26 @@ async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> l
     summed = await client.folder_totals(top, at=at)
     if top and not summed.totals and not await is_folder(client, top, at):
         raise empty_at_time_error(top) if at else KeyNotFound(top.rstrip("/"))
-    parts = summed.totals
-    # The cluster may have stored the folder's name in the other Unicode normal form.
-    top = next((one for one in normal_forms(top) if parts and parts[0].folder.startswith(one)), top)
-    found = [FolderTotal(top, sum(one.files for one in parts), sum(one.bytes for one in parts))]
-    level = [one for one in parts if one.folder != top]
-    while depth and level:
-        found += level
-        depth -= 1
-        above, level = level if depth else [], []
-        for folder in above:
-            parts = (await client.folder_totals(folder.folder, at=at)).totals
-            level += [one for one in parts if one.folder != folder.folder]
-    return found
+    parts = summed.totals  # one for each subfolder, and one for the files directly in `top`
+    if parts:  # the cluster may have stored the folder's name in the other Unicode normal form
+        top = next((form for form in normal_forms(top) if parts[0].folder.startswith(form)), top)
+    totals = [FolderTotal(top, sum(part.files for part in parts), sum(part.bytes for part in parts))]
+    level = [part for part in parts if part.folder != top]
+    levels_left = depth
+    while levels_left and level:
+        totals += level
+        levels_left -= 1
+        if levels_left:
+            level = await _subfolder_totals(client, level, at)
+    return totals
+
+
+async def _subfolder_totals(client: Client, parents: Sequence[FolderTotal], at: datetime | None) -> list[FolderTotal]:
+    subfolders = []
+    for parent in parents:
+        summed = await client.folder_totals(parent.folder, at=at)
+        subfolders += [part for part in summed.totals if part.folder != parent.folder]
+    return subfolders
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -201,16 +231,17 @@ def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where
 
     async def compare(client: Client) -> int:
         await warn_if_expired(client, since)
-        found = differences([change async for change in _changes(client, key.rstrip("/"), since, until)])
-        for one in found:
+        name = key.rstrip("/")
+        changed_keys = differences([change async for change in _changes(client, name, since, until)])
+        for difference in changed_keys:
             if as_json:
-                out_json(one)
+                out_json(difference)
             else:
-                out(f"{SIGNS[one.kind]} {_describe(one)}{_describe_replaced(one)}")
-        if not found and key and not await _existed(client, key.rstrip("/"), {until, None}):
+                out(f"{SIGNS[difference.kind]} {_describe(difference)}{_describe_replaced(difference)}")
+        if not changed_keys and key and not await _existed(client, name, {until, None}):
             await report_no_file_or_folder(client, key)
         elif not as_json:
-            counts = Counter(one.kind for one in found)
+            counts = Counter(difference.kind for difference in changed_keys)
             say(", ".join(f"{counts[kind]:,} {kind}" for kind in SIGNS if counts[kind]) or "no differences")
         return 0
 
@@ -232,9 +263,9 @@ async def _existed(client: Client, key: str, times: set[datetime | None]) -> boo
     for at in times:
         file = await client.page_names(key, limit=1, at=at)
         below = await client.page_names(f"{key}/", limit=1, at=at)
-        if (
-            not {*file.names}.isdisjoint(normal_forms(key)) or below.names or below.after
-        ):  # the first name may be hidden
+        is_file = any(name in normal_forms(key) for name in file.names)
+        has_keys_below = bool(below.names or below.after)  # the first name may be hidden
+        if is_file or has_keys_below:
             return True
     return False
 
@@ -242,17 +273,17 @@ async def _existed(client: Client, key: str, times: set[datetime | None]) -> boo
 SIGNS = {"added": "+", "changed": "M", "removed": "-", "renamed": "R"}
 
 
-def _describe(one: Difference) -> str:
-    name = printable(f"{one.old_key} -> {one.key}" if one.old_key else one.key)
-    if one.before is None or one.now is None:
+def _describe(difference: Difference) -> str:
+    name = printable(f"{difference.old_key} -> {difference.key}" if difference.old_key else difference.key)
+    if difference.before is None or difference.now is None:
         return name
-    if one.before.hash == one.now.hash:
-        return name if one.old_key else f"{name} (permissions)"
-    return f"{name} ({format_size(one.before.size)} -> {format_size(one.now.size)})"
+    if difference.before.hash == difference.now.hash:
+        return name if difference.old_key else f"{name} (permissions)"
+    return f"{name} ({format_size(difference.before.size)} -> {format_size(difference.now.size)})"
 
 
-def _describe_replaced(one: Difference) -> str:
-    return f" (replaced an existing file of {format_size(one.replaced.size)})" if one.replaced else ""
+def _describe_replaced(difference: Difference) -> str:
+    return f" (replaced an existing file of {format_size(difference.replaced.size)})" if difference.replaced else ""
 
 
 def _entry(change: KeyChange) -> KeyEntry:
@@ -267,44 +298,47 @@ def differences(changes: Sequence[KeyChange]) -> list[Difference]:
     A removed file and an added file with the same non-empty content count as a rename, even if the cluster recorded
     none.
     """
-    recorded, changes = _split_renames(changes)
-    gone: dict[str, list[KeyEntry]] = {}
-    for change in changes:
+    recorded_renames, other_changes = _split_renames(changes)
+    removed_by_hash: dict[str, list[KeyEntry]] = {}
+    for change in other_changes:
         if change.now is None and change.before is not None and change.before.size:
-            gone.setdefault(change.before.hash, []).append(change.before)
-    found: list[Difference] = []
-    renamed: set[str] = set()
-    for before, now in ((change.before, change.now) for change in changes):
+            removed_by_hash.setdefault(change.before.hash, []).append(change.before)
+    classified: list[Difference] = []
+    old_names: set[str] = set()  # of the files that count as renamed, and so not as removed
+    for change in other_changes:
+        before, now = change.before, change.now
         if now is None:
             assert before is not None
-            found.append(Difference("removed", before.key, before, None))
-        elif before is None and (same := gone.get(now.hash)):
-            old = same.pop(0)
-            renamed.add(old.key)
-            found.append(Difference("renamed", now.key, old, now, old.key))
+            classified.append(Difference("removed", before.key, before, None))
+        elif before is None and removed_by_hash.get(now.hash):
+            old = removed_by_hash[now.hash].pop(0)
+            old_names.add(old.key)
+            classified.append(Difference("renamed", now.key, old, now, old.key))
         elif before is None:
-            found.append(Difference("added", now.key, None, now))
+            classified.append(Difference("added", now.key, None, now))
         elif not now.hash or (before.hash, before.mode) != (now.hash, now.mode):
-            found.append(Difference("changed", now.key, before, now))
-    found = [one for one in found if one.now is not None or one.key not in renamed]
-    return sorted([*recorded, *found], key=lambda one: one.key.encode())
+            classified.append(Difference("changed", now.key, before, now))
+    classified = [item for item in classified if not (item.kind == "removed" and item.key in old_names)]
+    return sorted([*recorded_renames, *classified], key=lambda item: item.key.encode())
 
 
 def _split_renames(changes: Sequence[KeyChange]) -> tuple[list[Difference], list[KeyChange]]:
     """Split `changes` into the renames that the cluster has recorded, and all remaining changes."""
+    # Both are indexed by the old and the new key, because the changes of both keys report the same rename.
     renames: dict[tuple[str, str], Difference] = {}
-    replaced: dict[tuple[str, str], KeyEntry | None] = {}
-    rest: list[KeyChange] = []
+    overwritten: dict[tuple[str, str], KeyEntry | None] = {}
+    other_changes: list[KeyChange] = []
     for change in changes:
+        key = _entry(change).key
         before, now = change.before, change.now
         for old, new in ((change.origin, now), (before, change.destination)):
             if old is not None and new is not None and old.key != new.key:
                 renames[old.key, new.key] = Difference("renamed", new.key, old, new, old.key)
-        if change.destination is not None and change.destination.key != _entry(change).key:
-            before = None
-        if change.origin is not None and change.origin.key != _entry(change).key:
-            replaced[change.origin.key, _entry(change).key] = before
-            before = now = None
-        if before or now:
-            rest.append(KeyChange(before, now))
-    return [msgspec.structs.replace(one, replaced=replaced.get(keys)) for keys, one in renames.items()], rest
+        if change.destination is not None and change.destination.key != key:
+            before = None  # the earlier file was renamed away, so it was neither removed nor overwritten
+        if change.origin is not None and change.origin.key != key:
+            overwritten[change.origin.key, key] = before  # the rename to this key explains the whole change
+        elif before or now:
+            other_changes.append(KeyChange(before, now))
+    recorded = [msgspec.structs.replace(rename, replaced=overwritten.get(keys)) for keys, rename in renames.items()]
+    return recorded, other_changes
