@@ -26,6 +26,7 @@ from dfs_core.local import keepalived, system_account
 from dfs_core.local.launchd_permissions import folders_warning
 from dfs_core.local.running_services import RunningService, running_services
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, runs_node_in, service
+from dfs_core.local.service_plan import ServiceState
 from dfs_core.local.service_text import state_text
 from dfs_core.machine.node_record import DEFAULT_SERVICE, is_disabled
 from dfs_core.machine.rejection_mark import why_rejected
@@ -36,6 +37,7 @@ from dfs_core.util.format import counted, shell_word
 from dfs_core.util.sudo import add_sudo, with_sudo
 
 _RESTART_ALL_S = 30.0
+_RESTART_POLL_S = 0.5
 _LOG_LINES = 1000
 
 
@@ -118,8 +120,9 @@ def install(
     Synced folders ('dfs-core folder add') have a separate service, which this command also restarts.
     """
     managed = service(unit, system=system, folder=unit_dir)
-    has_folders = unit == DEFAULT_SERVICE and not (system or unit_dir or only_print)
-    if has_folders and data_dir is None and own_node() is None and not managed.is_installed():
+    includes_sync_service = unit == DEFAULT_SERVICE and not (system or unit_dir or only_print)
+    if includes_sync_service and data_dir is None and own_node() is None and not managed.is_installed():
+        # This user has no node, but may sync folders with the system node or with another machine.
         changes_node = bool(node_options or environment or without)
         if not changes_node and _restart_sync_service():
             return 0
@@ -147,7 +150,7 @@ def install(
     if not service_setup.has_node(directory):
         return _prepare(managed, plan)
     code = _install(managed, plan)
-    if has_folders:
+    if includes_sync_service:
         _restart_sync_service()
     return code
 
@@ -167,16 +170,15 @@ def _prepare(managed: Service, plan: ServicePlan) -> int:
 
 def _install(managed: Service, plan: ServicePlan) -> int:
     is_new = not managed.is_installed()
-    working = managed.installed_plan() if managed.state().state == "active" else None
+    running_plan = managed.installed_plan() if managed.state().state == "active" else None
     service_setup.install_service(managed, plan)
     code = wait_for_node(managed)
-    if code and working and working != plan and managed.state().has_failed:
-        service_setup.install_service(managed, working)
-        runs = "" if wait_for_node(managed) else ", and the node runs again"
-        say(f"the change was undone: the service {managed.name} has its earlier options{runs}")
+    has_started = code == 0
+    if not has_started and running_plan and running_plan != plan and managed.state().has_failed:
+        _undo_change(managed, running_plan)
         return code
-    does = "is installed for" if code else "runs"
-    out(f"the service {managed.name} {does} the node in {plan.data_dir}; its log: {managed.logs()}")
+    verb = "runs" if has_started else "is installed for"
+    out(f"the service {managed.name} {verb} the node in {plan.data_dir}; its log: {managed.logs()}")
     if options := service_setup.options_text(plan):
         out(f"its options: {options}")
     if managed.system and is_new and isinstance(managed, SystemdUnit):
@@ -188,6 +190,14 @@ def _install(managed: Service, plan: ServicePlan) -> int:
     if not managed.start_at_boot():
         _offer_lingering(managed)
     return code
+
+
+def _undo_change(managed: Service, earlier_plan: ServicePlan) -> None:
+    service_setup.install_service(managed, earlier_plan)
+    text = f"the change was undone: the service {managed.name} has its earlier options"
+    if wait_for_node(managed) == 0:
+        text += ", and the node runs again"
+    say(text)
 
 
 def _offer_lingering(managed: Service) -> None:
@@ -215,17 +225,21 @@ def _restart_sync_service() -> bool:
 def _existing_service(unit: str, system: bool, unit_dir: Path | None) -> Service:
     """Return the service that the options name, or the system service if that runs this user's node."""
     managed = service(unit, system=system, folder=unit_dir)
-    if not (system or unit_dir or managed.is_installed()):
-        of_system, own = service(unit, system=True), own_node()
-        if of_system.is_installed() and (own is None or runs_node_in(of_system, own)):
-            return of_system
+    if system or unit_dir or managed.is_installed():
+        return managed
+    system_service = service(unit, system=True)
+    own_dir = own_node()
+    if system_service.is_installed() and (own_dir is None or runs_node_in(system_service, own_dir)):
+        return system_service
     return managed
 
 
 def _prepared_dir(managed: Service) -> Path | None:
     """Return the data directory of a system service that was prepared for a node, and otherwise None."""
     record = system_node() if managed.system else None
-    return record.directory if record and record.prepared and record.service == managed.name else None
+    if record and record.prepared and record.service == managed.name:
+        return record.directory
+    return None
 
 
 def _no_service_text(managed: Service) -> str:
@@ -253,24 +267,40 @@ def restart(everything: bool, system: bool, unit: str, unit_dir: Path | None) ->
     managed = _existing_service(unit, system, unit_dir)
     has_service = managed.state().installed
     may_restart = not managed.system or os.geteuid() == 0
-    code = _restart_node(managed) if has_service and may_restart else NOT_RUNNING
-    clients: list[bool] = []  # for the sync service and each mount, whether it has started
+    node_code = _restart_node(managed) if has_service and may_restart else NOT_RUNNING
+    clients_started: list[bool] = []  # the clients are sync services and mounts
     if unit == DEFAULT_SERVICE and not unit_dir:
-        from dfs_core.cli import mount_services
-        from dfs_core.local.folder_service import is_set_up
-
         if managed.system and may_restart:
-            clients = [True] if _restart_each([found for found in _running_services() if found.is_client]) else []
+            clients_started = _restart_clients_of_all_users()
         elif not system:
-            clients = [True] if is_set_up() and _restart_sync_service() else []
-            clients += mount_services.restart_all()
+            clients_started = _restart_own_clients()
     if has_service and not may_restart:
         raise ConfigError("the node has a system service, which was not restarted: run the same command with sudo")
-    if not (has_service or clients):
+    if not has_service and not clients_started:
         say(_no_service_text(managed))
-    if not all(clients):
         return NOT_RUNNING
-    return 0 if clients and not has_service else code
+    if not all(clients_started):
+        return NOT_RUNNING
+    return node_code if has_service else 0
+
+
+def _restart_clients_of_all_users() -> list[bool]:
+    """Restart the running sync services and mounts. Nothing waits for them, so each counts as started."""
+    clients = [running for running in _running_services() if running.is_client]
+    _restart_each(clients)
+    return [True for _ in clients]
+
+
+def _restart_own_clients() -> list[bool]:
+    """Restart this user's sync service and mounts, and return for each whether it has started."""
+    from dfs_core.cli import mount_services
+    from dfs_core.local.folder_service import is_set_up
+
+    started = []
+    if is_set_up() and _restart_sync_service():
+        started.append(True)
+    started += mount_services.restart_all()
+    return started
 
 
 def _restart_node(managed: Service) -> int:
@@ -310,14 +340,13 @@ def _running_services() -> list[RunningService]:
     return running_services() if sys.platform == "linux" else []
 
 
-def _restart_each(services: list[RunningService]) -> bool:
-    """Restart the services without waiting for them, and return whether there are any."""
-    for found in services:
-        if found.restart():
-            out(f"restarting {found}")
+def _restart_each(services: list[RunningService]) -> None:
+    """Restart the services without waiting for them."""
+    for running in services:
+        if running.restart():
+            out(f"restarting {running}")
         else:
-            say(f"{found} could not be restarted")
-    return bool(services)
+            say(f"{running} could not be restarted")
 
 
 def _restart_all() -> int:
@@ -326,10 +355,13 @@ def _restart_all() -> int:
     pending = _running_services()
     _restart_each(pending)
     give_up_at = time.monotonic() + _RESTART_ALL_S
-    while (pending := [found for found in pending if not found.is_active()]) and time.monotonic() < give_up_at:
-        time.sleep(0.5)
-    for found in pending:
-        say(f"{found} has not started yet; see its journal")
+    while True:
+        pending = [restarted for restarted in pending if not restarted.is_active()]
+        if not pending or time.monotonic() >= give_up_at:
+            break
+        time.sleep(_RESTART_POLL_S)
+    for restarted in pending:
+        say(f"{restarted} has not started yet; see its journal")
     keepalived.renew(say)  # after the node, which responds to its checks
     return NOT_RUNNING if pending else 0
 
@@ -343,35 +375,46 @@ def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int
     If you have no node of your own, or the system service runs it, this shows the system service.
     """
     managed = _existing_service(unit, system, unit_dir)
-    state, plan = managed.state(), managed.installed_plan()
+    state = managed.state()
+    plan = managed.installed_plan()
+    is_active = state.state == "active"
     if as_json:
         out_json(state)
-    elif state.state != "active" and (prepared := _prepared_dir(managed)):
-        say(missing_node(prepared) or f"the service is not enabled: run '{_install_command(managed)}'")
+    elif not is_active and (prepared_dir := _prepared_dir(managed)):
+        say(missing_node(prepared_dir) or f"the service is not enabled: run '{_install_command(managed)}'")
     elif not state.installed:
         say(_no_service_text(managed))
     else:
-        stops = ", and it stops when you log out" if state.ends_at_logout else ""
-        at_boot = "it starts" if state.at_boot else f"it does not start{stops}; to change this: {managed.by_hand()}"
-        if state.missing:
-            at_boot = f"it cannot start: {_with_repair(managed, state.missing)}"
-        options = service_setup.options_text(plan) if plan else ""
-        text = state_text(state, plan.data_dir, plan.mounts) if plan else state_text(state, None)
-        # The text can quote the node's own advice, and only root may follow that for a system service.
-        text = add_sudo(text) if managed.system and os.geteuid() != 0 else with_sudo(text)
-        out_fields(
-            [
-                ("service", text),
-                ("at boot", at_boot),
-                *([("node", str(plan.data_dir))] if plan else []),
-                *([("options", options)] if options else []),
-                ("file", state.path),
-                ("log", managed.logs()),
-            ]
-        )
-        if state.state != "active" and not state.detail and plan and (why := why_rejected(plan.data_dir)):
-            say(why)
-    return 0 if state.state == "active" else NOT_RUNNING
+        out_fields(_status_fields(managed, state, plan))
+        if plan and not is_active and not state.detail:
+            rejection = why_rejected(plan.data_dir)
+            if rejection:
+                say(rejection)
+    return 0 if is_active else NOT_RUNNING
+
+
+def _status_fields(managed: Service, state: ServiceState, plan: ServicePlan | None) -> list[tuple[str, str]]:
+    text = state_text(state, plan.data_dir, plan.mounts) if plan else state_text(state, None)
+    # The text can quote the node's own advice, and only root may follow that for a system service.
+    text = add_sudo(text) if managed.system and os.geteuid() != 0 else with_sudo(text)
+    fields = [("service", text), ("at boot", _at_boot_text(managed, state))]
+    if plan:
+        fields.append(("node", str(plan.data_dir)))
+        if options := service_setup.options_text(plan):
+            fields.append(("options", options))
+    fields += [("file", state.path), ("log", managed.logs())]
+    return fields
+
+
+def _at_boot_text(managed: Service, state: ServiceState) -> str:
+    if state.missing:
+        return f"it cannot start: {_with_repair(managed, state.missing)}"
+    if state.at_boot:
+        return "it starts"
+    text = "it does not start"
+    if state.ends_at_logout:
+        text += ", and it stops when you log out"
+    return f"{text}; to change this: {managed.by_hand()}"
 
 
 @service_command.command()
@@ -434,21 +477,32 @@ def remove(system: bool, unit: str, unit_dir: Path | None) -> int:
     if unit == DEFAULT_SERVICE and not (system or unit_dir):
         _end_own_sync_service()
         mount_services.remove_all()
-    forgotten = forget_service(unit, system=system) if not system or os.geteuid() == 0 else None
+    may_forget = not system or os.geteuid() == 0
+    forgotten_dir = forget_service(unit, system=system) if may_forget else None  # only if the node is missing from it
     if managed.remove():
-        out(f"the service {unit} is removed" + ("" if forgotten else "; the node's data is kept"))
+        about_data = "" if forgotten_dir else "; the node's data is kept"
+        out(f"the service {unit} is removed{about_data}")
         if system and unit == DEFAULT_SERVICE and not unit_dir:
             user_services.disable_clients(_running_services())
             mount_services.report_system_mounts()
-    elif not forgotten:
-        other = not system and service(unit, system=True).is_installed()
-        why = "for the system service, add --system and use sudo" if other else f"{managed.path} does not exist"
-        out(f"there is no service {shell_word(unit)}{'' if managed.path.exists() else f': {why}'}")
-    if forgotten:
-        out(f"dfs has forgotten the node that is missing from {forgotten}; this machine can now get a new node")
-    if isinstance(managed, SystemdUnit) and not unit_dir and (command := managed.end_lingering()):
-        say(f"your services still run while you are logged out; if you no longer need that: {command}")
+    elif not forgotten_dir:
+        out(_nothing_removed_text(managed, unit, system=system))
+    if forgotten_dir:
+        out(f"dfs has forgotten the node that is missing from {forgotten_dir}; this machine can now get a new node")
+    if isinstance(managed, SystemdUnit) and not unit_dir:
+        command = managed.end_lingering()
+        if command:
+            say(f"your services still run while you are logged out; if you no longer need that: {command}")
     return 0
+
+
+def _nothing_removed_text(managed: Service, unit: str, *, system: bool) -> str:
+    text = f"there is no service {shell_word(unit)}"
+    if managed.path.exists():
+        return text
+    if not system and service(unit, system=True).is_installed():
+        return f"{text}: for the system service, add --system and use sudo"
+    return f"{text}: {managed.path} does not exist"
 
 
 def _end_own_sync_service() -> None:
