@@ -64,13 +64,13 @@ async def health(client: Client, items: bool, as_json: bool) -> int:
     node and DEGRADED in a cluster of two, until more nodes join or you lower the target with 'dfs-core settings
     copies'.
     """
-    found = await client.health()
+    cluster_health = await client.health()
     if not items:
         if as_json:
-            out_json(found)
+            out_json(cluster_health)
         else:
-            out_fields(health_fields(found))
-        return OK if found.state == HEALTHY else PARTIAL
+            out_fields(health_fields(cluster_health))
+        return OK if cluster_health.state == HEALTHY else PARTIAL
     under_replicated = [item async for item in client.short_files()]
     if as_json:
         out_json(*under_replicated)
@@ -78,30 +78,35 @@ async def health(client: Client, items: bool, as_json: bool) -> int:
         out_table(_HEALTH_TITLES, [_health_row(item) for item in under_replicated], right=_HEALTH_NUMERIC_COLUMNS)
     else:
         out("no file is under-replicated")
-    if found.report.under_chunks > AUDITED_CHUNKS_MAX:
-        say(_incomplete_list_text(found.report.under_chunks, "are under-replicated"))
-    return OK if found.state == HEALTHY and not under_replicated else PARTIAL
+    if cluster_health.report.under_chunks > AUDITED_CHUNKS_MAX:
+        say(_incomplete_list_text(cluster_health.report.under_chunks, "are under-replicated"))
+    return OK if cluster_health.state == HEALTHY and not under_replicated else PARTIAL
 
 
-def health_fields(found: HealthFound) -> list[tuple[str, str]]:
+def health_fields(cluster_health: HealthFound) -> list[tuple[str, str]]:
     """Return the health report as (label, value) rows for printing. Counts of zero are omitted."""
-    report = found.report
+    report = cluster_health.report
+    is_counted = cluster_health.age_s >= 0
     spread = ", ".join(f"{chunks:,} with {copies}" for copies, chunks in enumerate(report.copies_found) if chunks)
-    misplaced = counted(report.surplus_copies, "copy"), report.surplus_wait
+    misplaced = ""
+    if report.surplus_copies:
+        misplaced = counted(report.surplus_copies, "copy")
+        if report.surplus_wait:
+            misplaced += f"; {report.surplus_wait}"
     fields = [
-        *health_lines(found.state, findings_of(found)),
-        *problem_lines(each for each in found.problems if each.severity != SUGGESTION),
-        ("counted", "not yet" if found.age_s < 0 else f"{format_duration(found.age_s)} ago"),
-        ("chunks", "" if found.age_s < 0 else f"{report.chunks:,}, {format_size(report.bytes)}"),
+        *health_lines(cluster_health.state, findings_of(cluster_health)),
+        *problem_lines(problem for problem in cluster_health.problems if problem.severity != SUGGESTION),
+        ("counted", f"{format_duration(cluster_health.age_s)} ago" if is_counted else "not yet"),
+        ("chunks", f"{report.chunks:,}, {format_size(report.bytes)}" if is_counted else ""),
         ("copies", spread),
         ("under-replicated", _amount_if_any(report.under_chunks, report.under_bytes)),
         ("unreachable", counted(report.absent_chunks, "chunk") if report.absent_chunks else ""),
         ("lost", counted(report.lost_chunks, "chunk") if report.lost_chunks else ""),
-        ("misplaced", "; ".join(filter(None, misplaced)) if report.surplus_copies else ""),
+        ("misplaced", misplaced),
         ("unreferenced", _amount_if_any(report.unknown_chunks, report.unknown_bytes)),
         ("repair", format_repair(report.repair)),
     ]
-    return [field for field in fields if field[1]]
+    return [(label, value) for label, value in fields if value]
 
 
 def _amount_if_any(chunks: int, size_bytes: int) -> str:
@@ -112,15 +117,17 @@ def format_repair(repair: Repair) -> str:
     """Format the progress, rate and remaining time of the running repair. Returns "" if nothing is being repaired."""
     if not repair.left:
         return ""
-    done = f"{repair.total - repair.left:,} of {counted(repair.total, 'copy')} made"
-    parts = (
-        done,
+    parts = [
+        f"{repair.total - repair.left:,} of {counted(repair.total, 'copy')} made",
         f"{format_size(repair.left_bytes)} left",
-        f"{format_size(int(repair.rate))}/s" if repair.rate or not repair.waits_for else "",
-        f"done in {format_duration(repair.eta_s)}" if repair.eta_s >= 0 else "",
-        f"waiting for space on {printable(some_names(repair.waits_for))}" if repair.waits_for else "",
-    )
-    return ", ".join(filter(None, parts))
+    ]
+    if repair.rate or not repair.waits_for:  # waiting for space already explains a rate of zero
+        parts.append(f"{format_size(int(repair.rate))}/s")
+    if repair.eta_s >= 0:
+        parts.append(f"done in {format_duration(repair.eta_s)}")
+    if repair.waits_for:
+        parts.append(f"waiting for space on {printable(some_names(repair.waits_for))}")
+    return ", ".join(parts)
 
 
 def _health_row(item: HealthItem) -> tuple[str, ...]:
@@ -137,6 +144,8 @@ def _health_row(item: HealthItem) -> tuple[str, ...]:
 _LOST_TITLES = ("KEY", "VERSION", "SIZE", "CHUNKS", "LOST")
 
 _LOST_NUMERIC_COLUMNS = frozenset((1, 2, 3, 4))
+
+_VERSIONS_NAMED = 5
 
 
 @click.command()
@@ -189,35 +198,41 @@ def lost(
             return await giving_up.give_up_all(client, yes=yes)
         if source is not None:
             return await _restore_chunks(client, keys[0], source, version or 0, as_json=as_json)
-        found = [item async for item in client.short_files() if item.lost]
-        if keys:
-            found = await _filter_by_keys(client, found, keys)
-        report = (await client.health()).report
-        copyless = report.lost_chunks + report.absent_chunks
-        is_incomplete = bool(report.lost_chunks) and copyless > AUDITED_CHUNKS_MAX
-        if as_json:
-            out_json(*found)
-        elif found:
-            out_table(_LOST_TITLES, [_lost_row(item) for item in found], right=_LOST_NUMERIC_COLUMNS)
-        elif not is_incomplete:
-            out(_no_lost_files_text(0 if keys else report.lost_chunks))
-            if report.absent_chunks:
-                say(
-                    f"{counted(report.absent_chunks, 'chunk')} may be only on failed disks, or on nodes that are"
-                    " offline or rejected: 'dfs-core health' says how to bring them back"
-                )
-                say(IMPORT_CHUNKS())
-        if is_incomplete:
-            say(_incomplete_list_text(copyless, "have no copy"))
-        if give_up and found:
-            code = await _abandon_versions(client, found, yes=yes)
-            return PARTIAL if is_incomplete else code
-        if found:
-            say(IMPORT_CHUNKS())
-            say(RESTORE_LOST())
-        return PARTIAL if found or is_incomplete else OK
+        return await _list_lost(client, keys, give_up=give_up, yes=yes, as_json=as_json)
 
     return with_client(where, run)
+
+
+async def _list_lost(client: Client, keys: Sequence[str], *, give_up: bool, yes: bool, as_json: bool) -> int:
+    """Print the lost versions of `keys` or of all files, delete them if `give_up`, and return the exit code."""
+    lost_versions = [item async for item in client.short_files() if item.lost]
+    if keys:
+        lost_versions = await _filter_by_keys(client, lost_versions, keys)
+    report = (await client.health()).report
+    chunks_without_copy = report.lost_chunks + report.absent_chunks
+    is_incomplete = report.lost_chunks > 0 and chunks_without_copy > AUDITED_CHUNKS_MAX
+    if as_json:
+        out_json(*lost_versions)
+    elif lost_versions:
+        out_table(_LOST_TITLES, [_lost_row(item) for item in lost_versions], right=_LOST_NUMERIC_COLUMNS)
+    elif not is_incomplete:
+        out(_no_lost_files_text(0 if keys else report.lost_chunks))  # with `keys`, they may belong to other files
+        if report.absent_chunks:
+            say(
+                f"{counted(report.absent_chunks, 'chunk')} may be only on failed disks, or on nodes that are"
+                " offline or rejected: 'dfs-core health' says how to bring them back"
+            )
+            say(IMPORT_CHUNKS())
+    if is_incomplete:
+        say(_incomplete_list_text(chunks_without_copy, "have no copy"))
+    if not lost_versions:
+        return PARTIAL if is_incomplete else OK
+    if give_up:
+        code = await _abandon_versions(client, lost_versions, yes=yes)
+        return PARTIAL if is_incomplete else code
+    say(IMPORT_CHUNKS())
+    say(RESTORE_LOST())
+    return PARTIAL
 
 
 def _incomplete_list_text(chunks: int, fact: str) -> str:
@@ -227,8 +242,8 @@ def _incomplete_list_text(chunks: int, fact: str) -> str:
     )
 
 
-async def _filter_by_keys(client: Client, found: Sequence[HealthItem], keys: Sequence[str]) -> list[HealthItem]:
-    """Return the items of `found` that match one of `keys`, each of which names a file or a folder.
+async def _filter_by_keys(client: Client, items: Sequence[HealthItem], keys: Sequence[str]) -> list[HealthItem]:
+    """Return the `items` that match one of `keys`, each of which names a file or a folder.
 
     Raises KeyNotFound if one of `keys` does not exist, so that a typo does not look like "nothing is lost".
     """
@@ -238,9 +253,12 @@ async def _filter_by_keys(client: Client, found: Sequence[HealthItem], keys: Seq
 
     names = [key.rstrip("/") for key in keys]
     for name in names:
-        if not any(matches(item, name) for item in found) and not (await client.page_keys(f"{name}/", limit=1)).entries:
-            await client.page_history(name, limit=1)
-    return [item for item in found if any(matches(item, name) for name in names)]
+        if any(matches(item, name) for item in items):
+            continue
+        below = await client.page_keys(f"{name}/", limit=1)
+        if not below.entries:
+            await client.page_history(name, limit=1)  # it is no folder; this raises if it never was a file either
+    return [item for item in items if any(matches(item, name) for name in names)]
 
 
 def _no_lost_files_text(lost_chunks: int) -> str:
@@ -267,36 +285,49 @@ def _lost_row(item: HealthItem) -> tuple[str, ...]:
 
 
 async def _restore_chunks(client: Client, key: str, source: Path, version: int, *, as_json: bool) -> int:
-    found = await client.mend(key, source, version)
+    """Restore the lost chunks of a version (0 for the current one) from the file `source`. Return the exit code."""
+    result = await client.mend(key, source, version)
     if as_json:
-        out_json(found)
+        out_json(result)
     else:
-        out(f"{printable(key)}, version {found.version}: {counted(found.mended, 'chunk')} restored")
-    if not found.missing:
+        out(f"{printable(key)}, version {result.version}: {counted(result.mended, 'chunk')} restored")
+    if not result.missing:
         return OK
-    missing = f"{counted(found.missing, 'chunk')} still missing"
-    detail = await client.stat(key, found.version, chunk_list=found.chunks <= CHUNKS_LISTED_MAX)
-    if detail.entry.hash != await asyncio.to_thread(_hash_of, source):
+    missing = f"{counted(result.missing, 'chunk')} still missing"
+    detail = await client.stat(key, result.version, chunk_list=result.chunks <= CHUNKS_LISTED_MAX)
+    entry = detail.entry
+    if entry.hash != await asyncio.to_thread(_hash_of, source):
         say(f"{missing}: those parts of {source} differ from the stored version")
         return PARTIAL
     say(
         f"{missing}, although {source} has the right content: the version was compressed by another release of zstd, or"
         " is a delta against a lost chunk of an older version"
     )
-    entry = detail.entry
-    if detail.history[0].version == entry.version:
+    is_current = detail.history[0].version == entry.version
+    if is_current:
         stored = await client.store_path(source, key, expects=entry.version, attributes=entry.attributes)
         say(f"the file was stored as version {stored.version}, which is intact")
-    older = [each.version for each in detail.history if each.version < entry.version and not each.removed]
-    if any(not chunk.length and not chunk.holders for chunk in detail.chunks):
-        numbers = f" ({', '.join(map(str, older[:5]))}{', …' if older[5:] else ''})" if older else ""
+    # A chunk without a length is no part of the file: it is the base of a delta.
+    has_lost_base = any(not chunk.length and not chunk.holders for chunk in detail.chunks)
+    if has_lost_base:
+        older = [past.version for past in detail.history if past.version < entry.version and not past.removed]
         say(
-            f"version {entry.version} needs a lost chunk of an older version{numbers}. Pass the copies that you have"
-            " of older versions with --from and --version, oldest first. If the version is gone, see"
+            f"version {entry.version} needs a lost chunk of an older version{_some_numbers(older)}. Pass the copies"
+            " that you have of older versions with --from and --version, oldest first. If the version is gone, see"
             " 'Repairing compressed files' in docs/reference/disk-space.md"
         )
     say(f"if you have no other copy, 'dfs-core lost --give-up' deletes the damaged version {entry.version}")
     return PARTIAL
+
+
+def _some_numbers(versions: Sequence[int]) -> str:
+    """Return the first of `versions` as a suffix like ' (7, 6, 4)', or "" if there are none."""
+    if not versions:
+        return ""
+    words = [str(version) for version in versions[:_VERSIONS_NAMED]]
+    if len(versions) > _VERSIONS_NAMED:
+        words.append("…")
+    return f" ({', '.join(words)})"
 
 
 def _hash_of(path: Path) -> str:
@@ -305,34 +336,42 @@ def _hash_of(path: Path) -> str:
     return blake3().update_mmap(path).hexdigest()
 
 
-async def _abandon_versions(client: Client, found: Sequence[HealthItem], *, yes: bool) -> int:
+async def _abandon_versions(client: Client, lost_versions: Sequence[HealthItem], *, yes: bool) -> int:
     # Imported late: `status` starts faster without them.
     from dfs_core.cli.giving_up import require_deletions_allowed
     from dfs_core.client.api.version_notes import note_given_up
 
     await require_deletions_allowed(client)
-    question = f"Permanently delete {counted(len(found), 'version')} and their remaining chunks?"
+    question = f"Permanently delete {counted(len(lost_versions), 'version')} and their remaining chunks?"
     if not yes and not confirmed(question):
         out("not confirmed: nothing was changed")
         return PARTIAL
-    listed: dict[str, list[HealthItem]] = {}
-    for item in found:
-        listed.setdefault(item.key, []).append(item)
-    numbers = {key: [item.version for item in items] for key, items in listed.items()}
-    await with_wait_notice(client, note_given_up(client, numbers))
-    kept = deleted = 0
-    for key, items in listed.items():
-        versions = [item.version for item in items if await _is_still_lost(client, item)]
-        gone = await with_wait_notice(client, client.give_up_versions(key, versions, is_noted=True)) if versions else []
-        deleted += len(gone)
-        for version in sorted(set(versions) - set(gone)):
-            kept += 1
+    items_by_key: dict[str, list[HealthItem]] = {}
+    for item in lost_versions:
+        items_by_key.setdefault(item.key, []).append(item)
+    versions_by_key = {key: [item.version for item in items] for key, items in items_by_key.items()}
+    await with_wait_notice(client, note_given_up(client, versions_by_key))
+    deleted_count = 0
+    has_lost_current_version = False
+    for key, items in items_by_key.items():
+        versions = []
+        for item in items:
+            if await _is_still_lost(client, item):
+                versions.append(item.version)
+            else:
+                say(f"{printable(key)}: version {item.version} has been repaired and was not deleted")
+        if not versions:
+            continue
+        deleted_versions = await with_wait_notice(client, client.give_up_versions(key, versions, is_noted=True))
+        deleted_count += len(deleted_versions)
+        for version in sorted(set(versions) - set(deleted_versions)):
+            has_lost_current_version = True
             say(
                 f"{key}: version {version} is the current one and was not deleted. "
                 "'dfs-core lost --give-up-all' gives up current versions too"
             )
-    say(f"{counted(deleted, 'version')} deleted")
-    return PARTIAL if kept else OK
+    say(f"{counted(deleted_count, 'version')} deleted")
+    return PARTIAL if has_lost_current_version else OK
 
 
 async def _is_still_lost(client: Client, item: HealthItem) -> bool:
@@ -341,8 +380,6 @@ async def _is_still_lost(client: Client, item: HealthItem) -> bool:
         copies = (await client.stat(item.key, item.version)).entry.copies
     except NotFound:  # deleting it again does no harm
         return True
-    if copies:
-        say(f"{printable(item.key)}: version {item.version} has been repaired and was not deleted")
     return not copies
 
 
@@ -374,7 +411,9 @@ def workers(action: str | None, name: str | None, value: str | None, as_json: bo
         raise click.UsageError(
             f"'workers {action}' needs a worker; 'dfs-core workers' lists them, 'all' means every worker"
         )
-    if (action in ("pace", "hours")) != (value is not None):
+    needs_value = action in ("pace", "hours")
+    has_value = value is not None
+    if needs_value != has_value:
         raise click.UsageError(
             "'workers pace NAME VALUE' and 'workers hours NAME HOURS' need a value; the other actions take none"
         )
@@ -382,19 +421,19 @@ def workers(action: str | None, name: str | None, value: str | None, as_json: bo
     hours = value if action == "hours" and value else "any"
 
     async def run(client: Client) -> int:
-        found = await client.workers()
-        was_paused = any(one.paused for one in found if name in (ALL, one.name))
+        statuses = await client.workers()
+        was_paused = any(status.paused for status in statuses if name in (ALL, status.name))
         if action is not None and name is not None:
-            chosen = [one.name for one in found] if name == ALL else [name]
-            found = [await client.set_worker(each, action, pace, hours) for each in chosen]
+            names = [status.name for status in statuses] if name == ALL else [name]
+            statuses = [await client.set_worker(worker, action, pace, hours) for worker in names]
         if action == "resume" and not was_paused:
             await _say_if_due_elsewhere(client, "workers", "no such worker was paused on")
         if as_json:
-            out_json(*found)
-        elif not found:
+            out_json(*statuses)
+        elif not statuses:
             raise InvalidInput("this node has no background workers")
         else:
-            out_table(WORKER_TITLES, [worker_row(status) for status in found], right=WORKER_NUMERIC_COLUMNS)
+            out_table(WORKER_TITLES, [worker_row(status) for status in statuses], right=WORKER_NUMERIC_COLUMNS)
         return 0
 
     return with_client(where, run)
@@ -406,8 +445,9 @@ async def _say_if_due_elsewhere(client: Client, command: str, outcome: str) -> N
     `status` prints the remedies of all nodes, and a command that is pasted there runs on the wrong one.
     """
     status = await client.status()
-    due = {each.remedy.node for each in status.problems or () if kind_of(each).command.startswith(command)}
-    others = [peer.name for peer in status.peers if short_id(peer.node) in due and peer.node != status.node]
+    problems = [problem for problem in status.problems or () if kind_of(problem).command.startswith(command)]
+    affected_ids = {problem.remedy.node for problem in problems}
+    others = [peer.name for peer in status.peers if short_id(peer.node) in affected_ids and peer.node != status.node]
     if others:
         names = printable(some_names(others))
         say(f"{outcome} {printable(status.name)}; for the problem of {names}, run this command on that machine")
@@ -415,15 +455,22 @@ async def _say_if_due_elsewhere(client: Client, command: str, outcome: str) -> N
 
 def worker_row(status: WorkerStatus) -> tuple[str, ...]:
     """Format the status of a worker as a table row with the columns of `WORKER_TITLES`."""
-    rate = f"{format_size(int(status.rate_bytes))}/s" if status.rate_bytes >= 1 else f"{status.rate:.1f}/s"
+    state = status.state
+    if status.paused != (state == "paused"):  # the worker has not followed the request yet
+        state += ", pausing"
+    rate = ""
+    if status.rate_bytes >= 1:
+        rate = f"{format_size(int(status.rate_bytes))}/s"
+    elif status.rate or status.rate_bytes:
+        rate = f"{status.rate:.1f}/s"
     error = f"{status.last_error} ({format_duration(status.last_error_s)} ago)" if status.last_error else ""
     return (
         status.name,
-        status.state if status.paused == (status.state == "paused") else f"{status.state}, pausing",
+        state,
         f"{status.waiting:,}",
         format_duration(status.oldest_s) if status.oldest_s >= 0 else "",
         f"{status.done:,}",
-        rate if status.rate or status.rate_bytes else "",
+        rate,
         f"{status.pace:g}",
         status.detail,
         error,
@@ -445,23 +492,30 @@ async def scrub(client: Client, now: bool, as_json: bool) -> int:
     Damaged copies are quarantined, replaced from other nodes, and reported in the node's log. The exit code
     is 1 if --now found damage, or could not read every chunk.
     """
-    status = await client.start_scrub() if now else await client.scrub()
     if now:
-        passes_before, progress = status.tours, StatusLine()
-        while status.tours == passes_before:
-            found = f"{status.damaged:,} damaged"
-            progress.show(f"checked {status.checked:,} of {counted(status.total, 'chunk')}, {found}")
-            await asyncio.sleep(_POLL_S)
-            progress.remove()
-            status = await client.scrub()
+        return await _scrub_now(client, as_json=as_json)
+    status = await client.scrub()
     if as_json:
         out_json(status)
-    elif now:
-        out(_last_pass_text(status))
     else:
         out_fields(_scrub_fields(status))
-    if not now:
-        return OK
+    return OK
+
+
+async def _scrub_now(client: Client, *, as_json: bool) -> int:
+    """Start a scrub pass, wait for its end, print its result, and return the exit code."""
+    status = await client.start_scrub()
+    passes_before = status.tours
+    progress = StatusLine()
+    while status.tours == passes_before:
+        progress.show(f"checked {_progress_text(status)}")
+        await asyncio.sleep(_POLL_S)
+        progress.remove()
+        status = await client.scrub()
+    if as_json:
+        out_json(status)
+    else:
+        out(_last_pass_text(status))
     await _say_if_due_elsewhere(client, "scrub", "this has only checked")
     lost_disks = await _lost_disks(client)
     for path in lost_disks:
@@ -477,22 +531,33 @@ async def _lost_disks(client: Client) -> list[str]:
         return []
 
 
+def _progress_text(status: ScrubStatus) -> str:
+    return f"{status.checked:,} of {counted(status.total, 'chunk')}, {status.damaged:,} damaged"
+
+
 def _last_pass_text(status: ScrubStatus) -> str:
-    found = f"{counted(status.last_checked, 'chunk')} checked, {status.last_damaged:,} damaged"
-    gone = f", {status.missing:,} missing" if status.missing else ""
-    again = "; damaged and missing copies are being replaced" if status.last_damaged or status.missing else ""
-    skipped = f", {status.last_skipped:,} could not be read" if status.last_skipped else ""
-    return found + gone + skipped + again + (f"; {status.catalog}" if status.catalog else "")
+    text = f"{counted(status.last_checked, 'chunk')} checked, {status.last_damaged:,} damaged"
+    if status.missing:
+        text += f", {status.missing:,} missing"
+    if status.last_skipped:
+        text += f", {status.last_skipped:,} could not be read"
+    if status.last_damaged or status.missing:
+        text += "; damaged and missing copies are being replaced"
+    if status.catalog:
+        text += f"; {status.catalog}"
+    return text
 
 
 def _scrub_fields(status: ScrubStatus) -> list[tuple[str, str]]:
-    passed, period = format_duration(status.elapsed_s), format_duration(status.period_s)
-    checked = f"{status.checked:,} of {counted(status.total, 'chunk')}, {status.damaged:,} damaged"
-    return [
-        ("next pass", f"in {format_duration(status.begins_in_s)}") if status.begins_in_s else ("checked", checked),
-        ("elapsed", f"{passed} of {period}{', behind schedule' if status.late else ''}"),
-        ("last pass", _last_pass_text(status) if status.tours else "no scrub pass has been completed yet"),
-    ]
+    if status.begins_in_s:
+        progress = ("next pass", f"in {format_duration(status.begins_in_s)}")
+    else:
+        progress = ("checked", _progress_text(status))
+    elapsed = f"{format_duration(status.elapsed_s)} of {format_duration(status.period_s)}"
+    if status.late:
+        elapsed += ", behind schedule"
+    last_pass = _last_pass_text(status) if status.tours else "no scrub pass has been completed yet"
+    return [progress, ("elapsed", elapsed), ("last pass", last_pass)]
 
 
 @click.command()
@@ -531,27 +596,30 @@ async def verify(client: Client, keys: tuple[str, ...], as_json: bool) -> int:
     for key in keys:
         try:
             refuse_folders(key)
-            found = await client.verify(key)
+            verified = await client.verify(key)
         except InvalidInput as error:
             say(str(error))
             codes.append(USAGE)
             continue
         except DfsError as error:
-            say(str(await with_advice(client, error)) if isinstance(error, KeyNotFound) else f"{key}: {error}")
+            if isinstance(error, KeyNotFound):
+                say(str(await with_advice(client, error)))
+            else:
+                say(f"{key}: {error}")
             codes.append(exit_code_of(error))
             continue
         if as_json:
-            out_json(found)
+            out_json(verified)
         else:
-            out(f"{printable(key)}: {verification_summary(found)[0]}")
-        codes.append(_verify_exit_code(found))
+            out(f"{printable(key)}: {verification_summary(verified)[0]}")
+        codes.append(_verify_exit_code(verified))
     return codes[0] if len(set(codes)) == 1 else PARTIAL
 
 
-def _verify_exit_code(found: KeyVerified) -> int:
-    if found.lost:
+def _verify_exit_code(verified: KeyVerified) -> int:
+    if verified.lost:
         return exit_code_of(ChunkCorrupt("", ""))
-    return PARTIAL if found.damaged or found.missing or found.unreachable else OK
+    return PARTIAL if verified.damaged or verified.missing or verified.unreachable else OK
 
 
 @click.command()
@@ -578,9 +646,12 @@ def _gc_lines(report: CollectReported, *, dry_run: bool) -> list[str]:
     lines = [f"{'can be deleted' if dry_run else 'deletion started'}: {_amount(report.chunks, report.bytes)}"]
     if pending.condemned_chunks:
         lines.append(f"being deleted: {_amount(pending.condemned_chunks, pending.condemned_bytes)}")
-    waiting, waiting_bytes = pending.chunks - pending.condemned_chunks, pending.bytes - pending.condemned_bytes
-    if dry_run:
-        waiting, waiting_bytes = waiting - report.chunks, waiting_bytes - report.bytes
+    waiting = pending.chunks - pending.condemned_chunks
+    waiting_bytes = pending.bytes - pending.condemned_bytes
+    if dry_run:  # the chunks of the first line are still pending, but their grace period is over
+        waiting -= report.chunks
+        waiting_bytes -= report.bytes
+
     if waiting > 0:
         when = f"; the first is deleted in {format_duration(pending.next_s)}" if pending.next_s > 0 else ""
         lines.append(f"in their grace period: {_amount(waiting, waiting_bytes)}{when}")
