@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
@@ -78,10 +79,10 @@ if TYPE_CHECKING:
     )
 
 
-# Column titles of `peers`
 _PEER_TITLES = ("NODE", "ID", "ROLE", "STATE", "SEEN", "ADDRESS", "CHUNKS", "BYTES", "FREE", "RTT")
-
-_DROPPABLE_COLUMNS = (1, 9, 6, 7, 8, 4)  # columns of `peers` to drop on a narrow terminal, in this order
+_RIGHT_ALIGNED = frozenset(map(_PEER_TITLES.index, ("CHUNKS", "BYTES", "FREE", "RTT")))
+# The columns to drop on a narrow terminal, in this order.
+_DROPPABLE_COLUMNS = tuple(map(_PEER_TITLES.index, ("ID", "RTT", "CHUNKS", "BYTES", "FREE", "SEEN")))
 
 
 @click.command()
@@ -92,98 +93,139 @@ async def status(client: Client, as_json: bool) -> None:
     from dfs_core.doctor.mount_report import describe, mount_statuses
 
     with repeated_requests(0):  # a lost node is the news that the user wants, and at once
-        found = await client.status()
+        node_status = await client.status()
     mounts = await asyncio.to_thread(mount_statuses)
     if as_json:
-        out_json(found, mounts=msgspec.to_builtins(mounts))
+        out_json(node_status, mounts=msgspec.to_builtins(mounts))
     else:
-        _show_status(found, [*map(describe, mounts)])
+        _show_status(node_status, [*map(describe, mounts)])
 
 
-def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
-    nodes, chunks = counted(len(found.peers), "node"), counted(found.chunks, "chunk")
-    problems = problems_of(found)
-    hint = dismissal_hint(found, problems)
-    shared = found.shared_address
-    out_fields(
-        [
-            *health_lines(found.health, findings_of(found)),
-            *problem_lines(each for each in problems if each.severity != SUGGESTION),
-            *_repair_fields(found),
-            *([("vault backup", found.vaults.text)] if found.vaults.vaults else []),
-            ("node", f"{_node_label(found)}, {found.role}, {found.state}"),
-            ("listening", f"{found.listen}, for {format_duration(found.up_s)}"),
-            (
-                "cluster",
-                (f"{found.cluster}, {nodes}, target of {counted(found.wanted_copies or found.copies, 'copy')}"),
-            ),
-            *_log_fields(found),
-            *([("shared address", holder_text(shared, found.peers))] if shared.address else []),
-            ("here", f"{chunks}, {format_size(found.bytes)} of {format_size(found.capacity)} offered"),
-            *([("held", _held_text(found))] if found.held.chunks else []),
-            ("free space", _free_space_text(found)),
-            *([("reserved", _reservations_text(found))] if found.reservations else []),
-            ("data directory", found.data_dir),
-            *(("mount", line) for line in mounts),
-            *(("move", describe_move(move)) for move in found.unfinished_moves if move.running),
-            *problem_lines(each for each in problems if each.severity == SUGGESTION),
-            *([("", hint)] if hint else []),
-        ]
-    )
-
-
-def _free_space_text(found: NodeStatus) -> str:
-    here = f"{format_size(found.free)} left"
-    if found.room.free_bytes < 0:  # older nodes do not report the cluster's free space
-        return here
-    taking = sum(peer.member_state == "joined" and peer.capacity > 0 and peer.free >= 0 for peer in found.peers)
-    wanted = found.copies if taking < found.copies else found.wanted_copies or found.copies
-    copies = "all copies" if taking >= wanted else f"{taking} of {counted(wanted, 'copy')}"
-    free = f"{format_size(found.room.free_bytes)} of files, with {copies}{_beyond_vaults_text(found.room)}"
-    return f"{here} on this node; the cluster has space for {free}"
-
-
-def _beyond_vaults_text(room: Room) -> str:
-    more = format_size(room.beyond_vaults_bytes)
-    return f"; the vaults limit this, and {more} more fit without a copy on a vault" if room.beyond_vaults_bytes else ""
-
-
-def _reservations_text(found: NodeStatus) -> str:
-    names = {peer.node: peer.name for peer in found.peers}
-    return ", ".join(
-        f"{format_size(each.bytes)} for the upload of {printable(each.key)} on {names.get(each.node, each.node)}"
-        for each in found.reservations
-    )
-
-
-def _held_text(found: NodeStatus) -> str:
-    hold = format_duration(found.held.hold_s)
-    return f"{format_size(found.held.bytes)} of deleted chunks under the deletion hold; each is freed after {hold}"
-
-
-def _node_label(found: NodeStatus) -> str:
-    short = short_id(found.node)
-    return short if found.name in ("", short) else f"{found.name} ({short})"
-
-
-def _log_fields(found: NodeStatus) -> list[tuple[str, str]]:
-    if found.role != "full":  # a vault would show zeros, as if there were no leader and no files
-        return [("log", "known to full nodes only: run 'status' on a full node to see the files and the leader")]
-    voters = sum(peer.voter and peer.liveness in ("self", "up") for peer in found.peers)
-    names = {peer.node: peer.name for peer in found.peers}
-    leader = f"{names.get(found.leader) or short_id(found.leader)}, term {found.term}" if found.leader else "none known"
-    up = f"{voters} of {counted(len(found.voters), 'voter')} up"
-    return [
-        ("log", f"leader {leader}; {up}; applied {found.applied_index:,}"),
-        ("stored", f"{counted(found.keys, 'key')}, {format_size(found.logical_bytes)}"),
-        *([("all versions", sizes)] if (sizes := data_size_text(found.data)) else []),
+def _show_status(node_status: NodeStatus, mounts: Sequence[str]) -> None:
+    problems = problems_of(node_status)
+    fields = [
+        *health_lines(node_status.health, findings_of(node_status)),
+        *problem_lines(problem for problem in problems if problem.severity != SUGGESTION),
+        *_repair_fields(node_status),
     ]
+    if node_status.vaults.vaults:
+        fields.append(("vault backup", node_status.vaults.text))
+    fields += _cluster_fields(node_status)
+    fields += _storage_fields(node_status)
+    fields += [("mount", line) for line in mounts]
+    fields += [("move", describe_move(move)) for move in node_status.unfinished_moves if move.running]
+    fields += problem_lines(problem for problem in problems if problem.severity == SUGGESTION)
+    if hint := dismissal_hint(node_status, problems):
+        fields.append(("", hint))
+    out_fields(fields)
 
 
-def _repair_fields(found: NodeStatus) -> list[tuple[str, str]]:
-    few = f"{counted(found.under_chunks, 'chunk')}, {format_size(found.under_bytes)}" if found.under_chunks else ""
-    fields = [("under-replicated", few), ("repair", format_repair(found.repair))]
-    return [field for field in fields if field[1]]
+def _cluster_fields(node_status: NodeStatus) -> list[tuple[str, str]]:
+    """Return the rows that identify the node and its cluster."""
+    nodes = counted(len(node_status.peers), "node")
+    copies = counted(node_status.wanted_copies or node_status.copies, "copy")
+    fields = [
+        ("node", f"{_node_label(node_status)}, {node_status.role}, {node_status.state}"),
+        ("listening", f"{node_status.listen}, for {format_duration(node_status.up_s)}"),
+        ("cluster", f"{node_status.cluster}, {nodes}, target of {copies}"),
+        *_log_fields(node_status),
+    ]
+    if node_status.shared_address.address:
+        fields.append(("shared address", holder_text(node_status.shared_address, node_status.peers)))
+    return fields
+
+
+def _storage_fields(node_status: NodeStatus) -> list[tuple[str, str]]:
+    """Return the rows about the node's disk space."""
+    chunks = counted(node_status.chunks, "chunk")
+    fields = [("here", f"{chunks}, {format_size(node_status.bytes)} of {format_size(node_status.capacity)} offered")]
+    if node_status.held.chunks:
+        fields.append(("held", _held_text(node_status)))
+    fields.append(("free space", _free_space_text(node_status)))
+    if node_status.reservations:
+        fields.append(("reserved", _reservations_text(node_status)))
+    fields.append(("data directory", node_status.data_dir))
+    return fields
+
+
+def _free_space_text(node_status: NodeStatus) -> str:
+    here = f"{format_size(node_status.free)} left"
+    room = node_status.room
+    if room.free_bytes < 0:  # older nodes do not report the cluster's free space
+        return here
+    free = f"{format_size(room.free_bytes)} of files, with {_possible_copies_text(node_status)}"
+    return f"{here} on this node; the cluster has space for {free}{beyond_vaults_text(room)}"
+
+
+def _possible_copies_text(node_status: NodeStatus) -> str:
+    """Return how many copies a new file can get, which is at most one for each node that accepts chunks."""
+    accepting_nodes = [
+        peer for peer in node_status.peers if peer.member_state == "joined" and peer.capacity > 0 and peer.free >= 0
+    ]
+    possible = len(accepting_nodes)
+    for target in (node_status.copies, node_status.wanted_copies):
+        if possible < target:
+            return f"{possible} of {counted(target, 'copy')}"
+    return "all copies"
+
+
+def beyond_vaults_text(room: Room) -> str:
+    """Return the suffix for an amount of free space that the vaults limit, or "" if they do not."""
+    if not room.beyond_vaults_bytes:
+        return ""
+    return f"; the vaults limit this, and {format_size(room.beyond_vaults_bytes)} more fit without a copy on a vault"
+
+
+def _reservations_text(node_status: NodeStatus) -> str:
+    names = {peer.node: peer.name for peer in node_status.peers}
+    texts = []
+    for reservation in node_status.reservations:
+        node = names.get(reservation.node, reservation.node)
+        texts.append(f"{format_size(reservation.bytes)} for the upload of {printable(reservation.key)} on {node}")
+    return ", ".join(texts)
+
+
+def _held_text(node_status: NodeStatus) -> str:
+    size = format_size(node_status.held.bytes)
+    hold = format_duration(node_status.held.hold_s)
+    return f"{size} of deleted chunks under the deletion hold; each is freed after {hold}"
+
+
+def _node_label(node_status: NodeStatus) -> str:
+    short = short_id(node_status.node)
+    return short if node_status.name in ("", short) else f"{node_status.name} ({short})"
+
+
+def _log_fields(node_status: NodeStatus) -> list[tuple[str, str]]:
+    if node_status.role != "full":  # a vault would show zeros, as if there were no leader and no files
+        return [("log", "known to full nodes only: run 'status' on a full node to see the files and the leader")]
+    voters_up = [peer for peer in node_status.peers if peer.voter and peer.liveness in ("self", "up")]
+    voters = f"{len(voters_up)} of {counted(len(node_status.voters), 'voter')} up"
+    fields = [
+        ("log", f"leader {_leader_text(node_status)}; {voters}; applied {node_status.applied_index:,}"),
+        ("stored", f"{counted(node_status.keys, 'key')}, {format_size(node_status.logical_bytes)}"),
+    ]
+    if sizes := data_size_text(node_status.data):
+        fields.append(("all versions", sizes))
+    return fields
+
+
+def _leader_text(node_status: NodeStatus) -> str:
+    if not node_status.leader:
+        return "none known"
+    names = {peer.node: peer.name for peer in node_status.peers}
+    name = names.get(node_status.leader) or short_id(node_status.leader)
+    return f"{name}, term {node_status.term}"
+
+
+def _repair_fields(node_status: NodeStatus) -> list[tuple[str, str]]:
+    fields = []
+    if node_status.under_chunks:
+        chunks = counted(node_status.under_chunks, "chunk")
+        fields.append(("under-replicated", f"{chunks}, {format_size(node_status.under_bytes)}"))
+    if repair := format_repair(node_status.repair):
+        fields.append(("repair", repair))
+    return fields
 
 
 @click.command()
@@ -217,29 +259,33 @@ def peers(
         if only_operators:
             await _show_operators(client, as_json=as_json)
             return 0
-        found = sorted(await client.peers(), key=lambda peer: natural_key(label_of(peer)))
+        nodes = sorted(await client.peers(), key=lambda peer: natural_key(label_of(peer)))
         if action is not None and node is not None:
-            chosen = find_node(found, node, "dfs-core peers", await client.operators()).node
-            await _control_connection(client, action, chosen, BAN_S_DEFAULT if for_s is None else for_s)
-            found = [peer for peer in await client.peers() if peer.node == chosen]
+            node_id = find_node(nodes, node, "dfs-core peers", await client.operators()).node
+            await _control_connection(client, action, node_id, BAN_S_DEFAULT if for_s is None else for_s)
+            nodes = [peer for peer in await client.peers() if peer.node == node_id]
         if as_json:
-            out_json(*found)
+            out_json(*nodes)
         else:
-            names = {peer.node: label_of(peer) for peer in found}
-            found.sort(key=_is_well)
-            out_table(
-                _PEER_TITLES,
-                [_row(peer) for peer in found],
-                right=frozenset((6, 7, 8, 9)),
-                width=line_width(),
-                spare=_DROPPABLE_COLUMNS,
-                notes=[_notes(peer, names) for peer in found],
-            )
+            _show_peers(nodes)
             if action is None:
                 await _show_operators(client, as_json=False)
         return 0
 
     return with_client(where, show)
+
+
+def _show_peers(nodes: Sequence[PeerStatus]) -> None:
+    names = {peer.node: label_of(peer) for peer in nodes}
+    troubled_first = sorted(nodes, key=_is_well)
+    out_table(
+        _PEER_TITLES,
+        [_row(peer) for peer in troubled_first],
+        right=_RIGHT_ALIGNED,
+        width=line_width(),
+        spare=_DROPPABLE_COLUMNS,
+        notes=[_notes(peer, names) for peer in troubled_first],
+    )
 
 
 def _is_well(peer: PeerStatus) -> bool:
@@ -249,25 +295,25 @@ def _is_well(peer: PeerStatus) -> bool:
 
 
 async def _show_operators(client: Client, *, as_json: bool) -> None:
-    found = await client.operators()
+    operators = await client.operators()
     if as_json:
-        out_json(*found)
+        out_json(*operators)
         return
-    if not found:
+    if not operators:
         return
-    named = await names_of(client)
-    names = {one.node: one.name for one in found}
-    rows = [
-        (
-            one.name,
-            short_id(one.node),
-            one.can,
-            (names.get(one.invited_by) or named(one.invited_by)) if one.invited_by else "?",
-            "never" if one.seen_s < 0 else f"{format_duration(one.seen_s)} ago",
-        )
-        for one in found
-    ]
+    node_name = await names_of(client)
+    operator_names = {operator.node: operator.name for operator in operators}
+    rows = []
+    for operator in operators:
+        inviter = "?"
+        if operator.invited_by:
+            inviter = operator_names.get(operator.invited_by) or node_name(operator.invited_by)
+        rows.append((operator.name, short_id(operator.node), operator.can, inviter, _last_seen(operator.seen_s)))
     out_table(("OPERATOR", "ID", "CAN", "INVITED BY", "SEEN"), rows)
+
+
+def _last_seen(seen_s: float) -> str:
+    return "never" if seen_s < 0 else f"{format_duration(seen_s)} ago"
 
 
 async def _control_connection(client: Client, action: str, node: str, for_s: float) -> None:
@@ -280,18 +326,12 @@ async def _control_connection(client: Client, action: str, node: str, for_s: flo
 
 
 def _row(peer: PeerStatus) -> tuple[str, ...]:
-    liveness = "locked" if peer.locked else peer.liveness
-    state = liveness if peer.member_state == "joined" else f"{liveness}, {peer.member_state}"
-    state += ", failed" if peer.storage == "failed" else ""
-    seen = "never" if peer.seen_s < 0 else f"{format_duration(peer.seen_s)} ago"
-    # A witness stores no chunks; it only votes
-    role = "witness" if peer.role == "vault" and not peer.capacity else peer.role
     return (
         label_of(peer),
         short_id(peer.node),
-        "leader" if peer.leader else role,
-        state,
-        "here" if peer.liveness == "self" else seen,
+        _role(peer),
+        _state(peer),
+        "here" if peer.liveness == "self" else _last_seen(peer.seen_s),
         peer.addresses[0] if peer.addresses else "?",
         f"{peer.chunks:,}" if peer.chunks >= 0 else "?",
         format_size(peer.bytes),
@@ -300,22 +340,48 @@ def _row(peer: PeerStatus) -> tuple[str, ...]:
     )
 
 
+def _role(peer: PeerStatus) -> str:
+    if peer.leader:
+        return "leader"
+    if peer.role == "vault" and not peer.capacity:
+        return "witness"  # it stores no chunks, and only votes
+    return peer.role
+
+
+def _state(peer: PeerStatus) -> str:
+    state = "locked" if peer.locked else peer.liveness
+    if peer.member_state != "joined":
+        state += f", {peer.member_state}"
+    if peer.storage == "failed":
+        state += ", failed"
+    return state
+
+
 def _notes(peer: PeerStatus, names: Mapping[str, str]) -> list[str]:
     """Return the notes to print below a node's row in `peers`.
 
     They mention its storage, a ban, a connection error, its relay, and the nodes that cannot reach it.
     """
-    banned = f"banned, ends in {format_duration(peer.banned_s)}" if peer.banned_s else ""
-    via = f"reached through {names.get(peer.via, short_id(peer.via))}" if peer.via else ""
-    cut_off = some_names(names.get(node, short_id(node)) for node in peer.unheard_by)
-    storage = f"storage {peer.storage}: {printable(peer.storage_reason)}" if peer.storage_reason else ""
+    notes = []
+    if peer.storage_reason:
+        notes.append(f"storage {peer.storage}: {printable(peer.storage_reason)}")
+    if peer.banned_s:
+        notes.append(f"banned, ends in {format_duration(peer.banned_s)}")
     error = peer.locked.text if peer.locked else peer.error
-    return list(filter(None, (storage, banned, error, via, f"not reachable from {cut_off}" if cut_off else "")))
+    if error:
+        notes.append(error)
+    if peer.via:
+        notes.append(f"reached through {names.get(peer.via, short_id(peer.via))}")
+    cut_off = some_names(names.get(node, short_id(node)) for node in peer.unheard_by)
+    if cut_off:
+        notes.append(f"not reachable from {cut_off}")
+    return notes
 
 
 POLL_S = 1.0  # interval between progress updates of `drain`
 STUCK_S = 20.0  # after this long without progress, `drain` points to `health`
 REPORT_DELAY_S = 2.5  # within this time, every reachable node has sent a fresh report of its chunks
+_SAMPLES_MAX = 30  # the rate covers this many of the latest updates
 
 _LAYOUT_TITLES = ("NODE", "ROLE", "STATE", "ZONE", "CAPACITY", "HOLDS", "SHOULD HOLD", "CHUNKS")
 
@@ -349,18 +415,18 @@ def show(as_json: bool, where: NodeSelector) -> int:
 
 def _show(as_json: bool, where: NodeSelector) -> int:
     async def run(client: Client) -> int:
-        found = await client.layout()
+        cluster_layout = await client.layout()
         if as_json:
-            out_json(found)
+            out_json(cluster_layout)
             return 0
-        out_table(_LAYOUT_TITLES, [_node_row(node) for node in found.nodes], right=_NUMERIC_COLUMNS)
+        out_table(_LAYOUT_TITLES, [_node_row(node) for node in cluster_layout.nodes], right=_NUMERIC_COLUMNS)
         out("")
         out_fields(
             [
-                ("copies", with_sudo(f"{found.copies} by default; 'dfs-core copies' lists the exceptions")),
-                ("stored", _stored_text(found)),
-                *_free_space_fields(found),
-                ("revision", f"{found.revision:,}"),
+                ("copies", with_sudo(f"{cluster_layout.copies} by default; 'dfs-core copies' lists the exceptions")),
+                ("stored", _stored_text(cluster_layout)),
+                *_free_space_fields(cluster_layout),
+                ("revision", f"{cluster_layout.revision:,}"),
             ]
         )
         return 0
@@ -368,24 +434,25 @@ def _show(as_json: bool, where: NodeSelector) -> int:
     return with_client(where, run)
 
 
-def _stored_text(found: LayoutFound) -> str:
-    stored, usable = format_size(found.stored_bytes), format_size(found.usable_bytes)
-    if found.stored_bytes > found.usable_bytes:
-        return f"{stored}, but only about {usable} fit with {counted(found.copies, 'copy')} of everything"
+def _stored_text(cluster_layout: LayoutFound) -> str:
+    stored = format_size(cluster_layout.stored_bytes)
+    usable = format_size(cluster_layout.usable_bytes)
+    if cluster_layout.stored_bytes > cluster_layout.usable_bytes:
+        return f"{stored}, but only about {usable} fit with {counted(cluster_layout.copies, 'copy')} of everything"
     return f"{stored} of {usable} usable"
 
 
-def _free_space_fields(found: LayoutFound) -> list[tuple[str, str]]:
+def _free_space_fields(cluster_layout: LayoutFound) -> list[tuple[str, str]]:
     """Return the output rows that show the cluster's free space.
 
     If some nodes will fill up early and leave much space unusable on the others, a second row names them.
     """
-    space = found.room
+    space = cluster_layout.room
     if space.free_bytes < 0:  # older nodes do not report the cluster's free space
         return []
-    fields = [("free", f"{format_size(space.free_bytes)} of files{_beyond_vaults_text(space)}")]
+    fields = [("free", f"{format_size(space.free_bytes)} of files{beyond_vaults_text(space)}")]
     if space.full and space.left_bytes > UNUSABLE_FRACTION_MIN * space.offered_bytes:
-        names = some_names(label_of(node) for node in found.nodes if node.node in space.full)
+        names = some_names(label_of(node) for node in cluster_layout.nodes if node.node in space.full)
         fields.append(
             ("limit", f"{names} will fill up first, leaving {format_size(space.left_bytes)} unusable on other nodes")
         )
@@ -449,10 +516,11 @@ def set_node(
         raise click.UsageError("nothing to change: give --zone, --capacity, --away or --witness")
 
     async def change(client: Client) -> int:
-        found = await with_wait_notice(client, client.layout())
-        chosen = find_node(found.nodes, node, "dfs-core layout", await client.operators())
-        edit = _member_change(chosen.node, zone, capacity, away_s=away, witness=witness)
-        if await confirm_change(client, [edit], yes=yes, as_json=as_json) and not as_json:
+        cluster_layout = await with_wait_notice(client, client.layout())
+        chosen = find_node(cluster_layout.nodes, node, "dfs-core layout", await client.operators())
+        edit = member_change(chosen.node, zone, capacity, away_s=away, witness=witness)
+        is_applied = await confirm_change(client, [edit], yes=yes, as_json=as_json)
+        if is_applied and not as_json:
             out(f"updated {label_of(chosen)}; the cluster moves chunks in the background")
         return 0
 
@@ -474,9 +542,13 @@ async def groups(client: Client, yes: bool, as_json: bool) -> None:
 
     With --json, the preview is printed and nothing is changed unless --yes is given.
     """
-    if not as_json and (await with_wait_notice(client, client.layout())).placement_groups:
-        out("this cluster uses placement groups already")
-    elif await confirm_change(client, [], yes=yes, as_json=as_json, placement_groups=True) and not as_json:
+    if not as_json:
+        cluster_layout = await with_wait_notice(client, client.layout())
+        if cluster_layout.placement_groups:
+            out("this cluster uses placement groups already")
+            return
+    is_applied = await confirm_change(client, [], yes=yes, as_json=as_json, placement_groups=True)
+    if is_applied and not as_json:
         out(with_sudo("switched to placement groups; 'dfs-core health' shows the progress of the move"))
 
 
@@ -494,13 +566,13 @@ async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool)
 
     If files have no intact copy that could be moved, they are named, and the exit code is 1.
     """
-    found = await with_wait_notice(client, client.layout())
-    chosen = find_node(found.nodes, node, "dfs-core layout", await client.operators())
+    cluster_layout = await with_wait_notice(client, client.layout())
+    chosen = find_node(cluster_layout.nodes, node, "dfs-core layout", await client.operators())
     target_state = "joined" if undo else "draining"
-    if chosen.state != target_state and not await confirm_change(
-        client, [_member_change(chosen.node, state=target_state)], yes=yes, as_json=False
-    ):
-        return OK
+    if chosen.state != target_state:
+        change = member_change(chosen.node, state=target_state)
+        if not await confirm_change(client, [change], yes=yes, as_json=False):
+            return OK
     if undo:
         out(f"{label_of(chosen)} stores chunks again")
         return OK
@@ -508,60 +580,72 @@ async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool)
         if problem := _why_not_removable(await client.layout()):
             say(problem)
         out(with_sudo(f"{label_of(chosen)} is draining; 'dfs-core layout' shows the progress"))
-    elif unmoved := await _watch_drain(client, chosen.node):
-        labels = {short_id(each.node): label_of(each) for each in found.nodes}
-        say(with_labels(unmoved, labels.get))
+        return OK
+    unmoved_files = await _watch_drain(client, chosen.node)
+    if unmoved_files:
+        labels = {short_id(member.node): label_of(member) for member in cluster_layout.nodes}
+        say(with_labels(unmoved_files, labels.get))
         return PARTIAL
-    else:
-        elsewhere = " on another full node" if chosen.node == (await client.status()).node else ""
-        remove = with_sudo(f"'dfs-core remove {short_id(chosen.node)}'")
-        out(f"{label_of(chosen)} is empty and can be removed: {remove}{elsewhere}")
+    is_queried_node = chosen.node == (await client.status()).node
+    elsewhere = " on another full node" if is_queried_node else ""
+    remove_command = with_sudo(f"'dfs-core remove {short_id(chosen.node)}'")
+    out(f"{label_of(chosen)} is empty and can be removed: {remove_command}{elsewhere}")
     return OK
 
 
 async def _watch_drain(client: Client, node: str) -> str:
-    """Print the progress of a drain until the node holds no referenced chunks. Return `describe_unmoved_files`.
+    """Print the progress of a drain until the node holds no referenced chunks.
 
-    Raises InvalidInput if another command cancels the drain or removes the node.
+    Returns a text that names the files which could not be moved, or "" if there are none. Raises InvalidInput if
+    another command cancels the drain or removes the node.
     """
     from dfs_core.client.texts.drain_result import describe_unmoved_files
 
-    progress, status = DrainRate(), StatusLine()
-    empty_since = math.inf
+    progress = DrainRate()
+    status_line = StatusLine()
+    empty_since: float | None = None
     while True:
-        layout = await client.layout()
-        found = next((each for each in layout.nodes if each.node == node), None)
-        if found is None or found.state != "draining":
+        cluster_layout = await client.layout()
+        draining = next((member for member in cluster_layout.nodes if member.node == node), None)
+        if draining is None or draining.state != "draining":
             raise InvalidInput("draining was cancelled by another command")
-        left = found.held_chunks if found.held_chunks >= 0 else found.chunks
+        chunks_left = draining.held_chunks if draining.held_chunks >= 0 else draining.chunks  # negative if unknown
         now = time.monotonic()
-        empty_since = min(empty_since, now) if left == 0 else math.inf
-        if now - empty_since >= REPORT_DELAY_S:
-            unmoved = await with_wait_notice(client, describe_unmoved_files(client, node))
-            if unmoved is not None:
-                return unmoved
-            status.show("no chunks left; waiting for the other nodes to confirm their copies")
-        if left:
-            problem = _why_not_removable(layout)
-            status.show(progress.line(left, now) + (f"; {problem}" if problem else progress.stuck))
+        if chunks_left != 0:
+            empty_since = None
+            problem = _why_not_removable(cluster_layout)
+            line = progress.line(chunks_left, now)
+            status_line.show(f"{line}; {problem}" if problem else line + progress.stuck)
+        elif empty_since is None:
+            empty_since = now
+        elif now - empty_since >= REPORT_DELAY_S:
+            unmoved_files = await with_wait_notice(client, describe_unmoved_files(client, node))
+            if unmoved_files is not None:
+                return unmoved_files
+            status_line.show("no chunks left; waiting for the other nodes to confirm their copies")
         await asyncio.sleep(POLL_S)
-        status.remove()
+        status_line.remove()
 
 
-def _why_not_removable(found: LayoutFound) -> str:
+def _why_not_removable(cluster_layout: LayoutFound) -> str:
     """Return a warning if too few nodes remain to take over a draining node's copies.
 
     Returns "" if there are enough.
     """
-    others = drain_targets(found)
-    if others >= drain_needs(found):
+    targets = drain_targets(cluster_layout)
+    copies = drain_needs(cluster_layout)
+    if targets >= copies:
         return ""
-    left = counted(others, "other node")
-    reason = f"the chunks cannot be moved: the target is {drain_needs(found)} copies, but only {left} can store chunks"
-    if not others or any(each.state == "out" for each in found.nodes):  # that node may return
-        leaving = [(each.role, each.capacity) for each in found.nodes if each.state in ("draining", "out")]
-        return with_advice(reason, add_instead_of(each for each in leaving if each[1]))
-    return with_advice(reason, (ADD_OR_FEWER if found.copies > others else ADD_OR_FEWER_IN)(copies=others))
+    other_nodes = counted(targets, "other node")
+    reason = f"the chunks cannot be moved: the target is {copies} copies, but only {other_nodes} can store chunks"
+    members = cluster_layout.nodes
+    # Do not advise fewer copies if none would be left, or if a node is only out and may return.
+    if not targets or any(member.state == "out" for member in members):
+        leaving = [member for member in members if member.state in ("draining", "out") and member.capacity]
+        return with_advice(reason, add_instead_of((member.role, member.capacity) for member in leaving))
+    if cluster_layout.copies > targets:
+        return with_advice(reason, ADD_OR_FEWER(copies=targets))
+    return with_advice(reason, ADD_OR_FEWER_IN(copies=targets))  # only some folders have too high a target
 
 
 class _Sample(NamedTuple):
@@ -573,27 +657,30 @@ class DrainRate:
     """Estimates the speed of a drain from periodic samples of the number of chunks left."""
 
     def __init__(self) -> None:
-        self._samples: list[_Sample] = []
+        self._samples: deque[_Sample] = deque(maxlen=_SAMPLES_MAX)
 
     def line(self, left: int, now: float) -> str:
         """Record that `left` chunks remain at time `now`, and return a progress line with rate and remaining time.
 
         A negative `left` means that the chunks are still being counted.
         """
-        if left >= 0:
-            self._samples = [*self._samples[-29:], _Sample(now, left)]
         if left < 0:
             return "still counting the chunks that are left"
+        self._samples.append(_Sample(now, left))
         first = self._samples[0]
         rate = (first.left - left) / (now - first.at) if now > first.at else 0.0
-        estimate = f", {rate:.1f} per second, about {format_duration(left / rate)} left" if rate > 0 else ""
-        return f"{counted(left, 'chunk')} left{estimate}"
+        text = f"{counted(left, 'chunk')} left"
+        if rate > 0:
+            text += f", {rate:.1f} per second, about {format_duration(left / rate)} left"
+        return text
 
     @property
     def stuck(self) -> str:
         """A hint to append to the progress line if no chunk has moved for `STUCK_S` seconds, otherwise ""."""
-        samples = self._samples
-        if not samples or samples[-1].at - samples[0].at < STUCK_S or samples[-1].left < samples[0].left:
+        if not self._samples:
+            return ""
+        first, last = self._samples[0], self._samples[-1]
+        if last.at - first.at < STUCK_S or last.left < first.left:
             return ""
         return "; no chunk has moved for a while: 'dfs-core health' shows why"
 
@@ -605,15 +692,15 @@ async def confirm_change(
 
     Raises InvalidInput if the cluster refuses the change.
     """
-    found = await with_wait_notice(client, client.preview_layout(changes, placement_groups=placement_groups))
+    preview = await with_wait_notice(client, client.preview_layout(changes, placement_groups=placement_groups))
     if as_json:
-        out_json(found)
+        out_json(preview)
     elif placement_groups:
-        out_fields([(name, with_sudo(text)) for name, text, _ in effects_of_groups(found, await names_of(client))])
+        out_fields([(name, with_sudo(text)) for name, text, _ in effects_of_groups(preview, await names_of(client))])
     else:
-        show_preview(found, await names_of(client), is_drain=any(change.state == "draining" for change in changes))
-    if found.refused:
-        raise InvalidInput(found.refused)
+        show_preview(preview, await names_of(client), is_drain=any(change.state == "draining" for change in changes))
+    if preview.refused:
+        raise InvalidInput(preview.refused)
     if as_json and not yes:
         return False
     if not yes:
@@ -621,17 +708,18 @@ async def confirm_change(
         if not confirmed("Change the layout?"):
             out("not confirmed: nothing was changed")
             return False
-    await with_wait_notice(client, client.change_layout(changes, found.revision, placement_groups=placement_groups))
+    await with_wait_notice(client, client.change_layout(changes, preview.revision, placement_groups=placement_groups))
     return True
 
 
-def show_preview(found: LayoutPreviewed, named: Callable[[str], str], *, is_drain: bool = False) -> None:
+def show_preview(preview: LayoutPreviewed, named: Callable[[str], str], *, is_drain: bool = False) -> None:
     """Print the effects of a layout change. `named` maps a node id to the node's name."""
-    effects = effects_of(found, len(found.lost_files), is_drain=is_drain)
-    out_fields((name, text) for name, text, _ in (*effects, *changed_shares(found, named)))
+    effects = effects_of(preview, len(preview.lost_files), is_drain=is_drain)
+    out_fields((name, text) for name, text, _ in (*effects, *changed_shares(preview, named)))
 
 
 START_S = 15.0  # how long `invite` waits for a starting node, as in 'dfs-core node & dfs-core invite'
+_REJECTED = "all nodes now reject it"
 
 
 @click.command()
@@ -673,7 +761,7 @@ def invite(
     other users of that machine, run 'dfs-core join -' and pass it on standard input. If the inviting node is still
     starting, this command waits for it.
     """
-    from dfs_core.client.texts.invitation_text import join_command, who_can_join  # `status` starts faster without it
+    from dfs_core.client.texts.invitation_text import join_command, who_can_join  # only this command needs it
 
     if can and role != "operator":
         raise click.UsageError("--can only applies to operators: add --role operator")
@@ -681,26 +769,29 @@ def invite(
     async def run(client: Client) -> int:
         for number in range(count):
             invited = await client.invite(role, expires, not no_address, can or "")
-            if number == 0 and not no_address:  # only now, because the node may refuse to invite
-                say(who_can_join(await client.status()))
-            for warning in invited.warnings if number == 0 else ():
-                say(f"warning: {warning}")
+            if number == 0:  # not before the first invitation, because the node may refuse to invite
+                if not no_address:
+                    say(who_can_join(await client.status()))
+                for warning in invited.warnings:
+                    say(f"warning: {warning}")
             if as_json:
                 out_json(invited)
             else:
                 out(invited.line)
         if not as_json:
-            each = "" if count == 1 else "each "
+            valid = "valid" if count == 1 else "each valid"
             who = f"operator with the permission '{can or 'manage'}'" if role == "operator" else f"{role} node"
-            is_here = role != "operator" and not where.is_remote and not where.control
-            join = join_command(role, meant_node(where.data_dir).folder if is_here else None, "INVITATION")
-            say(f"{each}valid for one {who}, for {format_duration(expires)}: on the new machine, run '{join}'")
+            data_dir = None
+            if role != "operator" and not where.is_remote and not where.control:
+                data_dir = meant_node(where.data_dir).folder
+            join = join_command(role, data_dir, "INVITATION")
+            say(f"{valid} for one {who}, for {format_duration(expires)}: on the new machine, run '{join}'")
         return 0
 
     return with_client(where, run, wait_s=START_S)
 
 
-def _member_change(
+def member_change(
     node: str,
     zone: str | None = None,
     capacity: int | None = None,
@@ -708,7 +799,7 @@ def _member_change(
     away_s: float | None = None,
     witness: bool | None = None,
 ) -> MemberChange:
-    from dfs_core.client import MemberChange  # `status` starts faster without it
+    from dfs_core.client import MemberChange  # `layout` starts faster without it
 
     return MemberChange(node, zone, capacity, state, away_s, witness)
 
@@ -728,14 +819,13 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
     With --stolen, all earlier invitations end, and 'dfs-core health' leads through the steps that must follow, until
     they are done or you run 'dfs-core dismiss theft'. NODE may then also be a machine that is already removed.
     """
-
-    from dfs_core.client.texts.removal_preview import preview_removal, remove_stolen
-    from dfs_core.model.ids import NodeId
     from dfs_core.model.members.member import require_permission
-    from dfs_core.model.members.node_names import clean_name, no_match_error, sharing_name
+    from dfs_core.model.members.node_names import clean_name, sharing_name
 
     as_key = {"remove a key": retyped(node, command="rm", drop=["--force", "--stolen", "--yes"])}
-    if clean_name(node) != node and not set(node.lower()) <= set("0123456789abcdef"):
+    can_be_name = clean_name(node) == node
+    can_be_id = set(node.lower()) <= set("0123456789abcdef")
+    if not can_be_name and not can_be_id:
         raise with_commands(InvalidInput(f"{node!r} is not a node ('dfs-core peers' lists them)"), as_key)
 
     async def run(client: Client) -> int:
@@ -744,49 +834,87 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
         operators = await client.operators()
         everyone: list[NamedNode] = [*peers, *operators]
         matching = nodes_named(everyone, node)
-        labels = [(one.node, label_of(one)) for one in everyone]
-        # Only the node knows the removed members. It would take an empty name for a theft of the secrets.
-        if stolen and node and not matching and not sharing_name(node, labels):
-            await with_wait_notice(client, client.report_theft(node))
-            out(f"{node} was already removed")
-            await _show_theft_steps(client, peers, is_remembered=True)
-            return 0
-        if not matching and len(node) != 2 * NodeId.size:  # report this before asking for a confirmation
-            why = no_match_error(node, labels)
-            if sharing_name(node, labels):
-                raise InvalidInput(why)
-            more = f"; the operators are {', '.join(map(label_of, operators))}" if operators else ""
-            raise with_commands(InvalidInput(f"{why}{more}"), as_key)
-        chosen = only_one(matching, node) if any(peer in matching for peer in peers) else None
-        member, label = (chosen.node, label_of(chosen)) if chosen else (node, node)
-        aftermath = "all nodes now reject it"
-        warning = ""
-        if peer := next((peer for peer in peers if peer is chosen), None):
-            preview = await with_wait_notice(client, preview_removal(client, peer, say, force=force))
-            show_preview(preview.layout, await names_of(client))
-            if preview.refusal and not (force and preview.can_force):
-                raise Refused("preview", preview.refusal)
-            aftermath = preview.aftermath
-            warning = preview.old_disk_warning
-            label = label if label == short_id(member) else f"{label} ({short_id(member)})"
-        else:
+        if not matching:
+            labels = [(member.node, label_of(member)) for member in everyone]
+            # Only the node knows the removed members. It would take an empty name for a theft of the secrets.
+            if stolen and node and not sharing_name(node, labels):
+                await with_wait_notice(client, client.report_theft(node))
+                out(f"{node} was already removed")
+                await _show_theft_steps(client, peers, is_remembered=True)
+                return 0
+            _require_full_id(node, labels, operators, as_key)  # report this before asking for a confirmation
+        peer = next((candidate for candidate in peers if candidate in matching), None)
+        if peer is not None:
+            only_one(matching, node)  # raises if the name is ambiguous
+            removal = await _preview_node_removal(client, peer, force=force)
+        else:  # an operator, or a full id that is not listed
             await _report_revocations(client, node)
-        if not yes and not confirmed(f"Remove {label} from the cluster permanently?"):
+            removal = _Removal(member=node, label=node, aftermath=_REJECTED, warning="")
+        if not yes and not confirmed(f"Remove {removal.label} from the cluster permanently?"):
             out("not confirmed: nothing was changed")
-            return 0
-        if stolen:
-            is_remembered = await with_wait_notice(client, remove_stolen(client, member, force, say))
-            out(f"removed {label}; all nodes now reject it")
-            remaining = [peer for peer in peers if peer is not chosen]
-            await _show_theft_steps(client, remaining, is_remembered=is_remembered)
-            return 0
-        await with_wait_notice(client, client.remove_member(member, force, on_progress=say))
-        out(f"removed {label}; {aftermath}")
-        if warning:
-            say(warning)
+        elif stolen:
+            remaining = [other for other in peers if other is not peer]
+            await _remove_stolen(client, removal, remaining, force=force)
+        else:
+            await with_wait_notice(client, client.remove_member(removal.member, force, on_progress=say))
+            out(f"removed {removal.label}; {removal.aftermath}")
+            if removal.warning:
+                say(removal.warning)
         return 0
 
     return with_client(where, run)
+
+
+class _Removal(NamedTuple):
+    """A node or operator that is about to be removed, and what to print afterwards."""
+
+    member: str  # as the request names it
+    label: str  # as the user sees it
+    aftermath: str
+    warning: str
+
+
+def _require_full_id(
+    name: str, labels: list[tuple[str, str]], operators: Sequence[NamedNode], as_key: Mapping[str, str]
+) -> None:
+    """Raise InvalidInput for a `name` that matches no member, unless it is as long as a full id.
+
+    `labels` has the id and the label of each member, and `as_key` the command for a user who meant a key.
+    """
+    from dfs_core.model.ids import NodeId
+    from dfs_core.model.members.node_names import no_match_error, sharing_name
+
+    hex_digits = 2 * NodeId.size
+    if len(name) == hex_digits:
+        return
+    problem = no_match_error(name, labels)
+    if sharing_name(name, labels):
+        raise InvalidInput(problem)
+    if operators:
+        problem += f"; the operators are {', '.join(map(label_of, operators))}"
+    raise with_commands(InvalidInput(problem), as_key)
+
+
+async def _preview_node_removal(client: Client, peer: PeerStatus, *, force: bool) -> _Removal:
+    """Print what the removal of a node would do. Raises Refused if the node must not be removed."""
+    from dfs_core.client.texts.removal_preview import preview_removal
+
+    preview = await with_wait_notice(client, preview_removal(client, peer, say, force=force))
+    show_preview(preview.layout, await names_of(client))
+    if preview.refusal and not (force and preview.can_force):
+        raise Refused("preview", preview.refusal)
+    label = label_of(peer)
+    if label != short_id(peer.node):
+        label += f" ({short_id(peer.node)})"
+    return _Removal(peer.node, label, preview.aftermath, preview.old_disk_warning)
+
+
+async def _remove_stolen(client: Client, removal: _Removal, remaining: Sequence[PeerStatus], *, force: bool) -> None:
+    from dfs_core.client.texts.removal_preview import remove_stolen
+
+    is_remembered = await with_wait_notice(client, remove_stolen(client, removal.member, force, say))
+    out(f"removed {removal.label}; {_REJECTED}")
+    await _show_theft_steps(client, remaining, is_remembered=is_remembered)
 
 
 async def _show_theft_steps(client: Client, remaining: Sequence[PeerStatus], *, is_remembered: bool) -> None:
@@ -799,7 +927,7 @@ async def _show_theft_steps(client: Client, remaining: Sequence[PeerStatus], *, 
         say(f"warning: {STEPS_NOT_REMEMBERED}")
         return
     with suppress(DfsError):  # an operator may have removed itself
-        steps = [each for each in problems_of(await client.status()) if kind_of(each) in AFTER_THEFT]
+        steps = [problem for problem in problems_of(await client.status()) if kind_of(problem) in AFTER_THEFT]
         out_fields(problem_lines(steps))
     say("'dfs-core health' shows each further step")
 
@@ -811,20 +939,20 @@ async def _report_revocations(client: Client, node: str) -> None:
     are revoked. Nodes that any of them invited remain members, so a warning is printed for each.
     """
     operators = await client.operators()
-    removed = [one.node for one in nodes_named(operators, node)]
-    if len(removed) != 1:  # unknown or ambiguous: the removal request will report the error
+    removed_ids = [operator.node for operator in nodes_named(operators, node)]
+    if len(removed_ids) != 1:  # unknown or ambiguous: the removal request will report the error
         return
-    for creator in removed:  # the list grows during the loop, which makes the search transitive
-        removed += [one.node for one in operators if one.invited_by == creator]
+    for inviter in removed_ids:  # the list grows during the loop, which makes the search transitive
+        removed_ids += [operator.node for operator in operators if operator.invited_by == inviter]
     say("removing this operator also revokes all unused invitations that it created")
-    for one in operators:
-        if one.node in removed[1:]:
-            say(f"this also removes the operator {one.name}, whom the removed operator invited")
+    for operator in operators:
+        if operator.node in removed_ids[1:]:  # the first one is `node` itself
+            say(f"this also removes the operator {operator.name}, whom the removed operator invited")
     for key in await client.list_access():
-        if key.made_by in removed:
+        if key.made_by in removed_ids:
             say(f"this also revokes the access key {key.access_key_id} ({key.name}); {limits_of(key)}")
     for peer in await client.peers():
-        if peer.invited_by in removed:
+        if peer.invited_by in removed_ids:
             say(
                 f"this operator invited the {peer.role} node {label_of(peer)}, which remains: if you do not recognise"
                 f" it, run 'dfs-core drain {short_id(peer.node)}', then remove it, too"
@@ -845,6 +973,7 @@ async def rename(client: Client, node: str, name: str) -> None:
         key = node.rstrip("/")
         is_stored_folder = bool(key) and await is_folder(client, key)
         if is_stored_folder or await file_entry(client, key):
-            command = retyped(key, name.rstrip("/"), command="mv", add=["-r"] * is_stored_folder)
+            options = ["-r"] if is_stored_folder else []
+            command = retyped(key, name.rstrip("/"), command="mv", add=options)
             raise with_commands(InvalidInput(f"{node!r} is not a node"), {"rename a key or a folder": command})
     await client.rename_node(node, name)
