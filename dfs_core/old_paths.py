@@ -244,6 +244,13 @@ _MOVED = {
 }
 # Old path -> the modules into which it was split.
 _SPLIT = {
+    "dfs_core.cli.commands.cluster": (
+        "dfs_core.cli.commands.drain",
+        "dfs_core.cli.commands.layout",
+        "dfs_core.cli.commands.members",
+        "dfs_core.cli.commands.peers",
+        "dfs_core.cli.commands.status",
+    ),
     "dfs_core.client.folders.state_db": (
         "dfs_core.client.folders.state.stat_cache",
         "dfs_core.client.folders.state.state_file",

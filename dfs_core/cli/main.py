@@ -70,17 +70,17 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "share": CommandEntry("commands.share", "share", "Print a link to a file or a folder."),
     },
     "Cluster": {
-        "status": CommandEntry("commands.cluster", "status", "Show the state of a node and its cluster."),
+        "status": CommandEntry("commands.status", "status", "Show the state of a node and its cluster."),
         "doctor": CommandEntry("commands.doctor", "doctor", "Diagnose this machine's node and suggest fixes."),
         "health": CommandEntry("commands.maintenance", "health", "Show whether every file has enough copies."),
-        "peers": CommandEntry("commands.cluster", "peers", "List the cluster's nodes as one node sees them."),
-        "invite": CommandEntry("commands.cluster", "invite", "Print an invitation for one new node."),
+        "peers": CommandEntry("commands.peers", "peers", "List the cluster's nodes as one node sees them."),
+        "invite": CommandEntry("commands.members", "invite", "Print an invitation for one new node."),
         "layout": CommandEntry(
-            "commands.cluster", "layout", "Show what each node stores, or change its zone or capacity."
+            "commands.layout", "layout", "Show what each node stores, or change its zone or capacity."
         ),
-        "drain": CommandEntry("commands.cluster", "drain", "Move all chunks off a node, so that it can be removed."),
-        "rename": CommandEntry("commands.cluster", "rename", "Rename a node."),
-        "remove": CommandEntry("commands.cluster", "remove", "Remove a node from the cluster permanently."),
+        "drain": CommandEntry("commands.drain", "drain", "Move all chunks off a node, so that it can be removed."),
+        "rename": CommandEntry("commands.members", "rename", "Rename a node."),
+        "remove": CommandEntry("commands.members", "remove", "Remove a node from the cluster permanently."),
         "copies": CommandEntry("commands.copies", "copies", "Show or set the number of copies per folder."),
         "quota": CommandEntry("commands.quota", "quota", "Show or limit the size of folders."),
         "settings": CommandEntry("commands.settings", "settings", "Show the cluster's settings, or change one."),

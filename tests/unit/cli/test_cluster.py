@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.cli import run as run_module
-from dfs_core.cli.commands.cluster import DrainRate
+from dfs_core.cli.commands.drain import DrainRate
 from dfs_core.encoding.admin_messages import ChangeLayout, GetLayout
 from dfs_core.encoding.control_messages import (
     GetStatus,
