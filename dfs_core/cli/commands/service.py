@@ -36,7 +36,7 @@ from dfs_core.problems.advice import REPAIR_SERVICE, with_advice
 from dfs_core.util.format import counted, shell_word
 from dfs_core.util.sudo import add_sudo, with_sudo
 
-_RESTART_ALL_S = 30.0
+RESTART_ALL_S = 30.0
 _RESTART_POLL_S = 0.5
 _LOG_LINES = 1000
 
@@ -354,7 +354,7 @@ def _restart_all() -> int:
     service_setup.check_root()
     pending = _running_services()
     _restart_each(pending)
-    give_up_at = time.monotonic() + _RESTART_ALL_S
+    give_up_at = time.monotonic() + RESTART_ALL_S
     while True:
         pending = [restarted for restarted in pending if not restarted.is_active()]
         if not pending or time.monotonic() >= give_up_at:

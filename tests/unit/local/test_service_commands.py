@@ -613,7 +613,7 @@ def test_root_restarts_the_clients_of_all_users_although_there_is_no_node(machin
 def test_restart_all_names_the_services_that_have_not_started(machine, monkeypatch, state, code):
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(service_commands, "running_services", lambda: [RunningService("s3.service", None, "serve")])
-    monkeypatch.setattr(service_commands, "_RESTART_ALL_S", 0)
+    monkeypatch.setattr(service_commands, "RESTART_ALL_S", 0)
     (machine / "state").write_text(f"ActiveState={state}\n")
     result = run("service", "restart", "--all")
     assert (result.return_value, "has not started yet" in result.output) == (code, code != 0)
