@@ -371,3 +371,29 @@ async def test_a_commit_during_the_upload_is_stored_with_its_objects(run, a, b, 
     await run(command, a)
     await run("retrieve", b)
     assert on_disk(b) == on_disk(a)
+
+
+@pytest.mark.parametrize("has_worked", [False, True])
+async def test_a_download_deletes_a_repository_only_if_its_work_is_stored(run, a, b, has_worked):
+    fill(a, *"cdefghijk")
+    await run("sync up", a)
+    await run("sync down", b)
+    shutil.rmtree(a / ".git")
+    await run("sync up --delete --yes", a)
+    if has_worked:
+        commit(b, NEW)
+    wanted = on_disk(b if has_worked else a)
+    problems = (await run("sync down --delete --yes", b)).problems
+    assert on_disk(b) == wanted
+    assert any("it has work that is not in the cluster" in problem.text for problem in problems) == has_worked
+
+
+async def test_a_loose_ref_that_an_earlier_release_left_and_downloaded_is_deleted(world, run, a, b):
+    await store_singly(world, a)
+    await run("sync down", b)
+    commit(a, NEW)
+    collect(a)
+    await store_singly(world, a)
+    await run("sync down", b)
+    assert tips(b) == [NEW]
+    assert not (b / ".git" / MAIN).exists()

@@ -7,10 +7,14 @@ import shutil
 import sqlite3
 from unittest.mock import patch
 
+import msgspec
 import pytest
 
 from dfs_core.client import Client, retrieve_folder
+from dfs_core.client.filename_key_mapping import FOLDER_PART
+from dfs_core.client.folders.content_comparison import with_hashes
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
+from dfs_core.client.folders.execute import delete_propagation
 from dfs_core.client.folders.record import sync_checkpoint, transfer_base
 from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
@@ -33,7 +37,7 @@ from dfs_core.replication.log.number_skip import NumberSkip
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance_until
 
-from .conftest import Watcher, damage, fill, on_disk, refusing, write
+from .conftest import Watcher, damage, fill, on_disk, put_all, refusing, write
 from .test_folder_sync import BOTH, DOWN, UP, in_store, put, sent, store_all, sync_options, synchronise, synchronise_key
 
 
@@ -452,3 +456,64 @@ async def test_an_upload_that_0_9_0_recorded_without_a_hash_replaces_no_version(
     await both(world, folder)
     stored = await in_store(world)
     assert "deleted" not in stored and {b"hers", b"edited"} < set(stored.values())
+
+
+async def test_the_hashes_of_many_versions_come_from_a_few_listings(world):
+    await put_all(world.client, {world.key(f"k/{number:03}"): b"%d" % number for number in range(300)})
+    wanted = (await world.client.page_keys(world.key("k/"), hashes=True)).entries[::3]
+    without_hashes = [msgspec.structs.replace(entry, hash="") for entry in wanted]
+    world.requests.clear()
+    assert await with_hashes(world.client, world.key("k/"), without_hashes) == wanted
+    assert [request.limit for request in world.requests] == [125, 500]
+
+
+async def test_a_hard_link_that_is_edited_while_its_other_name_is_deleted_is_uploaded(world, folder, monkeypatch):
+    fill(folder, "first", "other")
+    os.link(folder / "first", folder / "second")
+    await both(world, folder)
+    await world.client.remove([world.key("k/first"), world.key("k/second")])
+    unlink_unchanged = delete_propagation.unlink_unchanged
+
+    def unlink_and_edit(path, before):
+        was_deleted = unlink_unchanged(path, before)
+        write(folder / "second", "edited")
+        return was_deleted
+
+    monkeypatch.setattr(delete_propagation, "unlink_unchanged", unlink_and_edit)
+    await both(world, folder, confirmed=2)
+    assert await in_store(world) == on_disk(folder) == {"second": b"edited", "other": b"other"}
+
+
+async def test_an_open_file_is_not_renamed_if_an_equal_file_may_be_the_renamed_one(world, folder):
+    for name in ("first", "second"):
+        write(folder / name, "equal", when_ns=10**18)
+    await both(world, folder)
+    for name in ("first", "second"):
+        await world.client.move(world.key(f"k/{name}"), world.key(f"k/new {name}"))
+    with (folder / "first").open("a") as log:
+        await synchronise(world, folder, BOTH, delete=True)
+        log.write(" and more")
+    assert on_disk(folder) == {"first": b"equal and more", "new first": b"equal", "new second": b"equal"}
+
+
+async def test_a_removed_directory_with_a_new_local_file_gets_its_permissions_stored_again(world, folder, other):
+    fill(folder, "private/old", "other")
+    (folder / "private").chmod(0o700)
+    await both(world, folder, other)
+    shutil.rmtree(other / "private")
+    await both(world, other)
+    fill(folder, "private/new")
+    await both(world, folder, other)
+    assert on_disk(other) == {"private/new": b"private/new", "other": b"other"}
+    assert modes(other, "private") == [0o700]
+
+
+async def test_a_directory_that_loses_its_folder_entry_does_not_upload_the_mode_of_the_umask(world, folder):
+    await put(world, "shared/file", b"file")
+    await put(world, f"shared/{FOLDER_PART}", b"")  # without a mode
+    with umask(0o027):
+        await both(world, folder)
+        await world.client.remove(world.key(f"k/shared/{FOLDER_PART}"))
+        await both(world, folder, folder)
+    stored = await world.client.page_keys(world.key("k/shared/"), folders=True)
+    assert [entry.key for entry in stored.entries] == [world.key("k/shared/file")]
