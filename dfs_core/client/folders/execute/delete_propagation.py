@@ -1,7 +1,8 @@
 """Propagate deletions during a sync without losing content.
 
-A local file is deleted only if it is as `plan.safe_replace` has seen it. A key is removed only if its
-current version is still the one that was compared.
+A DELETE step deletes a local file, but only if it is as `plan.safe_replace` has seen it. A REMOVE step removes a key
+from the cluster, but only if its current version is still the one that was compared. A *folder entry* is the key that
+represents a directory in the cluster.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_folder_key, key_part
+from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_below, is_folder_key, key_part
 from dfs_core.client.folders.execute.execution import Execution, report_holds
 from dfs_core.client.folders.observe.directory_modes import needs_step
 from dfs_core.client.folders.plan.safe_replace import with_precondition
@@ -38,45 +39,61 @@ from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 _REMOVE_BATCH_SIZE = 512
 
 
-async def delete_files(run: Execution, steps: list[Step]) -> list[Step]:
+async def delete_files(execution: Execution, steps: list[Step]) -> list[Step]:
     """Carry out the DELETE steps of a sync: delete the local files, then the directories that became empty.
 
     Returns `steps`, and the uploads of the files that have turned out to have local changes.
     """
-    changed: list[Step] = []
-    deleted = [step for step in steps if step.action is SyncAction.DELETE]
+    deletions = [step for step in steps if step.action is SyncAction.DELETE]
+    revised_steps: list[Step] = []  # these were deletions, until their files were examined again
 
-    async def delete(step: Step) -> None:
-        found = step.pair.found
-        assert found is not None and step.expects is not None
-        with run.report.per_file_errors(found.path):
-            if await asyncio.to_thread(unlink_unchanged, Path(found.path), step.expects):
-                run.recorder.forget(step.pair.key)
-                run.report.done("delete", step.pair.key, found.path, found.facts.st_size)
-            else:
-                run.report.retry()
-
-    async def delete_names(names: list[Step]) -> None:
-        await delete(names[0])
-        for name in names[1:]:  # deleting a hard link changes the ctime of the others, so they are examined again
-            step = await with_precondition(run.seen, name) if name.pair.entry is None else name
+    async def delete_hard_links(links: list[Step]) -> None:
+        await _delete_file(execution, links[0])
+        for link in links[1:]:  # deleting a hard link changes the ctime of the others, so they are examined again
+            step = link
+            if link.pair.entry is None:
+                step = await with_precondition(execution.seen, link)
             if step.action is SyncAction.DELETE:
-                await delete(step)
+                await _delete_file(execution, step)
             else:
-                changed.append(step)
+                revised_steps.append(step)
 
-    await run_concurrently(as_async(_by_inode(step for step in deleted if not step.is_folder)), delete_names)
-    report_holds(run.report, changed)
-    run.removed_locally += [step.pair.found for step in deleted if step.pair.found and step.pair.entry is None]
-    await remove_empty(run)
-    for step in deleted:
-        (key, found, _), base = step.pair, step.base
+    files_by_inode = _by_inode(step for step in deletions if not step.is_folder)
+    await run_concurrently(as_async(files_by_inode), delete_hard_links)
+    report_holds(execution.report, revised_steps)
+    execution.removed_locally += [step.pair.found for step in deletions if step.pair.found and step.pair.entry is None]
+    await remove_empty(execution)
+    for step in deletions:
         if step.is_folder:
-            run.recorder.forget(key)
-            # A directory that stays must not upload a mode that no user chose.
-            if found and base and base.mode == found.facts.st_mode != base.last_stored_mode:
-                run.recorder.directories[key] = SyncBaseEntry.of_directory(base.mode)
-    return [*steps, *changed]
+            _record_deleted_directory(execution, step)
+    return [*steps, *revised_steps]
+
+
+async def _delete_file(execution: Execution, step: Step) -> None:
+    key, local_file, _ = step.pair
+    assert local_file is not None and step.expects is not None
+    with execution.report.per_file_errors(local_file.path):
+        was_deleted = await asyncio.to_thread(unlink_unchanged, Path(local_file.path), step.expects)
+        if was_deleted:
+            execution.recorder.forget(key)
+            execution.report.done("delete", key, local_file.path, local_file.facts.st_size)
+        else:
+            execution.report.retry()
+
+
+def _record_deleted_directory(execution: Execution, step: Step) -> None:
+    """Drop a directory's folder entry from the sync base. The directory itself stays if it is not empty."""
+    key = step.pair.key
+    execution.recorder.forget(key)
+    # A directory that stays must not upload a mode that no user chose, so a mode that only this disk has is recorded.
+    if step.base is not None and _has_synced_mode(step) and step.base.mode != step.base.last_stored_mode:
+        execution.recorder.directories[key] = SyncBaseEntry.of_directory(step.base.mode)
+
+
+def _has_synced_mode(step: Step) -> bool:
+    """Return whether the step's directory was compared with the mode that it had on this disk at the last sync."""
+    directory = step.pair.found
+    return directory is not None and step.base is not None and step.base.mode == directory.facts.st_mode
 
 
 def _by_inode(steps: Iterable[Step]) -> Iterable[list[Step]]:
@@ -84,35 +101,52 @@ def _by_inode(steps: Iterable[Step]) -> Iterable[list[Step]]:
     groups: defaultdict[tuple[int, int], list[Step]] = defaultdict(list)
     for step in steps:
         assert step.pair.found is not None
-        groups[step.pair.found.facts.st_dev, step.pair.found.facts.st_ino].append(step)
+        file_stat = step.pair.found.facts
+        groups[file_stat.st_dev, file_stat.st_ino].append(step)
     return groups.values()
 
 
-async def has_surviving_folders(run: Execution, steps: Sequence[Step]) -> bool:
+async def has_surviving_folders(execution: Execution, steps: Sequence[Step]) -> bool:
     """Return whether a directory that these steps were to delete still exists, and needs its folder entry back.
 
     That happens if one machine writes into a directory while another one removes it. No event follows, so the caller
     must compare again. A directory that exists only for the files of another machine gets no entry: that machine has
     created it again, so the permissions here stay on this machine.
     """
-    deleted = [step for step in steps if step.action is SyncAction.DELETE and step.is_folder]
-    if not deleted or not run.seen.is_two_way:
+    deletions = [step for step in steps if step.action is SyncAction.DELETE and step.is_folder]
+    if not deletions or not execution.seen.is_two_way:
         return False
-    adopted = run.recorder.directories
-    foreign = _folders_with(steps, SyncAction.RETRIEVE) - _folders_with(steps, SyncAction.STORE, SyncAction.CONFLICT)
+    with_downloads = _folders_with(steps, SyncAction.RETRIEVE)
+    with_uploads = _folders_with(steps, SyncAction.STORE, SyncAction.CONFLICT)
+    return await asyncio.to_thread(_record_surviving_folders, execution, deletions, with_downloads - with_uploads)
 
-    def needs_entry_back(step: Step) -> bool:
-        (key, found, _), base = step.pair, step.base
-        if found is None or not disk.is_dir(found.path):
-            return False
-        folder, is_unchanged = key.rpartition("/")[0], base is not None and base.mode == found.facts.st_mode
-        if is_unchanged and folder in foreign and not run.seen.overlap.has_common_files_below(folder):
-            with contextlib.suppress(OSError):  # a download may have created the directory again, under the umask
-                adopted[key] = SyncBaseEntry.of_directory(disk.lstat(found.path).st_mode)
-                return False
-        return needs_step(found, adopted.get(key))
 
-    return bool(await asyncio.to_thread(list, filter(needs_entry_back, deleted)))
+def _record_surviving_folders(execution: Execution, deletions: Sequence[Step], only_with_downloads: set[str]) -> bool:
+    """Record the modes of the directories that exist only for the files of another machine. Does blocking I/O.
+
+    Returns whether any other directory of `deletions` still exists and needs its folder entry.
+    """
+    recorded_directories = execution.recorder.directories
+    needs_folder_entry = False
+    for step in deletions:
+        key, directory, _ = step.pair
+        if directory is None or not disk.is_dir(directory.path):
+            continue
+        folder = _parent(key)
+        has_common_files = execution.seen.overlap.has_common_files_below(folder)
+        if folder in only_with_downloads and not has_common_files and _has_synced_mode(step):
+            with contextlib.suppress(OSError):
+                # The mode is read again, since a download may have created the directory anew, under the umask.
+                mode = disk.lstat(directory.path).st_mode
+                recorded_directories[key] = SyncBaseEntry.of_directory(mode)
+                continue
+        if needs_step(directory, recorded_directories.get(key)):
+            needs_folder_entry = True
+    return needs_folder_entry
+
+
+def _parent(key: str) -> str:
+    return key.rpartition("/")[0]
 
 
 def _folders_with(steps: Sequence[Step], *actions: SyncAction) -> set[str]:
@@ -120,58 +154,62 @@ def _folders_with(steps: Sequence[Step], *actions: SyncAction) -> set[str]:
     return {above for step in steps if step.action in actions for above in folders_above(step.pair.key)}
 
 
-async def remove_empty(run: Execution) -> None:
+async def remove_empty(execution: Execution) -> None:
     """Remove the local directories that deletions and renames have left empty.
 
-    A directory is kept if the cluster has a folder entry (a key that represents the directory) for it.
+    A directory is kept if the cluster has a folder entry for it.
     """
-    if run.removed_locally:
-        await asyncio.to_thread(_remove_folders, run)
+    if execution.removed_locally:
+        await asyncio.to_thread(_remove_folders, execution)
 
 
-def _remove_folders(run: Execution) -> None:
-    for found in sorted(run.removed_locally, key=lambda one: one.key.count("/"), reverse=True):
-        folder, key = Path(found.path), found.key.rpartition("/")[0]
-        if not is_folder_key(found.key):
-            folder = folder.parent
-        while key != run.seen.root.key and _has_no_entry(run, key):
+def _remove_folders(execution: Execution) -> None:
+    deepest_first = sorted(execution.removed_locally, key=lambda removed: removed.key.count("/"), reverse=True)
+    for removed in deepest_first:
+        folder = _parent(removed.key)
+        directory = Path(removed.path)  # the path of a folder entry is the directory itself
+        if not is_folder_key(removed.key):
+            directory = directory.parent
+        while folder != execution.seen.root.key and _has_no_entry(execution, folder):
             try:
-                disk.rmdir(folder)
+                disk.rmdir(directory)
             except OSError:  # usually because the directory is not empty
                 break
-            run.recorder.removed_directories.append(folder_key(key))
-            folder, key = folder.parent, key.rpartition("/")[0]
+            execution.recorder.removed_directories.append(folder_key(folder))
+            folder = _parent(folder)
+            directory = directory.parent
 
 
-def _has_no_entry(run: Execution, folder: str) -> bool:
-    """Return whether the cluster is known to have no folder entry (a key that represents a directory) for `folder`.
+def _has_no_entry(execution: Execution, folder: str) -> bool:
+    """Return whether the cluster is known to have no folder entry for `folder`.
 
     Returns False if this sync pass did not compare `folder`.
     """
-    entry = folder_key(folder)
-    was_compared = any(entry == part or entry.startswith(f"{part}/") for part in run.seen.compared_keys)
-    return was_compared and entry not in run.seen.stored_folders
+    key = folder_key(folder)
+    was_compared = any(key == compared or is_below(key, compared) for compared in execution.seen.compared_keys)
+    return was_compared and key not in execution.seen.stored_folders
 
 
-async def remove_keys(run: Execution, steps: Sequence[Step]) -> None:
+async def remove_keys(execution: Execution, steps: Sequence[Step]) -> None:
     """Carry out REMOVE steps. A key stays if a newer version was stored since the comparison."""
-    remover = Remover(run.client)
+    remover = Remover(execution.client)
 
     async def remove(entry: KeyEntry) -> None:
         try:
             await remover.remove(entry.key, entry.version)
         except PER_FILE_ERRORS as error:
-            run.report.failed(Problem(entry.key, error, entry.key))
+            execution.report.failed(Problem(entry.key, error, entry.key))
             return
-        run.recorder.forget(entry.key)
+        execution.recorder.forget(entry.key)
         if not is_folder_key(entry.key):
-            run.report.done("remove", entry.key, "", entry.size)
+            execution.report.done("remove", entry.key, "", entry.size)
 
-    for batch in _removal_batches([step.pair.entry for step in steps if step.pair.entry is not None]):
-        part, problems = await asyncio.to_thread(still_gone, run, batch)
+    entries = [step.pair.entry for step in steps if step.pair.entry is not None]
+    for batch in _removal_batches(entries):
+        removable, problems = await asyncio.to_thread(still_gone, execution, batch)
         for problem in problems:
-            run.report.failed(problem)
-        await run_concurrently(as_async(part), remove, METADATA_OPS_IN_FLIGHT)
+            execution.report.failed(problem)
+        await run_concurrently(as_async(removable), remove, METADATA_OPS_IN_FLIGHT)
 
 
 def _removal_batches(entries: Sequence[KeyEntry]) -> Iterator[list[KeyEntry]]:
@@ -181,39 +219,65 @@ def _removal_batches(entries: Sequence[KeyEntry]) -> Iterator[list[KeyEntry]]:
     """
 
     def stage(entry: KeyEntry) -> tuple[bool, int]:
-        return (True, -entry.key.count("/")) if is_folder_key(entry.key) else (False, 0)
+        """Sort all files first, and then the folder entries, the deepest first."""
+        if not is_folder_key(entry.key):
+            return False, 0
+        return True, -entry.key.count("/")
 
     for _, group in itertools.groupby(sorted(entries, key=stage), stage):
         while batch := list(itertools.islice(group, _REMOVE_BATCH_SIZE)):
             yield batch
 
 
-def still_gone(run: Execution, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry], list[Problem]]:
+def still_gone(execution: Execution, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry], list[Problem]]:
     """Just before keys are removed from the cluster, check that their local files are still missing.
 
     A file may have been created, or its disk mounted, since the comparison. Returns the entries that still have no
     file, and a Problem for each directory that could not be listed. Does blocking I/O.
     """
-    files: dict[str, set[str]] = {}  # names by directory; listed because the file system may be case-insensitive
-    unknown: dict[str, Problem] = {}
-    for folder in {entry.key.rpartition("/")[0] for entry in entries}:
-        files[folder] = set()
-        parts = run.seen.key_on_disk(folder_key(folder)).split("/")[:-1]
-        below = [file_name(part) for part in parts[run.seen.root.key.count("/") + 1 :]]
-        path = run.seen.folder.joinpath(*below)
+    # Directories are listed, because a lookup on a case-insensitive file system would also find other names.
+    names_by_folder: dict[str, set[str]] = {}
+    problems_by_folder: dict[str, Problem] = {}
+    for folder in {_parent(entry.key) for entry in entries}:
+        path = _local_directory(execution, folder)
         try:
-            files[folder] = {key_part(name) for name, is_directory in disk.entries(path) if not is_directory}
-        except NotADirectoryError:
-            continue
+            names_by_folder[folder] = _file_names(path)
         except OSError as error:
-            if error.errno not in BAD_NAME_ERRNOS:
-                unknown[folder] = Problem(str(path), FileUnusable(str(path), error.strerror or str(error)), folder)
-    run.check_root()  # checked last, since a directory that was moved in the meantime also looks empty
-    known = [entry for entry in entries if entry.key.rpartition("/")[0] not in unknown]
-    gone = [entry for entry in known if entry.key.rpartition("/")[2] not in files[entry.key.rpartition("/")[0]]]
-    if len(gone) < len(known):
-        run.report.retry()
-    return gone, list(unknown.values())
+            unusable = FileUnusable(str(path), error.strerror or str(error))
+            problems_by_folder[folder] = Problem(str(path), unusable, folder)
+    execution.check_root()  # checked last, since a directory that was moved in the meantime also looks empty
+    gone: list[KeyEntry] = []
+    has_file_returned = False
+    for entry in entries:
+        folder, _, name = entry.key.rpartition("/")
+        if folder in problems_by_folder:
+            continue
+        if name in names_by_folder[folder]:
+            has_file_returned = True
+        else:
+            gone.append(entry)
+    if has_file_returned:
+        execution.report.retry()
+    return gone, list(problems_by_folder.values())
+
+
+def _local_directory(execution: Execution, folder: str) -> Path:
+    """Return the path of the directory for the key prefix `folder`, as it is spelled on this disk."""
+    *parts, _ = execution.seen.key_on_disk(folder_key(folder)).split("/")
+    root_depth = execution.seen.root.key.count("/") + 1
+    return execution.seen.folder.joinpath(*map(file_name, parts[root_depth:]))
+
+
+def _file_names(directory: Path) -> set[str]:
+    """Return the names of the files in `directory` as key components. A directory that does not exist has none."""
+    try:
+        return {key_part(name) for name, is_directory in disk.entries(directory) if not is_directory}
+    except NotADirectoryError:
+        return set()
+    except OSError as error:
+        if error.errno in BAD_NAME_ERRNOS:  # they include ENOENT
+            return set()
+        raise
 
 
 def unlink_unchanged(path: Path, before: os.stat_result) -> bool:
@@ -225,11 +289,13 @@ def unlink_unchanged(path: Path, before: os.stat_result) -> bool:
         return False
     require_replaceable(path, before)
     require_no_writer(path)
-    taken = path.with_name(random_partial_name(path.name))
-    disk.replace(path, taken)
-    if seems_unchanged(taken, before):
-        disk.unlink(taken)
+    # The file is renamed before the last check, so that a program which saves it now does not lose its content.
+    set_aside = path.with_name(random_partial_name(path.name))
+    disk.replace(path, set_aside)
+    if seems_unchanged(set_aside, before):
+        disk.unlink(set_aside)
         return True
-    while not move_users_file(taken, path):  # it was saved just before the rename; if saved again since, keep both
+    # It was saved just before the rename, and goes back. If it has been saved again since, both files are kept.
+    while not move_users_file(set_aside, path):
         path = path.with_name(conflict_name(path.name))
     return False
