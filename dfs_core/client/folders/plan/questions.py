@@ -1,4 +1,9 @@
-"""The questions that a sync asks before it carries out the steps that look like an accident."""
+"""The questions that a sync asks before it carries out the steps that look like an accident.
+
+Each question is an `Unconfirmed` error. It states a *fact* (what was found) and the *effect* of confirming. A file is
+*spoiled* if it still exists but has lost its content (`losses`), and *foreign* if its stored version did not come from
+this directory (`foreign_files`).
+"""
 
 from __future__ import annotations
 
@@ -29,36 +34,63 @@ async def question_about(
     seen: Observation, losses: Mapping[str, Loss], max_delete: int | None, foreign: ForeignSteps
 ) -> Unconfirmed:
     """Build the question about the files that the guard holds. `max_delete` is the user's limit for deletions."""
-    by_loss = {loss: keys for loss in Loss if (keys := sorted(key for key in losses if losses[key] is loss))}
+    by_loss = _keys_by_loss(losses)
     remarks = foreign_facts(seen, foreign)
-    if not by_loss.keys().isdisjoint(_SPOILED):
+    if any(loss in by_loss for loss in _SPOILED):
         return _spoiled_question(seen, by_loss, remarks)
     is_empty = not await asyncio.to_thread(has_files, seen.real_folder)
-    if foreign.removed_files >= losses.keys() and max_delete is None and not is_empty:
+    are_all_foreign = foreign.removed_files >= losses.keys()
+    if are_all_foreign and max_delete is None and not is_empty:
         return _foreign_question(seen, foreign, remarks)
-    gone = {
+
+    actions = {
         key: SyncAction.DELETE if losses[key] is Loss.MISSING_THERE else SyncAction.REMOVE for key in sorted(losses)
     }
-    count, there = file_count(len(gone)), by_loss.get(Loss.MISSING_THERE, [])
-    if max_delete is not None:
+    if max_delete is None:
+        reason = _deletion_reason(seen, by_loss, is_empty=is_empty)
+        option = "--yes"
+    else:
         reason = f"more than {counted(max_delete, 'file')} would be removed in one run, so none was removed"
-    elif len(there) == len(gone):
-        reason = f"has {count} that are gone from {seen.root.key}/ in the cluster. They were not deleted"
-    elif linked := by_loss.get(Loss.BEHIND_SYMLINK):
-        reason = (
+        option = f"--max-delete {len(actions)}"
+        if foreign.removed_files:
+            option += " --yes"
+    # Without --since, the suggested `restore` would also bring back files that were deliberately removed earlier.
+    removed_at = await _first_removal_time(seen, by_loss.get(Loss.MISSING_THERE, []))
+    return deletion_question(seen, seen.real_folder, ". ".join((reason, *remarks)), actions, option, removed_at)
+
+
+def _keys_by_loss(losses: Mapping[str, Loss]) -> dict[Loss, list[str]]:
+    """Return the sorted keys of each kind of loss that occurs."""
+    by_loss = {}
+    for loss in Loss:
+        keys = sorted(key for key in losses if losses[key] is loss)
+        if keys:
+            by_loss[loss] = keys
+    return by_loss
+
+
+def _deletion_reason(seen: Observation, by_loss: Mapping[Loss, list[str]], *, is_empty: bool) -> str:
+    """Return what seems to have happened to the missing files. The text follows the name of the directory."""
+    total = sum(len(keys) for keys in by_loss.values())
+    if len(by_loss.get(Loss.MISSING_THERE, ())) == total:
+        return f"has {file_count(total)} that are gone from {seen.root.key}/ in the cluster. They were not deleted"
+    if linked := by_loss.get(Loss.BEHIND_SYMLINK):
+        return (
             f"a symlink has replaced the directory of {_named(seen, linked)}, and dfs does not sync the files behind a"
             " symlink. Nothing was removed from the cluster"
         )
-    else:
-        state = "is empty" if is_empty else f"lacks {count}"
-        reason = f"{state}; perhaps its disk is not mounted or was replaced. Nothing was removed from the cluster"
-    # Without --since, the suggested `restore` would also bring back files that were deliberately removed earlier.
-    first_ms = await seen.cluster.first_removal_ms(set(there)) if there else 0
-    removed_at = datetime.fromtimestamp(first_ms // 1000).isoformat() if first_ms else ""
-    option = "--yes" if max_delete is None else f"--max-delete {len(gone)}"
-    if max_delete is not None and foreign.removed_files:
-        option += " --yes"
-    return deletion_question(seen, seen.real_folder, ". ".join((reason, *remarks)), gone, option, removed_at)
+    state = "is empty" if is_empty else f"lacks {file_count(total)}"
+    return f"{state}; perhaps its disk is not mounted or was replaced. Nothing was removed from the cluster"
+
+
+async def _first_removal_time(seen: Observation, keys: Collection[str]) -> str:
+    """Return the time at which the first of `keys` was removed from the cluster, or "" if that is not known."""
+    if not keys:
+        return ""
+    first_ms = await seen.cluster.first_removal_ms(set(keys))
+    if not first_ms:
+        return ""
+    return datetime.fromtimestamp(first_ms // 1000).isoformat()
 
 
 def foreign_facts(seen: Observation, foreign: ForeignSteps) -> list[str]:
@@ -74,7 +106,8 @@ def foreign_facts(seen: Observation, foreign: ForeignSteps) -> list[str]:
 
 
 def _foreign_question(seen: Observation, foreign: ForeignSteps, facts: list[str]) -> Unconfirmed:
-    keys, fact = foreign.removed_files, ". ".join(facts)
+    keys = foreign.removed_files
+    fact = ". ".join(facts)
     effect = f"remove {file_count(len(keys))} from {seen.root.key}/ in the cluster"
     if foreign.replaced_files:
         effect += f" and replace {len(foreign.replaced_files):,}"
@@ -82,9 +115,8 @@ def _foreign_question(seen: Observation, foreign: ForeignSteps, facts: list[str]
         "To keep what is stored, sync to a folder that nothing else uses, or exclude these files. Only if nobody needs"
         f" them, add --yes to {effect}. To restore them on a new machine, {_run_download(seen)}"
     )
-    return Unconfirmed(
-        str(seen.real_folder), Explanation(fact, advice, ". "), len(keys), effect, fact, keys_digest(keys)
-    )
+    text = Explanation(fact, advice, ". ")
+    return Unconfirmed(str(seen.real_folder), text, len(keys), effect, fact, keys_digest(keys))
 
 
 def foreign_removal_notice(seen: Observation, keys: Collection[str]) -> str:
@@ -95,16 +127,20 @@ def foreign_removal_notice(seen: Observation, keys: Collection[str]) -> str:
 
 
 def _spoiled_question(seen: Observation, by_loss: Mapping[Loss, list[str]], remarks: list[str]) -> Unconfirmed:
-    folder, root, options = str(seen.real_folder), seen.root.key, seen.options
+    folder = str(seen.real_folder)
+    root = seen.root.key
+    options = seen.options
     facts = " and ".join(f"{_named(seen, by_loss[loss])} {text}" for loss, text in _SPOILED.items() if loss in by_loss)
     fact = ". ".join((facts, "The cluster still has their last content", *remarks))
-    spoiled = sum(len(by_loss.get(loss, ())) for loss in _SPOILED)
-    effects = [f"store {file_count(spoiled)} as {'it is' if spoiled == 1 else 'they are'} now"]
-    if missing := len(by_loss.get(Loss.MISSING_HERE, ())) + len(by_loss.get(Loss.BEHIND_SYMLINK, ())):
-        effects.append(f"remove {counted(missing, 'missing file')} from {root}/ in the cluster")
-    if there := by_loss.get(Loss.MISSING_THERE):
-        effects.append(f"delete {file_count(len(there))} that the cluster no longer has")
-    effect, keys = " and ".join(effects), [key for some in by_loss.values() for key in some]
+    spoiled_count = sum(len(by_loss.get(loss, ())) for loss in _SPOILED)
+    effects = [f"store {file_count(spoiled_count)} as {'it is' if spoiled_count == 1 else 'they are'} now"]
+    missing_count = len(by_loss.get(Loss.MISSING_HERE, ())) + len(by_loss.get(Loss.BEHIND_SYMLINK, ()))
+    if missing_count:
+        effects.append(f"remove {counted(missing_count, 'missing file')} from {root}/ in the cluster")
+    if gone_from_cluster := by_loss.get(Loss.MISSING_THERE):
+        effects.append(f"delete {file_count(len(gone_from_cluster))} that the cluster no longer has")
+    effect = " and ".join(effects)
+    keys = [key for keys_of_loss in by_loss.values() for key in keys_of_loss]
     undo = shell_line(("dfs-core", "sync", folder, root, "--down", *options.arguments(), *options.node_arguments))
     text = Explanation(fact, f"To {effect}, add --yes. To get the cluster's versions back, run: {undo}", ". ")
     question = Unconfirmed(folder, text, len(keys), effect, fact, keys_digest(keys))
@@ -131,10 +167,8 @@ def excluded_question(seen: Observation, keys: list[str]) -> Unconfirmed:
     reason = (
         f"{_named(seen, keys)} are gone on one side, but stay on the other because they were excluded at the last run"
     )
-    text, effect = (
-        f"{reason}. To remove them, run sync once with --yes",
-        f"remove {file_count(len(keys))} on the other side, too",
-    )
+    text = f"{reason}. To remove them, run sync once with --yes"
+    effect = f"remove {file_count(len(keys))} on the other side, too"
     return Unconfirmed(str(seen.real_folder), text, len(keys), effect, reason, keys_digest(keys))
 
 
@@ -142,23 +176,30 @@ def deletion_question(
     seen: Observation, path: Path, reason: str, gone: Mapping[str, SyncAction], option: str, removed_at: str = ""
 ) -> Unconfirmed:
     """Build a question that explains what confirming the actions in `gone` would do, and how to get the files back."""
-    does, instead, effect, root = [], [], [], seen.root.key
-    if lost := [key for key, action in gone.items() if action is SyncAction.REMOVE]:
-        does.append(f"removes {_named(seen, lost)} from {root}/ in the cluster, too")
-        instead.append(f". To bring them back onto the disk instead, {_run_download(seen)}")
-        effect.append(f"remove {file_count(len(lost))} from {root}/ in the cluster, too")
-    if lost := [key for key, action in gone.items() if action is SyncAction.DELETE]:
-        does.append(f"deletes {_named(seen, lost)} here, too")
-        command = _run(seen, "restore", "-r", root, *(("--since", removed_at) if removed_at else ()))
-        instead.append(f". To bring them back to the cluster instead, {command}")
-        effect.append(f"delete {file_count(len(lost))} in {path}, too")
-    if lost := [key for key, action in gone.items() if action is SyncAction.RETRIEVE]:
-        does.append(f"retrieves {_named(seen, lost)} again")
-        effect.append(f"retrieve {file_count(len(lost))} to {path}")
-    text = Explanation(reason, f"With {option}, sync {' and '.join(does)}{''.join(instead)}", ". ")
-    error = Unconfirmed(str(path), text, len(gone), " and ".join(effect), reason, keys_digest(gone))
-    error.deletes = any(action is not SyncAction.RETRIEVE for action in gone.values())
-    return error
+    root = seen.root.key
+    consequences: list[str] = []  # each continues "With --yes, sync …"
+    alternatives: list[str] = []
+    effects: list[str] = []
+    to_remove = [key for key, action in gone.items() if action is SyncAction.REMOVE]
+    to_delete = [key for key, action in gone.items() if action is SyncAction.DELETE]
+    to_retrieve = [key for key, action in gone.items() if action is SyncAction.RETRIEVE]
+    if to_remove:
+        consequences.append(f"removes {_named(seen, to_remove)} from {root}/ in the cluster, too")
+        alternatives.append(f"To bring them back onto the disk instead, {_run_download(seen)}")
+        effects.append(f"remove {file_count(len(to_remove))} from {root}/ in the cluster, too")
+    if to_delete:
+        since = ("--since", removed_at) if removed_at else ()
+        consequences.append(f"deletes {_named(seen, to_delete)} here, too")
+        alternatives.append(f"To bring them back to the cluster instead, {_run(seen, 'restore', '-r', root, *since)}")
+        effects.append(f"delete {file_count(len(to_delete))} in {path}, too")
+    if to_retrieve:
+        consequences.append(f"retrieves {_named(seen, to_retrieve)} again")
+        effects.append(f"retrieve {file_count(len(to_retrieve))} to {path}")
+    advice = ". ".join((f"With {option}, sync {' and '.join(consequences)}", *alternatives))
+    text = Explanation(reason, advice, ". ")
+    question = Unconfirmed(str(path), text, len(gone), " and ".join(effects), reason, keys_digest(gone))
+    question.deletes = any(action is not SyncAction.RETRIEVE for action in gone.values())
+    return question
 
 
 def _run_download(seen: Observation) -> str:
@@ -174,9 +215,10 @@ def _run(seen: Observation, *words: str) -> str:
 def _named(seen: Observation, keys: list[str]) -> str:
     """Format the number of files and the first few names, as in "5 files (a.jpg, b/c.jpg, d.jpg, …)"."""
     names = [key.removeprefix(f"{seen.root.key}/") for key in keys[:_NAMES_SHOWN]]
-    more = ["…"] if len(keys) > _NAMES_SHOWN else []
-    return f"{file_count(len(keys))} ({', '.join([*names, *more])})"
+    if len(keys) > _NAMES_SHOWN:
+        names.append("…")
+    return f"{file_count(len(keys))} ({', '.join(names)})"
 
 
 def file_count(count: int) -> str:
-    return f"{count:,} file{'s' * (count != 1)}"
+    return counted(count, "file")
