@@ -44,19 +44,22 @@ _LOCAL_CHANGES = (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
 
 async def with_preconditions(seen: Observation, steps: list[Step]) -> list[Step]:
     """Apply `with_precondition` to the steps that change a local file, unless a journal must be applied first."""
-    drafts = {one.pair.key: one for one in steps if one.action in _LOCAL_CHANGES and one.pair.found and not one.expects}
+    drafts = {
+        step.pair.key: step for step in steps if step.action in _LOCAL_CHANGES and step.pair.found and not step.expects
+    }
     if not drafts:
         return steps
     checked = await _checked_steps(seen, drafts.values())
-    # Versions are noted before they are deleted. Notes that are read after the histories therefore miss none.
-    synced = {key: step.base for key, step in checked.items() if step.base and _may_destroy_synced_file(step)}
+    # The cluster notes a given-up version before it deletes it. The check above has read the histories, so the notes,
+    # which are read after them, miss no version.
+    endangered = {key: step.base for key, step in checked.items() if step.base and _may_destroy_synced_file(step)}
     try:
-        given_up_keys = await seen.cluster.given_up_keys(synced)
+        given_up_keys = await seen.cluster.given_up_keys(endangered)
     except PER_FILE_ERRORS as error:
-        checked |= {key: _held_without_notes(checked[key], error) for key in synced}
+        checked |= {key: _held_without_notes(checked[key], error) for key in endangered}
     else:
-        marked = [drafts[key]._replace(is_given_up=True, is_obsolete=False) for key in given_up_keys]
-        checked |= await _checked_steps(seen, marked)
+        given_up = [drafts[key]._replace(is_given_up=True, is_obsolete=False) for key in given_up_keys]
+        checked |= await _checked_steps(seen, given_up)
     return [checked.get(step.pair.key, step) for step in steps]
 
 
@@ -64,7 +67,10 @@ async def _checked_steps(seen: Observation, steps: Iterable[Step]) -> dict[str, 
     checked: dict[str, Step] = {}
 
     async def check(step: Step) -> None:
-        checked[step.pair.key] = step if _waits_for_journal(step) else await with_precondition(seen, step)
+        if _waits_for_journal(step):
+            checked[step.pair.key] = step
+        else:
+            checked[step.pair.key] = await with_precondition(seen, step)
 
     await run_concurrently(as_async(steps), check)
     return checked
@@ -93,75 +99,104 @@ async def hold_open_files(steps: list[Step]) -> list[Step]:
     def is_endangered(step: Step) -> bool:
         return step.expects is not None and step.action in _LOCAL_CHANGES
 
-    def checked(step: Step) -> Step:
-        found, problems = step.pair.found, list[Problem]()
-        if found is not None and is_endangered(step):
-            with per_file_errors(found.path, problems.append):
-                require_no_writer(Path(found.path))
+    def held_if_open(step: Step) -> Step:
+        local_file = step.pair.found
+        if local_file is None or not is_endangered(step):
+            return step
+        problems: list[Problem] = []
+        with per_file_errors(local_file.path, problems.append):
+            require_no_writer(Path(local_file.path))
         return step.held(HoldReason.IN_USE, problems[0]) if problems else step
 
-    return await asyncio.to_thread(list, map(checked, steps)) if any(map(is_endangered, steps)) else steps
+    if not any(map(is_endangered, steps)):
+        return steps
+    return await asyncio.to_thread(lambda: [held_if_open(step) for step in steps])
 
 
 async def with_precondition(seen: Observation, step: Step) -> Step:
     """Examine the local file of a RETRIEVE, CONFLICT or DELETE, and return the step that loses nothing."""
-    found, problems = step.pair.found, list[Problem]()
-    if found is None:
+    local_file = step.pair.found
+    if local_file is None:
         return step
     if step.is_folder:
         return with_download_mode(seen, step) if step.action is SyncAction.RETRIEVE else step
-    with per_file_errors(found.path, problems.append):
-        return await (_deletion if step.action is SyncAction.DELETE else _overwrite)(seen, step)
+    problems: list[Problem] = []
+    with per_file_errors(local_file.path, problems.append):
+        if step.action is SyncAction.DELETE:
+            return await _deletion(seen, step)
+        return await _overwrite(seen, step)
     return step.held(HoldReason.ERROR, problems[0])
 
 
 async def _overwrite(seen: Observation, step: Step) -> Step:
     """Return a TOUCH if the file has the stored content, a RETRIEVE if it may be replaced, and else a CONFLICT."""
-    pair, file_stat = await asyncio.to_thread(restat, step.pair)
-    found, entry, base = pair.found, pair.entry, step.base
-    assert found is not None and entry is not None
+    fresh_pair, file_stat = await asyncio.to_thread(restat, step.pair)
+    _, local_file, entry = fresh_pair
+    assert local_file is not None and entry is not None
     download = with_download_mode(seen, step._replace(action=SyncAction.RETRIEVE, expects=file_stat))
-    content = recorded_hash(pair, base)
-    if found.facts.st_size == entry.size and stat.S_ISLNK(found.facts.st_mode) == stat.S_ISLNK(entry.mode):
-        content = content or await local_hash(found)
+    content = recorded_hash(fresh_pair, step.base)
+    is_same_type = stat.S_ISLNK(local_file.facts.st_mode) == stat.S_ISLNK(entry.mode)
+    if is_same_type and local_file.facts.st_size == entry.size:
+        content = content or await local_hash(local_file)
         entry = msgspec.structs.replace(entry, hash=await seen.cluster.hash_of(entry))
         if content == entry.hash:
             wanted = msgspec.structs.replace(entry, mode=download.modes.disk or entry.mode)
-            has_other_names = file_stat.st_nlink > 1 and stat.S_ISREG(file_stat.st_mode)
-            if has_other_names and not attributes_match(found, wanted):  # its hard links would get the attributes too
-                return download
-            return download._replace(pair=pair._replace(entry=entry), action=SyncAction.TOUCH)
+            has_hard_links = file_stat.st_nlink > 1 and stat.S_ISREG(file_stat.st_mode)
+            if has_hard_links and not attributes_match(local_file, wanted):
+                return download  # a TOUCH would give the attributes to the file's other names too
+            return download._replace(pair=fresh_pair._replace(entry=entry), action=SyncAction.TOUCH)
     if step.is_obsolete:
         return await _unless_changed(download)
-    is_stored_unchanged = base is not None and base.has_content_of(entry)
-    if is_stored_unchanged and seen.is_two_way and await asyncio.to_thread(_has_changed, step.pair):
-        return step.held(HoldReason.OUTDATED)  # an edit since the comparison conflicts with nothing
-    if is_stored_unchanged and not file_stat.st_size:  # it was emptied, and gets its content back
+    is_stored_unchanged = step.base is not None and step.base.has_content_of(entry)
+    if is_stored_unchanged:
+        if seen.is_two_way and await asyncio.to_thread(_has_changed, step.pair):
+            return step.held(HoldReason.OUTDATED)  # an edit since the comparison conflicts with nothing
+        if file_stat.st_size == 0:  # it was emptied, and gets its content back
+            return download
+    fresh_step = step._replace(pair=fresh_pair)
+    if await _may_overwrite(seen, fresh_step, content):
         return download
-    after = await _last_synced_version(seen, step) if step.action is SyncAction.CONFLICT else None
-    if (after is None or after > 0) and await is_dispensable(seen, step._replace(pair=pair), content, after or 0):
-        return download
-    return step._replace(pair=pair, action=SyncAction.CONFLICT, expects=None)
+    return fresh_step._replace(action=SyncAction.CONFLICT, expects=None)
+
+
+async def _may_overwrite(seen: Observation, step: Step, content: str) -> bool:
+    """Return whether the local file is dispensable. In a conflict, only versions after the last synced one count."""
+    if step.action is not SyncAction.CONFLICT:
+        return await is_dispensable(seen, step, content)
+    last_synced = await _last_synced_version(seen, step)
+    if last_synced is None:
+        return await is_dispensable(seen, step, content)
+    if last_synced <= 0:  # the sync base has no valid version, as after a recovery, so none is known to be later
+        return False
+    return await is_dispensable(seen, step, content, last_synced)
 
 
 async def _deletion(seen: Observation, step: Step) -> Step:
     """Return the DELETE if the file may be deleted. A two-way sync uploads a file with local changes instead."""
-    (pair, file_stat), base = await asyncio.to_thread(restat, step.pair), step.base
+    fresh_pair, file_stat = await asyncio.to_thread(restat, step.pair)
+    deletion = step._replace(expects=file_stat)
     if step.is_obsolete:
-        return await _unless_changed(step._replace(expects=file_stat))
-    unchanged = await is_unchanged(pair, base)
-    is_edited = seen.is_two_way and not unchanged and base is not None and base.is_complete
-    if not is_edited and await is_dispensable(seen, step._replace(pair=pair), base.hash if unchanged and base else ""):
-        return step._replace(expects=file_stat)
-    if seen.is_two_way and not unchanged:
-        return with_upload_mode(seen, step._replace(pair=pair, action=SyncAction.STORE, expects=None))
-    assert pair.found is not None
+        return await _unless_changed(deletion)
+    base = step.base
+    fresh_step = step._replace(pair=fresh_pair)
+    unchanged = await is_unchanged(fresh_pair, base)
+    may_upload = seen.is_two_way and not unchanged
+    # An entry of an early release has no hash, so it cannot show that the file was edited.
+    uploads_edit = may_upload and base is not None and base.is_complete
+    content = base.hash if unchanged and base is not None else ""
+    if not uploads_edit and await is_dispensable(seen, fresh_step, content):
+        return deletion
+    if may_upload:
+        return with_upload_mode(seen, fresh_step._replace(action=SyncAction.STORE, expects=None))
+    assert fresh_pair.found is not None
     text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
-    raise FileUnusable(pair.found.path, text)
+    raise FileUnusable(fresh_pair.found.path, text)
 
 
 async def _unless_changed(step: Step) -> Step:
-    return step.held(HoldReason.OUTDATED) if await asyncio.to_thread(_has_changed, step.pair) else step
+    if await asyncio.to_thread(_has_changed, step.pair):
+        return step.held(HoldReason.OUTDATED)
+    return step
 
 
 async def _last_synced_version(seen: Observation, step: Step) -> int | None:
@@ -172,7 +207,9 @@ async def _last_synced_version(seen: Observation, step: Step) -> int | None:
     """
     if step.base is not None:
         return step.base.version
-    versions = await seen.cluster.history(step.pair.key, seen.checkpoint.number + 1) if seen.checkpoint.number else []
+    if not seen.checkpoint.number:
+        return None
+    versions = await seen.cluster.history(step.pair.key, seen.checkpoint.number + 1)
     return next((entry.version for entry in versions if entry.removed), None)
 
 
@@ -182,29 +219,36 @@ def restat(pair: Pair) -> tuple[Pair, os.stat_result]:
     Returns the updated pair and the `lstat` result of the path; the two differ if the path is a symlink that is
     followed. Raises OSError if the file is gone or inaccessible.
     """
-    found = pair.found
-    assert found is not None
-    path = Path(found.path)
+    compared = pair.found
+    assert compared is not None
+    path = Path(compared.path)
     file_stat = disk.lstat(path)
-    followed = stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(found.facts.st_mode)
-    return pair._replace(found=found._replace(facts=stat_followed(path) if followed else file_stat)), file_stat
+    is_followed_link = stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(compared.facts.st_mode)
+    facts = stat_followed(path) if is_followed_link else file_stat
+    return pair._replace(found=compared._replace(facts=facts)), file_stat
 
 
 def _has_changed(pair: Pair) -> bool:
     """Return whether the local file has changed since the comparison. Does blocking I/O."""
-    before, now = pair.found, restat(pair)[0].found
-    assert before is not None and now is not None
-    return not KnownFile.of(pair.key, 0, before.facts).certainly_unchanged(KnownFile.of(pair.key, 0, now.facts))
+    fresh_pair, _ = restat(pair)
+    assert pair.found is not None and fresh_pair.found is not None
+    before = KnownFile.of(pair.key, 0, pair.found.facts)
+    now = KnownFile.of(pair.key, 0, fresh_pair.found.facts)
+    return not before.certainly_unchanged(now)
 
 
 async def is_unchanged(pair: Pair, base: SyncBaseEntry | None, content: str = "") -> bool:
     """Return whether the local file has the content of the last sync. `content` is its hash, if that is known."""
-    key, found, _ = pair
-    if found is None or base is None or found.facts.st_size != base.size:
+    key, local_file, _ = pair
+    if local_file is None or base is None or local_file.facts.st_size != base.size:
         return False
-    if not content and base.certainly_unchanged(SyncBaseEntry.of(key, 0, found.facts)):
+    if content:
+        return content == base.hash
+    if base.certainly_unchanged(SyncBaseEntry.of(key, 0, local_file.facts)):
         return True
-    return bool(base.hash) and base.hash == (content or await local_hash(found))
+    if not base.hash:
+        return False
+    return await local_hash(local_file) == base.hash
 
 
 async def is_dispensable(seen: Observation, step: Step, content: str = "", after: int = 0) -> bool:
@@ -214,22 +258,36 @@ async def is_dispensable(seen: Observation, step: Step, content: str = "", after
     It is also so if the content can be retrieved as a version of its key with a number above `after`. `content` is the
     file's hash, if the caller has already computed it.
     """
-    pair, base = step.pair, step.base
-    assert pair.found is not None
-    unchanged = await is_unchanged(pair, base, content)
-    # If the node keeps no checkpoints, or the key went back, the cluster may have lost the file instead.
-    is_superseded = unchanged and base is not None and base.version > 0 and seen.checkpoint.is_verified
-    is_superseded &= base is not None and (pair.entry is None or pair.entry.version >= base.version)
-    is_superseded &= not step.is_given_up
+    key, local_file, _ = step.pair
+    base = step.base
+    assert local_file is not None
+    unchanged = await is_unchanged(step.pair, base, content)
+    is_superseded = unchanged and _is_synced_version_superseded(seen, step)
     if is_superseded and not await seen.cluster.has_unreadable_content():
         return True
-    same = await seen.cluster.versions_of_size(pair.key, pair.found.facts.st_size, after)
+    same_size = await seen.cluster.versions_of_size(key, local_file.facts.st_size, after)
+    if not same_size:
+        return is_superseded
     if unchanged and base is not None:
-        same = [entry for entry in same if base.has_content_of(entry)]
-    elif same:
-        content = content or await local_hash(pair.found)
-        same = [entry for entry in same if entry.hash == content]
-    for entry in same:
+        same_content = [entry for entry in same_size if base.has_content_of(entry)]
+    else:
+        content = content or await local_hash(local_file)
+        same_content = [entry for entry in same_size if entry.hash == content]
+    if not same_content:
+        return is_superseded
+    for entry in same_content:
         if await seen.cluster.is_readable(entry):
             return True
-    return is_superseded and not same
+    return False  # the history lists the content, but no node can read it, so this file may be the last copy
+
+
+def _is_synced_version_superseded(seen: Observation, step: Step) -> bool:
+    """Return whether a user has replaced or removed the synced version, as opposed to the cluster having lost it."""
+    base = step.base
+    if base is None or base.version <= 0 or step.is_given_up:
+        return False
+    if not seen.checkpoint.is_verified:  # a node that keeps no checkpoints cannot rule out a loss
+        return False
+    entry = step.pair.entry
+    has_key_gone_back = entry is not None and entry.version < base.version
+    return not has_key_gone_back
