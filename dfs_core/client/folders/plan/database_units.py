@@ -50,6 +50,9 @@ from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 
 _CHANGES_DISK = (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
+_MAIN = ""  # the suffix of the database file itself
+
+_Group = dict[str, Step]  # the steps of a possible database and of its side files, by suffix
 
 
 class DatabaseUnits:
@@ -60,63 +63,77 @@ class DatabaseUnits:
 
     async def plan(self, steps: list[Step]) -> list[Step]:
         """Replace the steps of each database and its side files by the steps for the unit."""
-        groups: defaultdict[str, dict[str, Step]] = defaultdict(dict)
-        spellings = self._seen.stored_spellings()
-        for step in filter(_may_belong_to_database, steps):
-            own, found, _ = step.pair
-            key = sqlite.database_key(own) or own
-            suffix = own.removeprefix(key)
-            if suffix and found is not None:  # the database may have another name in the cluster
-                key = spellings.get(found.key.removesuffix(suffix), key)
-            groups[key][suffix] = step
+        groups = self._groups(steps)
         if not groups:
             return steps
-        for step in steps:
-            if step.pair.key in groups and not sqlite.database_key(step.pair.key):  # it may still be empty
-                groups[step.pair.key][""] = step
         is_excluded = IgnoredKeys(self._seen.root, Walked(excluded=self._seen.options.excluded)).ignores
-        replaced, planned = set[str](), list[Step]()
-        for key, path in (await asyncio.to_thread(self._locate, groups)).items():
-            group, is_ordinary = groups[key], False
+        replaced_keys: set[str] = set()
+        unit_steps: list[Step] = []
+        paths = await asyncio.to_thread(self._locate, groups)
+        for key, path in paths.items():
+            group = groups[key]
             with self._seen.per_file_errors(path):
                 unit = await self._examine(key, path, group)
-                is_ordinary = unit is None
-                if unit is not None and ("" in group or not await asyncio.to_thread(is_excluded, key)):
-                    planned += await self._steps_for(unit, group.get(""))
-            if not is_ordinary:
-                replaced.update(step.pair.key for step in group.values())
-        arriving = {step.pair.key for step in planned if step.action is SyncAction.RETRIEVE}
+                if unit is None:
+                    continue  # these are ordinary files, which keep their steps
+                if _MAIN in group or not await asyncio.to_thread(is_excluded, key):
+                    unit_steps += await self._steps_for(unit, group.get(_MAIN))
+            # The steps of the single files are also dropped after an error, and if the database is excluded.
+            replaced_keys.update(step.pair.key for step in group.values())
+        arriving_keys = {step.pair.key for step in unit_steps if step.action is SyncAction.RETRIEVE}
         for key, group in groups.items():
-            if key not in arriving and any(suffix and step.pair.found for suffix, step in group.items()):
-                replaced.update(await self._orphans(group))
-        return [*(step for step in steps if step.pair.key not in replaced), *planned]
+            if key not in arriving_keys:
+                replaced_keys.update(await self._orphans(group))
+        other_steps = [step for step in steps if step.pair.key not in replaced_keys]
+        return [*other_steps, *unit_steps]
 
-    async def _orphans(self, group: dict[str, Step]) -> list[str]:
+    def _groups(self, steps: list[Step]) -> dict[str, _Group]:
+        """Group the steps that may belong to databases by the key of the database."""
+        groups: defaultdict[str, _Group] = defaultdict(dict)
+        spellings = self._seen.stored_spellings()
+        for step in filter(_may_belong_to_database, steps):
+            key, local_file, _ = step.pair
+            database_key = sqlite.database_key(key) or key
+            suffix = key.removeprefix(database_key)
+            if suffix != _MAIN and local_file is not None:  # the database may have another name in the cluster
+                database_key = spellings.get(local_file.key.removesuffix(suffix), database_key)
+            groups[database_key][suffix] = step
+        if not groups:
+            return groups
+        for step in steps:  # a database that is still empty is recognized only by its side files
+            key = step.pair.key
+            if key in groups and not sqlite.database_key(key):
+                groups[key][_MAIN] = step
+        return groups
+
+    async def _orphans(self, group: _Group) -> list[str]:
         """Return the keys of the side files that must not be uploaded because their database is gone. Report them."""
         keys = []
         for suffix, step in group.items():
-            pair, action = step.pair, step.action
-            if not suffix or pair.found is None or action not in (SyncAction.STORE, SyncAction.CONFLICT):
+            side_file = step.pair.found
+            if suffix == _MAIN or side_file is None or step.action not in (SyncAction.STORE, SyncAction.CONFLICT):
                 continue
-            path = Path(pair.found.path)
-            main = Path(pair.found.path.removesuffix(suffix))
-            if suffix not in await asyncio.to_thread(sqlite.orphaned_side_files, main):
-                continue
-            keys.append(pair.key)
-            if may_hold_new_rows(pair.found):
-                text = (
-                    f"this SQLite journal is orphaned, because {main.name} is gone, and is not synced. It may hold the "
-                    "newest rows: if you renamed the database, rename the journal to match, and otherwise delete it"
-                )
-                self._seen.problems.append(Problem(str(path), FileUnusable(str(path), text)))
-            else:
-                text = Routine(f"skipped {path}: an SQLite journal without its database")
-                self._seen.omissions.append(Note(str(path), text))
+            database = Path(side_file.path.removesuffix(suffix))
+            if suffix in await asyncio.to_thread(sqlite.orphaned_side_files, database):
+                keys.append(step.pair.key)
+                self._report_orphan(side_file, database)
         return keys
 
-    def _locate(self, groups: dict[str, dict[str, Step]]) -> dict[str, Path]:
+    def _report_orphan(self, side_file: Found, database: Path) -> None:
+        path = Path(side_file.path)
+        if may_hold_new_rows(side_file):
+            text = (
+                f"this SQLite journal is orphaned, because {database.name} is gone, and is not synced. It may hold the "
+                "newest rows: if you renamed the database, rename the journal to match, and otherwise delete it"
+            )
+            self._seen.problems.append(Problem(str(path), FileUnusable(str(path), text)))
+        else:
+            text = Routine(f"skipped {path}: an SQLite journal without its database")
+            self._seen.omissions.append(Note(str(path), text))
+
+    def _locate(self, groups: dict[str, _Group]) -> dict[str, Path]:
         """Return the local path of each group that may be a database. Does blocking I/O."""
-        seen, paths = self._seen, {}
+        seen = self._seen
 
         @cache
         def has_journals(folder: str) -> bool:
@@ -125,98 +142,110 @@ class DatabaseUnits:
                 return any(name.endswith(sqlite.JOURNALS) for name in names)
             return False
 
+        paths = {}
         with disk.batch():
             for key, group in groups.items():
-                found, is_alone = group[""].pair.found if "" in group else None, group.keys() == {""}
-                if found is not None:
-                    if sqlite.is_database(found.path):
-                        paths[key] = Path(found.path)
-                elif not is_alone or has_journals(key.rpartition("/")[0]):
-                    with contextlib.suppress(InvalidInput, OSError):
-                        path = seen.path(key, replaces_link=True)
-                        if (
-                            sqlite.is_database(path)
-                            if disk.lexists(path)
-                            else not is_alone or sqlite.live_journals(path)
-                        ):
-                            paths[key] = path
+                local_file = group[_MAIN].pair.found if _MAIN in group else None
+                if local_file is not None:
+                    if sqlite.is_database(local_file.path):
+                        paths[key] = Path(local_file.path)
+                    continue
+                has_side_steps = group.keys() != {_MAIN}
+                if not has_side_steps and not has_journals(key.rpartition("/")[0]):
+                    continue  # even a database is then an ordinary file; one listing saves a lookup for each key
+                with contextlib.suppress(InvalidInput, OSError):
+                    path = seen.path(key, replaces_link=True)
+                    if _may_be_database(path, has_side_steps=has_side_steps):
+                        paths[key] = path
         return paths
 
-    async def _examine(self, key: str, path: Path, group: dict[str, Step]) -> Database | None:
+    async def _examine(self, key: str, path: Path, group: _Group) -> Database | None:
         """Return the state of a database on both sides, or None if the files turn out not to be a database."""
-        seen, main = self._seen, group.get("")
+        seen = self._seen
+        main = group.get(_MAIN)
         unit = await asyncio.to_thread(local_database, seen, key, path, main.pair if main else None)
-        for suffix in ("", *sqlite.SIDE_FILES):
-            if (step := group.get(suffix)) is not None:
-                unit.bases |= {suffix: step.base} if step.base else {}
-                unit.stored |= {suffix: step.pair.entry} if step.pair.entry else {}
-            else:
+        for suffix in (_MAIN, *sqlite.SIDE_FILES):
+            step = group.get(suffix)
+            if step is None:  # the comparison found no difference, but the cluster may have the file
                 with contextlib.suppress(KeyNotFound, InvalidInput):
                     unit.stored[suffix] = await seen.cluster.find(key + suffix)
-        if unit.found is None:
-            entry = unit.stored.get("")
-            if entry is None or not sqlite.has_database_size(entry.size):
-                return None
-            return unit if await seen.cluster.content(entry, len(sqlite.HEADER)) == sqlite.HEADER else None
+                continue
+            if step.base is not None:
+                unit.bases[suffix] = step.base
+            if step.pair.entry is not None:
+                unit.stored[suffix] = step.pair.entry
+        if unit.found is None and not await self._is_stored_database(unit.stored.get(_MAIN)):
+            return None
         return unit
+
+    async def _is_stored_database(self, entry: KeyEntry | None) -> bool:
+        if entry is None or not sqlite.has_database_size(entry.size):
+            return False
+        return await self._seen.cluster.content(entry, len(sqlite.HEADER)) == sqlite.HEADER
 
     async def _steps_for(self, unit: Database, main: Step | None) -> list[Step]:
         """Return the steps for a unit. `main` is the step that was planned for the database file alone."""
-        had_journals = any(suffix in sqlite.JOURNALS and row.size for suffix, row in unit.bases.items())
         is_conflict = main is not None and main.action is SyncAction.CONFLICT
-        if unit.journals or unit.stored_journals or had_journals or is_conflict:
+        if unit.journals or unit.stored_journals or _synced_journals(unit) or is_conflict:
             main = await self._decide(unit)
         if main is None or main.action is SyncAction.NONE:
-            idle = Step(Pair(unit.key, unit.found, unit.stored.get("")), SyncAction.NONE, database=unit)
-            return [idle] if unit.foreign_journals or unit.is_settled else []
-        main = main._replace(database=unit)
-        if main.action is not SyncAction.REMOVE:
-            return [main]
-        return [
-            main,
-            *(
-                Step(Pair(one.key, None, one), SyncAction.REMOVE, unit.bases.get(suffix, main.base))
-                for suffix, one in unit.stored.items()
-                if suffix
-            ),
-        ]
+            if not unit.foreign_journals and not unit.is_settled:
+                return []
+            # Later stages need the unit, although nothing is transferred.
+            pair = Pair(unit.key, unit.found, unit.stored.get(_MAIN))
+            return [Step(pair, SyncAction.NONE, database=unit)]
+        steps = [main._replace(database=unit)]
+        if main.action is SyncAction.REMOVE:  # the stored side files go with their database
+            for suffix, entry in unit.stored.items():
+                if suffix != _MAIN:
+                    base = unit.bases.get(suffix, main.base)
+                    steps.append(Step(Pair(entry.key, None, entry), SyncAction.REMOVE, base))
+        return steps
 
     async def _decide(self, unit: Database) -> Step | None:
-        """Compare the unit three ways by its whole content."""
-        seen, base, entry, found = self._seen, unit.bases.get(""), unit.stored.get(""), unit.found
+        """Compare the unit three ways by its whole content, and note the results in `unit`.
+
+        Returns None if the unit was stored with its journals, and neither side has changed since.
+        """
+        policy = self._seen.options.policy
+        base = unit.bases.get(_MAIN)
+        entry = unit.stored.get(_MAIN)
         if entry is not None and not unit.stored_journals:
-            entry = unit.stored[""] = _with_hash(entry, await seen.cluster.hash_of(entry))
-        pair, stored_changed = Pair(unit.key, found, entry), _is_changed_in_cluster(unit)
-        if found is not None:
-            has_commits = base is not None and sqlite.WAL in unit.journals and found.facts.st_mtime_ns != base.mtime_ns
-            may_upload = seen.options.policy.direction is not Direction.DOWN and not stored_changed
-            if has_commits and may_upload and not unit.stored_journals:
+            entry = msgspec.structs.replace(entry, hash=await self._seen.cluster.hash_of(entry))
+            unit.stored[_MAIN] = entry
+        pair = Pair(unit.key, unit.found, entry)
+        stored_changed = _is_changed_in_cluster(unit)
+        if unit.found is not None:
+            may_upload = policy.direction is not Direction.DOWN and not stored_changed and not unit.stored_journals
+            if may_upload and _has_new_commits(unit):
                 return Step(pair, SyncAction.STORE, base)  # a snapshot after each commit would only confirm this
             if unit.journals:
                 unit.content = await asyncio.to_thread(snapshot_hash, unit.path)
             else:
-                unit.content = recorded_hash(pair, base) or await local_hash(found)
-            unit.is_edited = base is None or (unit.content != base.hash and not await _are_files_unchanged(unit))
-        if unit.stored_journals and not (unit.is_edited or stored_changed):
+                unit.content = recorded_hash(pair, base) or await local_hash(unit.found)
+            unit.is_edited = await _is_edited(unit)
+        if unit.stored_journals and not unit.is_edited and not stored_changed:
             unit.is_settled = True
             return None
-        same = entry is not None and not unit.stored_journals and unit.content == entry.hash
-        action = decide(pair, seen.options.policy, base, Contents(same, unit.is_edited, stored_changed))
-        # Attributes alone wait until the journal is gone.
-        return Step(pair, SyncAction.AGREE if same and unit.journals else action, base)
+        is_same = entry is not None and not unit.stored_journals and unit.content == entry.hash
+        if is_same and unit.journals:  # attributes alone wait until the journal is gone
+            return Step(pair, SyncAction.AGREE, base)
+        return Step(pair, decide(pair, policy, base, Contents(is_same, unit.is_edited, stored_changed)), base)
 
 
 def may_join_unit(seen: Observation, draft: Iterable[Step]) -> StepTest:
     """Return a test for the new files that `DatabaseUnits` may plan together with `draft`. It does blocking I/O."""
-    with_side_files = {sqlite.database_key(step.pair.key) for step in draft}
+    keys_with_side_files = {sqlite.database_key(step.pair.key) for step in draft}
 
     def may_join(step: Step) -> bool:
-        key, found, _ = step.pair
-        if key in with_side_files:
+        key, local_file, _ = step.pair
+        if key in keys_with_side_files:
             return True
         if not sqlite.has_database_size(step.size):
             return False
-        return sqlite.is_database(found.path) if found else bool(sqlite.live_journals(Path(seen.disk_path(key))))
+        if local_file is not None:
+            return sqlite.is_database(local_file.path)
+        return bool(sqlite.live_journals(Path(seen.disk_path(key))))
 
     return may_join
 
@@ -243,49 +272,88 @@ def _held_if_unusable(seen: Observation, step: Step, unit: Database) -> Step:
 
 def changes_content_on_disk(seen: Observation, step: Step, unit: Database) -> bool:
     """Return whether the step replaces, deletes or creates the local database, and does not only set attributes."""
-    _, found, entry = step.pair
-    has_content = found and entry and step.base and step.base.has_content_of(entry) and not seen.options.brings_back
-    is_touch = has_content and seen.is_two_way and not unit.journals and not unit.stored_journals
-    return step.action in _CHANGES_DISK and not is_touch
+    if step.action not in _CHANGES_DISK:
+        return False
+    _, local_file, entry = step.pair
+    if local_file is None or entry is None or step.base is None:
+        return True
+    if unit.journals or unit.stored_journals:
+        return True
+    # Two kinds of sync also undo local changes: a one-way sync, and one that was told to bring files back.
+    if not seen.is_two_way or seen.options.brings_back:
+        return True
+    return not step.base.has_content_of(entry)
 
 
 def _may_belong_to_database(step: Step) -> bool:
-    key, found, entry = step.pair
+    key, local_file, entry = step.pair
     if key.endswith(sqlite.SIDE_FILES):
         return bool(sqlite.database_key(key))
     if step.is_folder or step.action is SyncAction.AGREE:
         return False
-    if found is not None:
-        return stat.S_ISREG(found.facts.st_mode) and sqlite.has_database_size(found.facts.st_size)
+    if local_file is not None:
+        return stat.S_ISREG(local_file.facts.st_mode) and sqlite.has_database_size(local_file.facts.st_size)
     return entry is not None and sqlite.has_database_size(entry.size)
 
 
-def _with_hash(entry: KeyEntry, content: str) -> KeyEntry:
-    return msgspec.structs.replace(entry, hash=content)
+def _may_be_database(path: Path, *, has_side_steps: bool) -> bool:
+    """Return whether `path` is a database, or is missing while its side files exist. Does blocking I/O."""
+    if disk.lexists(path):
+        return sqlite.is_database(path)
+    return has_side_steps or bool(sqlite.live_journals(path))
 
 
-def _is_stored(unit: Database, suffix: str, version: int) -> bool:
-    return suffix in unit.stored and unit.stored[suffix].version == version
+def _synced_journals(unit: Database) -> dict[str, int]:
+    """Return by suffix the versions of the journals that had a content at the last sync."""
+    return {suffix: base.version for suffix, base in unit.bases.items() if suffix in sqlite.JOURNALS and base.size}
+
+
+def _has_new_commits(unit: Database) -> bool:
+    """Return whether the database's write-ahead log has been written since the last sync."""
+    base = unit.bases.get(_MAIN)
+    if base is None or unit.found is None or sqlite.WAL not in unit.journals:
+        return False
+    return unit.found.facts.st_mtime_ns != base.mtime_ns  # the mtime of a unit includes that of its journal
 
 
 def _is_changed_in_cluster(unit: Database) -> bool:
     """Return whether the stored database or its stored journals differ from those of the last sync."""
-    base, entry, journals = unit.bases.get(""), unit.stored.get(""), unit.stored_journals
+    base = unit.bases.get(_MAIN)
+    entry = unit.stored.get(_MAIN)
     if base is None or entry is None:
         return True
-    before = {suffix: row.version for suffix, row in unit.bases.items() if suffix in sqlite.JOURNALS and row.size}
-    # A journal that was left over counts only for a machine that has applied it, whose version says so.
-    before = {one: version for one, version in before.items() if one in journals or not _is_stored(unit, one, version)}
-    if before != {suffix: one.version for suffix, one in journals.items()}:
+    journals_now = {suffix: journal.version for suffix, journal in unit.stored_journals.items()}
+    journals_before = {}
+    for suffix, version in _synced_journals(unit).items():
+        # A journal that was left over counts only for a machine that has applied it, whose version says so.
+        is_still_stored = suffix in unit.stored and unit.stored[suffix].version == version
+        is_left_over = is_still_stored and suffix not in journals_now
+        if not is_left_over:
+            journals_before[suffix] = version
+    if journals_before != journals_now:
         return True
-    return not base.has_content_of(entry) and not (journals and base.version == combined_version(entry))
+    if base.has_content_of(entry):
+        return False
+    has_applied_journals = bool(journals_now) and base.version == combined_version(entry)
+    return not has_applied_journals
+
+
+async def _is_edited(unit: Database) -> bool:
+    """Return whether the local content, whose hash is `unit.content`, differs from that of the last sync."""
+    base = unit.bases.get(_MAIN)
+    if base is None:
+        return True
+    if unit.content == base.hash:
+        return False
+    return not await _are_files_unchanged(unit)
 
 
 async def _are_files_unchanged(unit: Database) -> bool:
     """Return whether a database and its journals were transferred as separate files, and have not changed since."""
-    for suffix in ("", *unit.journals):
-        key, path, row = unit.key + suffix, sqlite.side_file(unit.path, suffix), unit.bases.get(suffix)
-        pair = Pair(key, Found(str(path), key, await asyncio.to_thread(disk.lstat, path)), None)
-        if not await is_unchanged(pair, row):
+    for suffix in (_MAIN, *unit.journals):
+        key = unit.key + suffix
+        path = sqlite.side_file(unit.path, suffix)
+        local_file = Found(str(path), key, await asyncio.to_thread(disk.lstat, path))
+        if not await is_unchanged(Pair(key, local_file, None), unit.bases.get(suffix)):
             return False
     return True
