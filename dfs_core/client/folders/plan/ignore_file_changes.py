@@ -57,42 +57,60 @@ async def hold_exposed(seen: Observation, plan: Plan, restored: Collection[str])
     """
     if seen.is_backup:
         restored = ()
-    changes = [
+    restores = [
         step for step in plan.steps if _uploads_older_rules(step) or (step.pair.key in restored and drops_rules(step))
     ]
-    for key, found, entry in (step.pair for step in changes):
-        assert entry is not None
-        path = found.path if found is not None else seen.disk_path(key)
-        uploads = [one for one in plan.steps if one.intended in _UPLOADS and is_below(one.pair.key, _folder(key))]
-        files = [one.pair.found for one in uploads if one.pair.found is not None]
-        if not files:
+    for restore in restores:
+        await _hold_exposed_by(seen, plan, restore)
+
+
+async def _hold_exposed_by(seen: Observation, plan: Plan, restore: Step) -> None:
+    """Hold the uploads that the stored version of an ignore file excludes. `restore` replaces or removes it."""
+    key, ignore_file, entry = restore.pair
+    assert entry is not None
+    path = ignore_file.path if ignore_file is not None else seen.disk_path(key)
+    uploads = [step for step in plan.steps if step.intended in _UPLOADS and is_below(step.pair.key, _folder(key))]
+    local_files = [step.pair.found for step in uploads if step.pair.found is not None]
+    if not local_files:
+        return
+    exposed = {local_file.key for local_file in local_files}  # all of them, if the stored version cannot be read
+    with seen.per_file_errors(path):
+        newer_rules = await seen.cluster.content(entry)
+        exposed = await asyncio.to_thread(_excluded_by, seen, newer_rules, path, local_files)
+        if exposed and seen.is_backup:
+            exposed.add(seen.disk_key(path))  # the ignore file is held too, so that its newer version stays
+            plan.unsaved_rules[path] = restore_notice(path)
+        elif exposed:
+            if ignore_file is None:
+                notice = f"{path} is missing after a restore, but its patterns still apply"
+            else:
+                notice = went_back_text(path)
+            plan.kept_copies.append(KeptCopy(key, path, newer_rules, notice))
+    plan.steps = holding(plan.steps, _keys_to_hold(uploads, exposed), HoldReason.EXCLUDED)
+
+
+def _keys_to_hold(uploads: Sequence[Step], exposed: Collection[str]) -> set[str]:
+    """Return the keys of the uploads of `exposed` files, and of the new directories above those.
+
+    `exposed` has the keys as they are spelled on disk. A new directory may have nothing else in it. The next pass sees
+    whether it has, since the kept copy then exists.
+    """
+    folder_entries = {folder_key(folder) for key in exposed for folder in folders_above(key)}
+    keys = set()
+    for upload in uploads:
+        key, local_file, entry = upload.pair
+        if local_file is None:
             continue
-        held = {one.key for one in files}
-        with seen.per_file_errors(path):
-            newer = await seen.cluster.content(entry)
-            held = await asyncio.to_thread(_excluded_by, seen, newer, path, files)
-            if held and seen.is_backup:
-                held.add(seen.disk_key(path))
-                plan.unsaved_rules[path] = restore_notice(path)
-            elif held:
-                text = went_back_text(path)
-                if found is None:
-                    text = f"{path} is missing after a restore, but its patterns still apply"
-                plan.kept_copies.append(KeptCopy(key, path, newer, text))
-        # A new directory may have nothing else in it. The next pass sees that, since the copy then exists.
-        above = {folder_key(folder) for one in held for folder in folders_above(one)}
-        keys = {
-            one.key
-            for one in (step.pair for step in uploads)
-            if one.found is not None and (one.found.key in held or (one.entry is None and one.found.key in above))
-        }
-        plan.steps = holding(plan.steps, keys, HoldReason.EXCLUDED)
+        is_new_directory_above = entry is None and local_file.key in folder_entries
+        if local_file.key in exposed or is_new_directory_above:
+            keys.add(key)
+    return keys
 
 
 def _excluded_by(seen: Observation, content: bytes, ignore_path: str, files: Sequence[Found]) -> set[str]:
     """Return the keys of the `files` that this content of an ignore file would exclude. Does blocking I/O."""
     rules = KeptRules(seen.root, seen.options.excluded, newer={seen.disk_key(ignore_path): content})
-    return {found.key for found in files if rules.covers(found)}
+    return {local_file.key for local_file in files if rules.covers(local_file)}
 
 
 async def protect_rules(seen: Observation, plan: Plan, restored: Collection[str], unsettled: Collection[str]) -> None:
@@ -108,50 +126,71 @@ async def protect_rules(seen: Observation, plan: Plan, restored: Collection[str]
         return
     for key in unsettled:
         text = "is still being changed, so nothing in its directory was uploaded. Close the program that writes it"
-        plan.problems.append(Problem(seen.disk_path(key), FileUnusable(seen.disk_path(key), text), key))
+        path = seen.disk_path(key)
+        plan.problems.append(Problem(path, FileUnusable(path, text), key))
     arriving = {step.pair.key for step in changes if step.action in _DOWNLOADS}
-    held = _uploads_below(steps, {_folder(key) for key in (*arriving, *unsettled)}, arriving) | set(unsettled)
+    changing_folders = {_folder(key) for key in (*arriving, *unsettled)}
+    held_keys = _uploads_below(steps, changing_folders, allowed=arriving) | set(unsettled)
     prepared: dict[str, Step] = {}
     for step in changes:
-        key, found, _ = step.pair
-        if key in held:
+        key, ignore_file, _ = step.pair
+        if key in held_keys:
             continue
-        if step.action in (*_DOWNLOADS, SyncAction.DELETE) and (held or found is not None):
-            plan.changing_rules.append(seen.disk_path(key))
-        prepared[key] = step.held(HoldReason.ERROR)
-        with seen.per_file_errors(seen.disk_path(key)):
-            prepared[key] = step._replace(prerequisite=await _prerequisite(seen, step, steps, restored))
-    plan.steps = holding([prepared.get(step.pair.key, step) for step in steps], held, HoldReason.IGNORE_FILE)
+        path = seen.disk_path(key)
+        # Another pass carries out the held uploads, and finds the files that the old rules have excluded.
+        needs_another_pass = bool(held_keys) or ignore_file is not None
+        if step.action in (*_DOWNLOADS, SyncAction.DELETE) and needs_another_pass:
+            plan.changing_rules.append(path)
+        prepared[key] = step.held(HoldReason.ERROR)  # this stays if the lookup of the prerequisite fails
+        with seen.per_file_errors(path):
+            prerequisite = await _prerequisite(seen, step, steps, restored)
+            prepared[key] = step._replace(prerequisite=prerequisite)
+    prepared_steps = [prepared.get(step.pair.key, step) for step in steps]
+    plan.steps = holding(prepared_steps, held_keys, HoldReason.IGNORE_FILE)
 
 
 async def _prerequisite(
     seen: Observation, step: Step, steps: Sequence[Step], restored: Collection[str]
 ) -> Prerequisite | None:
+    """Return the write that must succeed before the step of an ignore file is carried out, if there is one."""
     folder = _folder(step.pair.key)
     is_restored = step.pair.key in restored and drops_rules(step)
-    if not is_restored and step.action is not SyncAction.REMOVE:
-        return Prerequisite.KEEP_COPY if step.pair.found and await _loses_rules(seen, step, steps) else None
-    if not await asyncio.to_thread(disk.is_dir, seen.disk_path(folder)):
-        return None
-    if is_restored:
-        return Prerequisite.RECORD_RESTORE
-    return None if await asyncio.to_thread(_was_replaced, seen, folder, steps) else Prerequisite.RECORD_DELETION
+    if is_restored or step.action is SyncAction.REMOVE:
+        # The stored rules go, so the other machines need a record of the reason, unless the directory goes too.
+        if not await asyncio.to_thread(disk.is_dir, seen.disk_path(folder)):
+            return None
+        if is_restored:
+            return Prerequisite.RECORD_RESTORE
+        if await asyncio.to_thread(_was_replaced, seen, folder, steps):
+            return None
+        return Prerequisite.RECORD_DELETION
+    if step.pair.found is not None and await _loses_rules(seen, step, steps):
+        return Prerequisite.KEEP_COPY
+    return None
 
 
 async def _loses_rules(seen: Observation, step: Step, steps: Sequence[Step]) -> bool:
     """Return whether the step deletes or replaces a local ignore file although no user has removed its patterns."""
-    key = step.pair.key
-    if step.action is SyncAction.RETRIEVE:
-        entry, base = step.pair.entry, step.base
-        is_older = entry is not None and base is not None and 0 < entry.mtime_ns < base.last_stored_mtime_ns
-        if is_older or await asyncio.to_thread(_was_replaced, seen, _folder(key), steps):
-            return True
-    elif step.action is not SyncAction.DELETE:
+    if step.action not in (SyncAction.RETRIEVE, SyncAction.DELETE):
         return False
-    entry = await seen.cluster.current(folder_key(_folder(key)))
-    if _is_recorded(Prerequisite.RECORD_RESTORE, step, entry):
+    folder = _folder(step.pair.key)
+    if step.action is SyncAction.RETRIEVE:
+        if _downloads_older_rules(step):
+            return True
+        if await asyncio.to_thread(_was_replaced, seen, folder, steps):
+            return True
+    folder_entry = await seen.cluster.current(folder_key(folder))
+    if _is_recorded(Prerequisite.RECORD_RESTORE, step, folder_entry):
         return True
-    return step.action is SyncAction.DELETE and not _is_recorded(Prerequisite.RECORD_DELETION, step, entry)
+    return step.action is SyncAction.DELETE and not _is_recorded(Prerequisite.RECORD_DELETION, step, folder_entry)
+
+
+def _downloads_older_rules(download: Step) -> bool:
+    """Return whether the stored ignore file has an earlier mtime than at the last sync. An mtime of 0 is unknown."""
+    entry = download.pair.entry
+    if entry is None or download.base is None:
+        return False
+    return 0 < entry.mtime_ns < download.base.last_stored_mtime_ns
 
 
 def _was_replaced(seen: Observation, folder: str, steps: Sequence[Step]) -> bool:
@@ -159,40 +198,43 @@ def _was_replaced(seen: Observation, folder: str, steps: Sequence[Step]) -> bool
 
     The directory was then deleted, and another one has taken its name. Ignore files do not count.
     """
-    changed = {
-        step.pair.key: step.action
-        for step in steps
-        if is_below(step.pair.key, folder)
-        and _is_content(step.pair.key)
-        and step.action not in (SyncAction.AGREE, SyncAction.NONE)
+    contents = (step for step in steps if is_below(step.pair.key, folder) and _is_content(step.pair.key))
+    changes = {
+        step.pair.key: step.action for step in contents if step.action not in (SyncAction.AGREE, SyncAction.NONE)
     }
-    if not any(action in REMOVALS for action in changed.values()):
+    if not any(action in REMOVALS for action in changes.values()):
         return False
-    rows = seen.base.below(folder)
-    return all(key in changed for key, row in rows if _is_content(key) and not row.was_excluded)
+    synced_keys = (key for key, base in seen.base.below(folder) if _is_content(key) and not base.was_excluded)
+    return all(key in changes for key in synced_keys)
 
 
 async def excluded_in_cluster(seen: Observation, steps: Sequence[Step], keys: Collection[str]) -> set[str]:
     """Return those of `keys` that the stored version of an ignore file among `steps` excludes, or may exclude."""
     excluded: set[str] = set()
-    for key, _, entry in (step.pair for step in steps):
-        if entry is None or not is_ignore_file(key):
+    for step in steps:
+        ignore_key, _, entry = step.pair
+        if entry is None or not is_ignore_file(ignore_key):
             continue
-        top = _folder(key)
-        below = {one for one in keys if is_below(one, top) and one != key}
-        if below and has_patterns(entry):
-            with seen.per_file_errors(seen.disk_path(key)), contextlib.suppress(TypingMistake):
+        folder = _folder(ignore_key)
+        # All of these count as excluded, unless the ignore file has patterns that can be read.
+        covered = {key for key in keys if is_below(key, folder) and key != ignore_key}
+        if covered and has_patterns(entry):
+            with seen.per_file_errors(seen.disk_path(ignore_key)), contextlib.suppress(TypingMistake):
                 content = await seen.cluster.content(entry)
-                rules = Rules.of_file(seen.disk_path(top), parse_ignore_file(content, seen.disk_path(top)))
-                below = {one for one in below if rules.leave_out_below(seen.disk_path(top), seen.disk_path(one))}
-        excluded |= below
+                directory = seen.disk_path(folder)
+                rules = Rules.of_file(directory, parse_ignore_file(content, directory))
+                covered = {key for key in covered if rules.leave_out_below(directory, seen.disk_path(key))}
+        excluded |= covered
     return excluded
 
 
-def _is_recorded(record: Prerequisite, step: Step, folder: KeyEntry | None) -> bool:
+def _is_recorded(record: Prerequisite, step: Step, folder_entry: KeyEntry | None) -> bool:
     """Return whether the folder entry has such a record that covers the ignore file as it was last synced."""
-    version = folder.attributes.get(RECORD_PREFIXES[record] + _name(step.pair.key), "") if folder is not None else ""
-    return version.isdecimal() and step.base is not None and 0 < step.base.version <= int(version)
+    if folder_entry is None or step.base is None:
+        return False
+    attribute = RECORD_PREFIXES[record] + _name(step.pair.key)
+    recorded_version = folder_entry.attributes.get(attribute, "")
+    return recorded_version.isdecimal() and 0 < step.base.version <= int(recorded_version)
 
 
 def drops_rules(step: Step) -> bool:
@@ -205,8 +247,10 @@ def drops_rules(step: Step) -> bool:
 
 def _uploads_older_rules(step: Step) -> bool:
     """Return whether the step replaces a stored ignore file by one with an earlier mtime than at the last sync."""
-    found, base = step.pair.found, step.base
-    return drops_rules(step) and found is not None and base is not None and went_back(found, base)
+    ignore_file = step.pair.found
+    if not drops_rules(step) or ignore_file is None or step.base is None:
+        return False
+    return went_back(ignore_file, step.base)
 
 
 def _uploads_below(steps: Sequence[Step], folders: Collection[str], allowed: Collection[str]) -> set[str]:
@@ -216,8 +260,8 @@ def _uploads_below(steps: Sequence[Step], folders: Collection[str], allowed: Col
         for step in steps
         if step.action in _UPLOADS and step.pair.key not in allowed and is_at_or_below(step.pair.key, folders)
     ]
-    sizes = {step.size for step in uploads if step.pair.entry is None}
-    old_names = [step for step in steps if step.action is SyncAction.REMOVE and step.size in sizes]
+    new_file_sizes = {step.size for step in uploads if step.pair.entry is None}
+    old_names = [step for step in steps if step.action is SyncAction.REMOVE and step.size in new_file_sizes]
     return {step.pair.key for step in (*uploads, *old_names)}
 
 
