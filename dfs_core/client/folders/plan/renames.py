@@ -1,6 +1,7 @@
 """Find the files whose content the other side has under another name, so that it is not transferred again.
 
 If the old name is to be removed, the two steps become one rename. Otherwise the transfer gets a source to copy.
+The *source* of a new file is the step of the old name.
 """
 
 from __future__ import annotations
@@ -29,39 +30,58 @@ from dfs_core.errors import FileUnusable
 if TYPE_CHECKING:
     import os
 
+_Hashed = tuple[Step, str]  # a step, and the hash of its file
+
 
 async def plan_renames(seen: Observation, plan: Plan) -> None:
     """Give the steps of new files their sources, and join them with the removals of those sources."""
-    changed = {step.pair.key: step for step in await _from_keys(seen, plan.steps)}
-    if folders := renamed_folders(changed.values()):
-        changed |= {step.pair.key: step for step in _from_empty_keys(plan.steps, folders)}
-        new = _new_folders(plan.steps)
-        plan.directory_entries = await asyncio.to_thread(seen.directory_modes.follow_renames, folders, new)
-    changed |= {step.pair.key: step for step in await _from_files(seen, plan.steps)}
-    if changed:
-        gone = {step.source.step.pair.key for step in changed.values() if step.source and step.action in RENAMES}
-        gone |= plan.directory_entries.keys() - changed.keys()
-        plan.steps = [changed.get(step.pair.key, step) for step in plan.steps if step.pair.key not in gone]
+    matched = {step.pair.key: step for step in await _from_keys(seen, plan.steps)}
+    new_prefixes = renamed_folders(matched.values())
+    if new_prefixes:
+        matched |= {step.pair.key: step for step in _from_empty_keys(plan.steps, new_prefixes)}
+        new_folders = _new_folders(plan.steps)
+        plan.directory_entries = await asyncio.to_thread(seen.directory_modes.follow_renames, new_prefixes, new_folders)
+    matched |= {step.pair.key: step for step in await _from_files(seen, plan.steps)}
+    if not matched:
+        return
+    # A rename includes the removal of its source, and a directory that is only recorded needs no upload.
+    old_names = {step.source.step.pair.key for step in matched.values() if step.source and step.action in RENAMES}
+    only_recorded = plan.directory_entries.keys() - matched.keys()
+    dropped_keys = old_names | only_recorded
+    plan.steps = [matched.get(step.pair.key, step) for step in plan.steps if step.pair.key not in dropped_keys]
 
 
 async def _from_keys(seen: Observation, steps: list[Step]) -> list[Step]:
     """Return the steps for the new local files whose content the cluster has under a key that has no local file."""
-    old = [step for step in steps if step.pair.found is None and step.pair.key not in seen.unreadable_keys]
-    new = [step for step in steps if step.action is SyncAction.STORE and step.pair.entry is None] if old else []
-    local, stored = await hash_lookalikes(seen, new, old)
+    only_stored = [step for step in steps if step.pair.found is None and step.pair.key not in seen.unreadable_keys]
+    uploads = []
+    if only_stored:
+        uploads = [step for step in steps if step.action is SyncAction.STORE and step.pair.entry is None]
+    local, stored = await hash_lookalikes(seen, uploads, only_stored)
     index = ContentIndex()
-    for step, content in sorted(stored, key=lambda one: one[0].action is not SyncAction.REMOVE):
+    for step, content in _removals_first(stored, SyncAction.REMOVE):
         assert step.pair.entry is not None
-        # Without a sync base, other permissions would be those of the wrong file.
-        index.add(step, content, 0 if same_base(step) else step.pair.entry.mode)
+        if same_base(step):
+            index.add(step, content)
+        else:  # without a sync base, the mode must match too: other permissions would be those of the wrong file
+            index.add(step, content, step.pair.entry.mode)
     matches = []
-    for step, content in local:
-        assert step.pair.found is not None
-        source, is_first = index.take(step, content, step.pair.found.facts.st_mode)
-        if source is not None and not _is_other_git_state(step, source):
-            action = SyncAction.RENAME_KEY if is_first and source.action is SyncAction.REMOVE else step.action
-            matches.append(step._replace(action=action, source=Source(source, content)))
+    for upload, content in local:
+        assert upload.pair.found is not None
+        source, is_first_use = index.take(upload, content, upload.pair.found.facts.st_mode)
+        if source is None or _is_other_git_state(upload, source):
+            continue
+        copy = upload._replace(source=Source(source, content))
+        if is_first_use and source.action is SyncAction.REMOVE:
+            matches.append(copy._replace(action=SyncAction.RENAME_KEY))
+        else:
+            matches.append(copy)
     return matches
+
+
+def _removals_first(sources: Iterable[_Hashed], removal: SyncAction) -> list[_Hashed]:
+    """Put the steps with the action `removal` first, so that a match is a rename and not a copy where possible."""
+    return sorted(sources, key=lambda hashed: hashed[0].action is not removal)
 
 
 def _is_other_git_state(step: Step, source: Step) -> bool:
@@ -74,21 +94,21 @@ def _is_other_git_state(step: Step, source: Step) -> bool:
 
 def same_base(step: Step) -> SyncBaseEntry | None:
     """Return the step's entry in the sync base if it has the content of the stored version."""
-    base, entry = step.base, step.pair.entry
-    return base if base is not None and entry is not None and base.is_complete and base.has_content_of(entry) else None
+    entry = step.pair.entry
+    if step.base is None or entry is None:
+        return None
+    return step.base if step.base.is_complete and step.base.has_content_of(entry) else None
 
 
 def _new_folders(steps: Sequence[Step]) -> dict[str, Found]:
     """Return the directories that are about to get their first folder entry, by its key."""
-    return {
-        step.pair.key: step.pair.found
-        for step in steps
-        if step.action is SyncAction.STORE
-        and step.pair.found
-        and not step.pair.entry
-        and not step.base
-        and step.is_folder
-    }
+    directories = {}
+    for step in steps:
+        key, directory, entry = step.pair
+        is_new = entry is None and step.base is None
+        if step.action is SyncAction.STORE and directory is not None and is_new and step.is_folder:
+            directories[key] = directory
+    return directories
 
 
 def moved_keys(steps: Iterable[Step]) -> dict[str, str]:
@@ -103,69 +123,108 @@ def moved_keys(steps: Iterable[Step]) -> dict[str, str]:
 def renamed_folders(steps: Iterable[Step]) -> dict[str, str]:
     """Return the new key prefix of each directory whose files these steps rename in the cluster."""
     folders: dict[str, str] = {}
-    for old, new in moved_keys(steps).items():
-        for above_old, above_new in zip(folders_above(old), folders_above(new), strict=False):
-            if old[len(above_old) :] == new[len(above_new) :]:
-                folders[above_old] = above_new
+    for old_key, new_key in moved_keys(steps).items():
+        for old_folder, new_folder in zip(folders_above(old_key), folders_above(new_key), strict=False):
+            if old_key.removeprefix(old_folder) == new_key.removeprefix(new_folder):
+                folders[old_folder] = new_folder
     return folders
 
 
-def _from_empty_keys(steps: Sequence[Step], folders: Mapping[str, str]) -> list[Step]:
+def _from_empty_keys(steps: Sequence[Step], new_prefixes: Mapping[str, str]) -> list[Step]:
     """Return the renames of the empty files and folder entries of renamed directories, which no content identifies."""
-    added = {
+    empty_uploads = {
         step.pair.key: step
         for step in steps
-        if step.action is SyncAction.STORE and step.pair.entry is None and not step.size
+        if step.action is SyncAction.STORE and step.pair.entry is None and step.size == 0
     }
     matches = []
     for step in steps:
         entry = step.pair.entry
-        if step.action is SyncAction.REMOVE and entry is not None and not step.size:
-            folder = next((above for above in folders_above(entry.key) if above in folders), None)
-            key = folders[folder] + entry.key[len(folder) :] if folder else ""
-            new = added.pop(key, None)
-            if new is not None and new.pair.found is not None and attributes_match(new.pair.found, entry, step.base):
-                matches.append(new._replace(action=SyncAction.RENAME_KEY, source=Source(step, entry.hash)))
+        if step.action is not SyncAction.REMOVE or entry is None or step.size > 0:
+            continue
+        upload = empty_uploads.pop(_key_after_rename(entry.key, new_prefixes), None)
+        if upload is None or upload.pair.found is None:
+            continue
+        if attributes_match(upload.pair.found, entry, step.base):
+            matches.append(upload._replace(action=SyncAction.RENAME_KEY, source=Source(step, entry.hash)))
     return matches
+
+
+def _key_after_rename(key: str, new_prefixes: Mapping[str, str]) -> str:
+    """Return the key that `key` gets from the innermost renamed directory above it, or "" if there is none."""
+    for folder in folders_above(key):
+        if folder in new_prefixes:
+            return new_prefixes[folder] + key.removeprefix(folder)
+    return ""
 
 
 async def _from_files(seen: Observation, steps: list[Step]) -> list[Step]:
     """Return the steps for the new stored files whose content a local file without a key has."""
-    new = [step for step in steps if step.action is SyncAction.RETRIEVE and step.pair.found is None]
-    others = [step for step in steps if step.pair.entry is None] if new else []
-    local, stored = await hash_lookalikes(
-        seen, [one for one in others if not one.database or one.database.is_plain], new
-    )
+    downloads = [step for step in steps if step.action is SyncAction.RETRIEVE and step.pair.found is None]
+    only_local = []
+    if downloads:
+        only_local = [step for step in steps if step.pair.entry is None and _is_single_file(step)]
+    local, stored = await hash_lookalikes(seen, only_local, downloads)
     if not stored:
         return []
-    file_stats = await asyncio.to_thread(_unchanged_files, [step.pair.found for step, _ in local if step.pair.found])
+    index = await _index_of_unchanged(local)
+    new_keys = {step.pair.key for step in downloads}
+    new_folders = {above for key in new_keys for above in folders_above(key)}
+    equal_files = _EqualFiles(local)
+    matches = []
+    for download, content in stored:
+        source, is_first_use = index.take(download, content)
+        if source is None or source.expects is None or not _is_single_file(download):
+            continue
+        if source.pair.key in new_folders or is_at_or_below(source.pair.key, new_keys):
+            continue  # a file in the way of a download is gone before the downloads
+        copy = download._replace(source=Source(source, content))
+        is_move = source.action is SyncAction.DELETE and stat.S_ISREG(source.expects.st_mode)
+        if not is_move:
+            matches.append(copy)
+            continue
+        if not is_first_use:
+            continue  # a file that is moved cannot be copied any more
+        is_guess = not equal_files.is_identified(download, content, source.expects.st_mtime_ns)
+        if is_guess and await asyncio.to_thread(_has_writer, source):
+            continue  # the program might go on to write into the wrong file
+        matches.append(with_download_mode(seen, copy._replace(action=SyncAction.RENAME_FILE), source))
+    return matches
+
+
+def _is_single_file(step: Step) -> bool:
+    """Return whether the step's file has its whole content, which a database with a journal has not."""
+    return step.database is None or step.database.is_plain
+
+
+async def _index_of_unchanged(local: Sequence[_Hashed]) -> ContentIndex:
+    """Index the local files that have not changed since the comparison. Each step gets its precondition."""
+    local_files = [step.pair.found for step, _ in local if step.pair.found]
+    file_stats = await asyncio.to_thread(_unchanged_files, local_files)
     index = ContentIndex()
-    for step, content in sorted(local, key=lambda one: one[0].action is not SyncAction.DELETE):
+    for step, content in _removals_first(local, SyncAction.DELETE):
         if step.pair.found is not None and step.pair.found.path in file_stats:
             index.add(step._replace(expects=file_stats[step.pair.found.path]), content)
-    matches = []
-    new_keys = {step.pair.key for step in new}
-    new_folders = {above for key in new_keys for above in folders_above(key)}
-    equal = Counter(content for _, content in local)
-    twins = Counter((content, one.pair.found.facts.st_mtime_ns) for one, content in local if one.pair.found)
-    for step, content in stored:
-        source, is_first = index.take(step, content)
-        if source is None or source.expects is None or (step.database and not step.database.is_plain):
-            continue
-        moves = source.action is SyncAction.DELETE and stat.S_ISREG(source.expects.st_mode)
-        # A file that is moved cannot be copied any more. A file in the way of a download is gone before the downloads.
-        if (moves and not is_first) or source.pair.key in new_folders or is_at_or_below(source.pair.key, new_keys):
-            continue
-        # Among equal files only the mtime is evidence: the cluster's record of a rename may be another sync's guess.
-        mtime_ns = source.expects.st_mtime_ns
-        is_identified = twins[content, mtime_ns] == 1 and step.pair.entry and step.pair.entry.mtime_ns == mtime_ns
-        if moves and equal[content] > 1 and not is_identified and await asyncio.to_thread(_has_writer, source):
-            continue
-        copy = step._replace(source=Source(source, content))
-        matches.append(
-            with_download_mode(seen, copy._replace(action=SyncAction.RENAME_FILE), source) if moves else copy
+    return index
+
+
+class _EqualFiles:
+    """Counts the local files that have the same content, to tell whether the source of a rename is certain."""
+
+    def __init__(self, local: Sequence[_Hashed]) -> None:
+        self._by_content = Counter(content for _, content in local)
+        self._by_content_and_mtime = Counter(
+            (content, step.pair.found.facts.st_mtime_ns) for step, content in local if step.pair.found
         )
-    return matches
+
+    def is_identified(self, download: Step, content: str, mtime_ns: int) -> bool:
+        """Return whether the local file with this content and mtime is the only possible source of `download`."""
+        if self._by_content[content] <= 1:
+            return True
+        # Among equal files only the mtime is evidence: the cluster's record of a rename may be another sync's guess.
+        entry = download.pair.entry
+        has_same_mtime = entry is not None and entry.mtime_ns == mtime_ns
+        return has_same_mtime and self._by_content_and_mtime[content, mtime_ns] == 1
 
 
 def _has_writer(step: Step) -> bool:
@@ -184,11 +243,11 @@ def _unchanged_files(files: Iterable[Found]) -> dict[str, os.stat_result]:
     A symlink always counts as unchanged, since the hash of a copy is checked.
     """
     file_stats = {}
-    for found in files:
+    for local_file in files:
         with contextlib.suppress(OSError):
-            now = disk.lstat(found.path)
-            if stat.S_ISLNK(now.st_mode) or KnownFile.of("", 0, now).certainly_unchanged(
-                KnownFile.of("", 0, found.facts)
-            ):
-                file_stats[found.path] = now
+            file_stat = disk.lstat(local_file.path)
+            now = KnownFile.of("", 0, file_stat)
+            compared = KnownFile.of("", 0, local_file.facts)
+            if stat.S_ISLNK(file_stat.st_mode) or now.certainly_unchanged(compared):
+                file_stats[local_file.path] = file_stat
     return file_stats
