@@ -63,14 +63,16 @@ class PackedFiles:
         if self._batches:
             pairs = _unpacked(self._batches.popleft())
         else:
-            pairs, self._last = self._last, []
+            pairs = self._last
+            self._last = []
         self._count -= len(pairs)
         self.total_bytes -= sum(map(_size, pairs))
         return pairs
 
     def take(self, is_wanted: Callable[[Pair], bool]) -> list[Pair]:
         """Remove and return the files for which `is_wanted` holds. It is called once for each file, in order."""
-        taken, others = list[Pair](), PackedFiles()
+        taken: list[Pair] = []
+        others = PackedFiles()
         while pairs := self.next_batch():
             with disk.batch():
                 for pair in pairs:
@@ -78,8 +80,10 @@ class PackedFiles:
                         taken.append(pair)
                     else:
                         others.add(pair)
-        self._batches, self._last = others._batches, others._last
-        self._count, self.total_bytes = others._count, others.total_bytes
+        self._batches = others._batches
+        self._last = others._last
+        self._count = others._count
+        self.total_bytes = others.total_bytes
         return taken
 
 
@@ -98,15 +102,19 @@ class NewFiles(NamedTuple):
         return len(self.local) + len(self.stored)
 
     def add(self, pair: Pair) -> None:
-        (self.stored if pair.found is None else self.local).add(pair)
+        side = self.stored if pair.found is None else self.local
+        side.add(pair)
 
     def keys(self) -> Iterable[str]:
         """Yield the keys of both sides, in order."""
-        return heapq.merge(*((pair.key for pair in side) for side in self))
+        local_keys = (pair.key for pair in self.local)
+        stored_keys = (pair.key for pair in self.stored)
+        return heapq.merge(local_keys, stored_keys)
 
     def take(self, is_wanted: Callable[[Pair], bool] = lambda pair: True) -> list[Pair]:
         """Remove and return the files of both sides for which `is_wanted` holds, in the order of their keys."""
-        return sorted((pair for side in self for pair in side.take(is_wanted)), key=lambda pair: pair.key)
+        taken = [*self.local.take(is_wanted), *self.stored.take(is_wanted)]
+        return sorted(taken, key=lambda pair: pair.key)
 
     def take_if_few(self) -> list[Pair]:
         """Remove and return all files if they are too few to need batches."""
@@ -131,21 +139,27 @@ def has_plain_name(key: str) -> bool:
 
 
 def _size(pair: Pair) -> int:
-    _, found, entry = pair
-    return found.facts.st_size if found is not None else entry.size if entry is not None else 0
+    if pair.found is not None:
+        return pair.found.facts.st_size
+    return pair.entry.size if pair.entry is not None else 0
 
 
 def _packed(pairs: Iterable[Pair]) -> bytes:
-    """The `facts` of the local files must be a `PackedStat`."""
-    rows = [
-        (key, os.fsencode(found.path), bytes(cast("PackedStat", found.facts))) if found is not None else entry
-        for key, found, entry in pairs
-    ]
+    rows = [_row_of(pair) for pair in pairs]
     return zlib.compress(msgspec.msgpack.encode(rows), level=1)
 
 
 def _unpacked(batch: bytes) -> list[Pair]:
     return [_pair_of(row) for row in _DECODER.decode(zlib.decompress(batch))]
+
+
+def _row_of(pair: Pair) -> _Row:
+    """Return the form in which a new file is packed. The `facts` of a local file must be a `PackedStat`."""
+    key, local_file, entry = pair
+    if local_file is None:
+        assert entry is not None
+        return entry
+    return key, os.fsencode(local_file.path), bytes(cast("PackedStat", local_file.facts))
 
 
 def _pair_of(row: _Row) -> Pair:
