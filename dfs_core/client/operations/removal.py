@@ -7,11 +7,10 @@ node has said so or, after a repetition, if its history shows it.
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Sized
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import groupby
+from itertools import chain, groupby
 from typing import TYPE_CHECKING
 
 from dfs_core.client.connections.connection import naming_unanswered, with_reconnect
@@ -39,6 +38,8 @@ KEYS_PER_REQUEST = 1000
 class RemovalPlan:
     """A removal of the keys in `entries`. `missing` has the names that stand for nothing.
 
+    `folders` has the keys of each folder that was named. A purge spares versions with a number above `up_to`.
+
     A node before release 0.11.0 cannot plan. `up_to` is then 0, the entries list no versions, and a purge names its
     `folders` instead of their keys. With `is_conditional`, a key that has another version by then is not removed.
     """
@@ -58,38 +59,43 @@ class RemovalPlan:
 
     async def execute(self, call: Caller, outcome: Outcome) -> None:
         """Remove the keys in batches. A key that another client has changed does not stop the others."""
-        folders = self.folders if self.purge and not self.up_to else {}
-        below = {key for keys in folders.values() for key in keys}
+        is_planned_by_node = self.up_to > 0
+        whole_folders = self.folders if self.purge and not is_planned_by_node else {}
+        keys_in_whole_folders = {key for keys in whole_folders.values() for key in keys}
         # Folder entries go last: a bucket keeps its settings as long as it has files.
-        keys = sorted((key for key in self.entries if key not in below), key=_removal_order)
+        keys = sorted((key for key in self.entries if key not in keys_in_whole_folders), key=_removal_order)
         replies: list[KeysRemoved] = []
         try:
-            for names, prefix in ((keys, False), ([*folders], True)):
-                for batch in _batches(names):
-                    replies.append(await self._remove(call, outcome, batch, prefix=prefix))
+            for batch in _batches(keys):
+                replies.append(await self._remove(call, outcome, batch, prefix=False))
+            for batch in _batches(list(whole_folders)):
+                replies.append(await self._remove(call, outcome, batch, prefix=True))
         except DfsError as error:
             outcome.stopped_by = error
-        if self.up_to and not outcome.errors:
-            outcome.warnings += [one for one in self.warnings if not isinstance(one, SettingsEnd)]
+        if is_planned_by_node and not outcome.errors:  # the plan was carried out, so its warnings are true
+            outcome.warnings += [warning for warning in self.warnings if not isinstance(warning, SettingsEnd)]
         else:
-            earlier = [reply.earlier_keys for reply in replies]
-            outcome.warnings += _rename_warnings(earlier, [reply.kept for reply in replies], self.entries)
-        ended = {bucket_of_entry(effect.key) for effect in outcome.effects}
-        outcome.warnings += [one for one in of_type(self.warnings, SettingsEnd) if one.bucket in ended]
+            earlier_keys = [reply.earlier_keys for reply in replies]
+            outcome.warnings += _rename_warnings(earlier_keys, [reply.kept for reply in replies], self.entries)
+        ended_buckets = {bucket_of_entry(effect.key) for effect in outcome.effects}
+        ending = of_type(self.warnings, SettingsEnd)
+        outcome.warnings += [warning for warning in ending if warning.bucket in ended_buckets]
 
     async def _remove(self, call: Caller, outcome: Outcome, names: list[str], *, prefix: bool) -> KeysRemoved:
+        """Remove one batch, and record the result in `outcome`. With `prefix`, `names` are folders, and else keys."""
         keys = [key for folder in names for key in self.folders[folder]] if prefix else names
-        is_repeated = False
+        is_repeated = False  # an earlier attempt may have removed some of the keys
 
         async def send(client: Client) -> KeysRemoved:
             nonlocal is_repeated
             try:
-                if not (is_repeated or self.is_conditional):
-                    with contextlib.suppress(VersionChanged):  # the node gives up a purge, perhaps after some keys
+                if not is_repeated and not self.is_conditional:
+                    try:
                         return await self._remove_together(client, names, prefix=prefix)
-                    is_repeated = True
+                    except VersionChanged:  # the node gives up a purge, perhaps after some keys
+                        is_repeated = True
                 return await self._remove_unchanged(client, keys)
-            except PeerError:
+            except PeerError:  # `with_reconnect` may call `send` again
                 is_repeated = True
                 raise
 
@@ -101,10 +107,13 @@ class RemovalPlan:
                 outcome.unanswered |= {key: self.entries[key].version for key in names if key in self.entries}
             raise
         for key in reply.removed:
-            outcome.add(KeyEffect(key, None, self.entries[key].version if key in self.entries else 0))
-        if left := [key for key in reply.missing if key in self.entries]:
-            with naming_unanswered(left if is_repeated else []):
-                await self._account_for(call, outcome, left, is_repeated=is_repeated)
+            planned_version = self.entries[key].version if key in self.entries else 0
+            outcome.add(KeyEffect(key, None, planned_version))
+        missing_keys = [key for key in reply.missing if key in self.entries]
+        if missing_keys:
+            perhaps_removed = missing_keys if is_repeated else []
+            with naming_unanswered(perhaps_removed):
+                await self._account_for(call, outcome, missing_keys, is_repeated=is_repeated)
         return reply
 
     async def _account_for(self, call: Caller, outcome: Outcome, keys: list[str], *, is_repeated: bool) -> None:
@@ -112,14 +121,14 @@ class RemovalPlan:
 
         async def obstacle_to(client: Client, key: str) -> DfsError | None:
             entry = self.entries[key]
-            version = entry.version or max(entry.versions.get(key, [0]))
+            version = entry.version or max(entry.versions.get(key, [0]))  # a purged key may be removed already
             return await removal_obstacle(client, key, version, purge=self.purge)
 
         obstacles = await call(lambda client: gather_each(keys, partial(obstacle_to, client)))
         for key, obstacle in zip(keys, obstacles, strict=True):
             if obstacle is not None:
                 outcome.fail(key, obstacle)
-            elif is_repeated:
+            elif is_repeated:  # the earlier attempt has removed it
                 outcome.add(KeyEffect(key, None, self.entries[key].version))
             else:
                 outcome.missing.append(key)
@@ -133,7 +142,7 @@ class RemovalPlan:
 
     async def _remove_unchanged(self, client: Client, keys: list[str]) -> KeysRemoved:
         """Remove those of `keys` that still have their planned versions. The result has the others as missing."""
-        reply = KeysRemoved([], [])
+        reply = KeysRemoved(removed=[], missing=[])
         remover = Remover(client)
 
         async def remove(key: str) -> None:
@@ -144,22 +153,24 @@ class RemovalPlan:
                     reply.missing.extend(purged.missing)
                     return
                 await remover.remove(key, self.entries[key].version)
-                if not (bucket_of_entry(key) and await current_entry(client, key)):  # it stays as long as any file
-                    reply.removed.append(key)
+                if bucket_of_entry(key) and await current_entry(client, key):
+                    return  # the folder entry of a bucket stays as long as the bucket has any file
+                reply.removed.append(key)
             except VersionChanged:
                 reply.missing.append(key)
 
         for _, stage in groupby(sorted(keys, key=_removal_order), _removal_order):
             await gather_each([*stage], remove)
-        reply.removed.sort(key={key: index for index, key in enumerate(keys)}.__getitem__)
+        positions = {key: position for position, key in enumerate(keys)}
+        reply.removed.sort(key=lambda key: positions[key])
         return reply
 
     async def _purge_unchanged(self, client: Client, key: str) -> KeysRemoved:
         if self.up_to:
             return await client.purge_planned(key, self.up_to)
-        now = await current_entry(client, key)
-        if now and now.version != self.entries[key].version:
-            return KeysRemoved([], [key])
+        current = await current_entry(client, key)
+        if current and current.version != self.entries[key].version:
+            return KeysRemoved(removed=[], missing=[key])
         return await client.remove(key, purge=True)
 
 
@@ -183,43 +194,67 @@ async def plan_removal(
     A name in `folders` without a trailing slash means a file if there is no such folder. Raises Refused if the cluster
     would refuse any part, such as the purge of a locked version.
     """
-    plan, names, files = RemovalPlan(purge), [*dict.fromkeys(folders)], [*files]
-    found: list[RemovalPage] = []
+    plan = RemovalPlan(purge)
+    folder_names = list(dict.fromkeys(folders))
+    file_names = list(files)
+    folder_pages: list[RemovalPage] = []
+    file_pages: list[RemovalPage] = []
+
+    async def list_folder(name: str) -> list[RemovalPage]:
+        return await _pages(client, [name.rstrip("/")], prefix=True, purge=purge)
+
     with confirmed_reads():
-        listings = await gather_each(names, lambda name: _pages(client, [name.rstrip("/")], prefix=True, purge=purge))
-        for name, listing in zip(names, listings, strict=True):
-            if keys := [entry.key for page in listing for entry in page.entries]:
+        listings = await gather_each(folder_names, list_folder)
+        for name, listing in zip(folder_names, listings, strict=True):
+            folder_pages += listing
+            keys = [entry.key for page in listing for entry in page.entries]
+            if keys:
                 plan.folders[name] = keys
             elif name.endswith("/"):
                 plan.missing.append(name.rstrip("/"))
             else:
-                files.append(name)
-        for batch in _batches([*dict.fromkeys(map(check_key, files))]):
+                file_names.append(name)
+        file_keys = list(dict.fromkeys(check_key(name) for name in file_names))
+        for batch in _batches(file_keys):
             listing = await _pages(client, batch, prefix=False, purge=purge)
-            found += listing
-            plan.missing += listing[0].missing
-    found += [page for listing in listings for page in listing]
-    entries = {entry.key: entry for page in found for entry in page.entries}
-    plan.entries = {key: entries[key] for key in files if key in entries} | entries  # in the order of the caller
-    plan.up_to = min((page.up_to for page in found), default=0)
-    earlier = [name for entry in plan.entries.values() for name in entry.versions]
-    plan.warnings = _rename_warnings([earlier], [page.kept for page in found], plan.entries)
+            file_pages += listing
+            plan.missing += listing[0].missing  # only the first page has them
+
+    all_pages = [*file_pages, *folder_pages]
+    entries = {entry.key: entry for page in all_pages for entry in page.entries}
+    named_files = {name: entries[name] for name in file_names if name in entries}
+    plan.entries = named_files | entries  # the named files come first, in the order of the caller
+    plan.up_to = min((page.up_to for page in all_pages), default=0)
+    earlier_keys = [name for entry in plan.entries.values() for name in entry.versions]
+    plan.warnings = _rename_warnings([earlier_keys], [page.kept for page in all_pages], plan.entries)
+    buckets = [bucket for bucket in map(bucket_of_entry, entries) if bucket]
     with confirmed_reads():
-        ending = await gather_each([*filter(None, map(bucket_of_entry, entries))], partial(ending_settings, client))
-    plan.warnings += [warning for each in ending for warning in each]
+        for warnings in await gather_each(buckets, partial(ending_settings, client)):
+            plan.warnings += warnings
     return plan
 
 
 def _rename_warnings(
-    earlier: Sequence[Sequence[str]], kept: Sequence[dict[str, str]], purged: dict[str, PlannedRemoval]
+    earlier_keys: Sequence[Sequence[str]], kept: Sequence[dict[str, str]], purged: dict[str, PlannedRemoval]
 ) -> list[OperationWarning]:
     """Return the warnings about renamed files, from the fields `earlier_keys` and `kept` of several replies."""
     warnings: list[OperationWarning] = []
-    if names := [*dict.fromkeys(key for each in earlier for key in each if not (key in purged or is_folder_key(key)))]:
-        warnings.append(EarlierNames(names, any(len(each) == PURGE_NAMES_MAX for each in earlier)))
-    if moved := {now: old for each in kept for now, old in each.items() if not (now in purged or is_folder_key(old))}:
-        warnings.append(VersionsKept(moved, any(len(each) == PURGE_NAMES_MAX for each in kept)))
+    distinct_keys = dict.fromkeys(chain.from_iterable(earlier_keys))
+    earlier_names = [key for key in distinct_keys if key not in purged and not is_folder_key(key)]
+    if earlier_names:
+        warnings.append(EarlierNames(earlier_names, _is_cut_off(earlier_keys)))
+    renames = chain.from_iterable(of_reply.items() for of_reply in kept)
+    survivors = {
+        new_key: old_key for new_key, old_key in renames if new_key not in purged and not is_folder_key(old_key)
+    }
+    if survivors:
+        warnings.append(VersionsKept(survivors, _is_cut_off(kept)))
     return warnings
+
+
+def _is_cut_off(names_by_reply: Iterable[Sized]) -> bool:
+    """Return whether a reply has as many names as a node sends at most, so that there may be more."""
+    return any(len(names) == PURGE_NAMES_MAX for names in names_by_reply)
 
 
 async def _pages(client: Client, names: list[str], *, prefix: bool, purge: bool) -> list[RemovalPage]:
@@ -246,14 +281,17 @@ async def _page_from_listings(client: Client, names: list[str], *, prefix: bool,
             return None
         return entry if purge or not entry.removed else None
 
+    async def entries_below(folder: str, *, removed: bool) -> list[KeyEntry]:
+        return [entry async for page in pages(client, f"{folder}/", removed=removed) for entry in page.entries]
+
     missing: list[str] = []
     if prefix:
-        listings = (pages(client, f"{names[0]}/", removed=removed) for removed in (False, True)[: 1 + purge])
-        entries = [entry for listing in listings async for page in listing for entry in page.entries]
+        entries = await entries_below(names[0], removed=False)
+        if purge:
+            entries += await entries_below(names[0], removed=True)
     else:
-        found = await gather_each(names, newest)
-        entries = [entry for entry in found if entry]
-        missing = [name for name, entry in zip(names, found, strict=True) if not entry]
-    return RemovalPage(
-        [PlannedRemoval(one.key, 0 if one.removed else one.version) for one in entries], "", missing, {}, 0
-    )
+        newest_entries = await gather_each(names, newest)
+        entries = [entry for entry in newest_entries if entry]
+        missing = [name for name, entry in zip(names, newest_entries, strict=True) if not entry]
+    planned = [PlannedRemoval(entry.key, 0 if entry.removed else entry.version) for entry in entries]
+    return RemovalPage(planned, after="", missing=missing, kept={}, up_to=0)
