@@ -148,6 +148,8 @@ tests/cluster/test_copies.py::test_without_approval_by_all_full_nodes_a_needed_c
     per-folder copies: all full nodes must approve the deletion of a surplus copy
 tests/unit/replication/workers/test_surplus.py::test_without_reading_the_copies_again_the_last_intact_one_is_deleted
     a holder re-reads its copy before it confirms it
+tests/simulation/test_alerts.py::test_an_all_clear_that_could_not_be_delivered_is_not_sent_after_another_problem_began
+    alerts: a message is composed at delivery
 tests/simulation/test_witness.py::test_without_each_rule_of_the_witness_some_seed_loses_a_command_or_stops
     witness: it acknowledges an entry only with all of its bytes
     witness: it discards only entries that every full voter has

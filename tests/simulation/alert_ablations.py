@@ -74,12 +74,14 @@ def _muted_by_kind(alerts: records.AlertRecords, now_ms: int) -> set[str]:
     return {name for name, each in alerts.incidents.all().items() if each.kind in kinds}
 
 
+# Seeds seldom change the problems while a receiver is down, so a script in `test_alerts.py` exposes this one.
+WITHOUT_COMPOSING_AT_DELIVERY: Replacement = (Outbox, "_compose", _compose_once)
+
 ABLATIONS = {
     "the start of a problem is shared": Ablation((records, "Topic", _unshared("incidents")), 11, "the missed"),
     "what a receiver was told is shared": Ablation((records, "Topic", _unshared("notices")), 19, "repeats"),
     "records change without a majority": Ablation((RecordStore, "note", _note_with_majority), 3, "not got the alert"),
     "any node that can deliver takes over": Ablation((Courier, "routes", _one_route), 12, "has not got"),
-    "a message is composed at delivery": Ablation((Outbox, "_compose", _compose_once), 4, "got a message that"),
     "a message has its time": Ablation((rules, "signed", _signed_with("by {sender}")), 6, "was not composed now"),
     "a message has its sender": Ablation((rules, "signed", _signed_with("at {time}")), 6, "does not name its sender"),
     "a missed problem is named": Ablation((rules, "missed", lambda *_: {}), 1, "has not got the missed"),

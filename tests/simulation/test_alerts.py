@@ -7,8 +7,9 @@ import asyncio
 
 import pytest
 
-from dfs_core.model.alerts import format_time
-from tests.simulation.alert_ablations import ABLATIONS
+from dfs_core.model.alerts import ALL_CLEAR, format_time
+from tests.ablations import raises_unless, with_and_without_rule
+from tests.simulation.alert_ablations import ABLATIONS, WITHOUT_COMPOSING_AT_DELIVERY
 from tests.simulation.alert_cluster import ADDRESSES, AlertCluster, scaled_delays
 from tests.simulation.alert_oracle import DAY_S, DELAY_S, DUE_S
 from tests.simulation.alerts import simulate_alerts
@@ -87,6 +88,30 @@ def test_a_wrong_clock_is_not_called_right_because_its_node_is_cut_off():
     texts = texts_of(script)
     assert "the clock is" in texts[0]
     assert "resolved" not in str(texts)
+
+
+@with_and_without_rule
+def test_an_all_clear_that_could_not_be_delivered_is_not_sent_after_another_problem_began(has_rule, monkeypatch):
+    async def script(cluster):
+        follower = min(cluster.nodes, key=lambda node: node.ready.context.consensus.leads)
+        await cluster.command(follower, lambda client: client.add_alert("webhook", ADDRESSES["webhook"]))
+        await cluster.command(follower, lambda client: client.set_worker("rebalance", "pause"))
+        await asyncio.sleep(DUE_S)
+        cluster.broken = {(node.number, "webhook") for node in cluster.nodes}
+        await cluster.command(follower, lambda client: client.set_worker("rebalance", "resume"))
+        await asyncio.sleep(DUE_S)
+        await cluster.stop(follower)
+        await asyncio.sleep(DUE_S)
+        cluster.broken.clear()
+        await asyncio.sleep(DUE_S)
+
+    if not has_rule:
+        monkeypatch.setattr(*WITHOUT_COMPOSING_AT_DELIVERY)
+    alert, after_outage, *_ = texts_of(script)
+    assert "is paused" in alert and "resolved" in after_outage
+    with raises_unless(has_rule, AssertionError, match="a false all-clear"):
+        assert ALL_CLEAR not in after_outage, "a false all-clear"
+        assert "cannot be reached" in after_outage
 
 
 def test_a_request_that_has_waited_through_a_sleep_is_not_delivered():
