@@ -47,7 +47,7 @@ CHOSEN_NAME = "name"  # in state.sqlite: the name that 'dfs-core rename' gave th
 RECORDS_MAX = 1024  # counts members, and keys that may still become members
 _RECORD_BYTES_MAX = NODE_NAME_BYTES_MAX + 256  # more than any valid record has; limits the memory of the cache
 
-SEQUENCES_PER_INCARNATION = 1 << 20
+SEQUENCES_PER_INCARNATION = 1 << 20  # each start has its own range of sequence numbers, so no counter is saved
 
 
 @lru_cache(maxsize=RECORDS_MAX)
@@ -67,7 +67,7 @@ class NameRegistry:
         self._members = members
         self._records: dict[NodeId, NameRecord] = {}
         self._own: NameRecord | None = None
-        self._signed = 0
+        self._signed_count = 0  # since the start
         self._labels: dict[str, str] = {}  # by short id
         self._labels_revision = -1  # the revision of the member list that the labels were computed for
         self._members_at_start = frozenset(self._listed())
@@ -79,8 +79,8 @@ class NameRegistry:
 
         `boot` is the node's incarnation number, which increases with every start.
         """
-        self._own = NameRecord.signed(identity, name, boot * SEQUENCES_PER_INCARNATION + self._signed)
-        self._signed += 1
+        self._own = NameRecord.signed(identity, name, boot * SEQUENCES_PER_INCARNATION + self._signed_count)
+        self._signed_count += 1
         self._keep(self._own)
 
     @property
@@ -203,7 +203,7 @@ class NameRegistry:
 
 class _NameOverride(msgspec.Struct, frozen=True, array_like=True):
     name: str
-    instead_of: str
+    instead_of: str  # the setting `name` at the time of the renaming
 
 
 class NamesApi:
@@ -221,9 +221,14 @@ class NamesApi:
         broadcast: Callable[[bytes], None],
     ) -> None:
         """`broadcast(record)` sends a name record to all peers."""
-        self._peers, self._events, self._identity = context.peers, context.events, identity
-        self._names, self._state, self._boot = names, state, boot
-        self._configured, self._broadcast = config.name, broadcast
+        self._peers = context.peers
+        self._events = context.events
+        self._identity = identity
+        self._names = names
+        self._state = state
+        self._boot = boot
+        self._configured = config.name
+        self._broadcast = broadcast
 
     @answers(RenameNode)
     async def _rename(self, exchange: Exchange, request: RenameNode) -> None:

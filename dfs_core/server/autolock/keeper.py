@@ -349,7 +349,7 @@ class Keeper:
                 self._counted_at[node] = now
 
     def _is_removed(self, owner: bytes) -> bool:
-        """Return False for an unknown node, because this node may have lost its member list."""
+        """Return whether `owner` was removed. An unknown node was not: this node may have lost its member list."""
         member = self._context.members.member(NodeId(owner))
         return member is not None and not member.listed
 

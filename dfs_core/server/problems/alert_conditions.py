@@ -9,7 +9,8 @@ Each condition (`alert_names.py`) is in the first of these four states that fits
 | absent   | the evidence shows that it is over                              | ends after a minute                 |
 | unknown  | otherwise                                                       | stays as it is                      |
 
-Bad health that comes only from permitted absences is not present (`permitted_absences.py`).
+An incident is *due* once it has lasted for its delay. An intermittent node, such as a laptop, may be away for a while.
+That *permitted absence* is only timed, and bad health with no other cause is not present (`permitted_absences.py`).
 
 A node without a majority knows only whom it cannot reach, and what the reachable nodes report about themselves. Its
 conditions carry no remedy: the cluster may be well, and a recovery would then do harm.
@@ -54,7 +55,7 @@ from dfs_core.server.problems.alert_names import (
 )
 
 SHORT_S = 120.0  # longer than a congested network link or a leader election lasts
-USUAL_S = SETTINGS["out_ms"].default / 1000
+USUAL_S = SETTINGS["out_ms"].default / 1000  # `Delay.USUAL`, unless the owner has changed that setting
 DAY_S = 86_400.0
 
 
@@ -69,7 +70,7 @@ class Observer:
         incidents: Mapping[str, Incident],
         out_s: float,
     ) -> None:
-        """`out_s` is the usual delay."""
+        """`out_s` is the setting `out_ms` in seconds, which is also the length of `Delay.USUAL`."""
         self._context = context
         self._health = health
         self._incidents = incidents
@@ -205,9 +206,13 @@ class Observer:
         delay_s = self._delays_s.get(delay, SHORT_S)
         if problem.kind in NEVER_MUTED:  # a longer `out_ms` must not do what a mute may not
             delay_s = min(delay_s, USUAL_S)
+        # Only a day's delay also counts the time in which all machines were off, once the problem is no brief one.
+        confirmed_after_s = self._out_s if delay is Delay.DAY else math.inf
+        has_own_alert = delay in self._delays_s
+        part_of = HEALTH_NAMES[0] if self._is_in_health_text(problem, node) else ""
         topic = topic_of(problem.kind)
         machine = self._context.events.name_nodes(node.short) if node else ""
-        public = without_names(problem)
+        public = without_names(problem)  # an alert leaves the cluster, so it names no file
         remedy = public.remedy.text if self._evidence.has_leader else ""
         return Condition(
             kind=problem.kind,
@@ -216,12 +221,12 @@ class Observer:
             resolved=topic.resolved.format(node=machine, summary=problem.summary),
             delay_s=delay_s,
             level=level_of(problem),
-            confirmed_after_s=self._out_s if delay is Delay.DAY else math.inf,
+            confirmed_after_s=confirmed_after_s,
             since_ms=problem.since_ms,
-            alerts=delay in self._delays_s,
+            alerts=has_own_alert,
             is_shown=is_lasting(problem, self._evidence.trusted_wall),
             is_absence=topic is AWAY,
-            part_of=HEALTH_NAMES[0] if self._is_in_health_text(problem, node) else "",
+            part_of=part_of,
         )
 
     def _is_in_health_text(self, problem: Problem, node: NodeId | None) -> bool:

@@ -78,7 +78,7 @@ class Evidence:
     def shows_present(self, problem: Problem, node: NodeId | None) -> bool:
         """Return whether the listed `problem` is known to exist now. `node` is the one that its condition is about."""
         topic = topic_of(problem.kind)
-        of_node = node is not None and problem.kind not in _KEPT_BY_CLUSTER
+        of_node = node is not None and problem.kind not in _KEPT_BY_CLUSTER  # otherwise it is judged for the cluster
         is_connected = node not in self.silences
         is_down = node is not None and self.silences.get(node, 0.0) >= DOWN_AFTER_S
         table = (

@@ -72,7 +72,8 @@ def condition_names(context: NodeContext, problem: Problem) -> dict[str, NodeId 
     """Return the names of the conditions of `problem`, each with the node that it is about."""
     if problem.kind == health_kinds.NO_MAJORITY.name:
         return {MAJORITY: None}
-    if kind_of(problem).alert is Delay.WITH_STATE or not problem.nodes:
+    is_part_of_state = kind_of(problem).alert is Delay.WITH_STATE  # then it has one condition, whatever its nodes
+    if is_part_of_state or not problem.nodes:
         return {condition_name(problem.kind, problem.subject): None}
     members = context.members.layout.by_short_id
     nodes = [members[short_id] for short_id in problem.nodes if short_id in members]

@@ -1,4 +1,4 @@
-"""List the problems of the drives and S3 gateways that use this node, whether it runs them or `serve` does.
+"""List the problems of the drives and S3 gateways that use this node, whether it runs them (`by_node`) or `serve`.
 
 The node keeps each gateway's last report and the records of its tasks, also across its own restarts, because a gateway
 that has just started knows nothing yet. Only a later report ends a problem, or the end of the gateway itself.
@@ -83,7 +83,8 @@ class _Gateway:
             record = TaskRecord(f"{_key(self.report)} {outcome.name}", work, is_essential=outcome.is_essential)
         if outcome.has_succeeded:
             record.succeeded()
-        if (failure := outcome.failure) is not None:
+        failure = outcome.failure  # of the last attempt, which may follow a success
+        if failure is not None:
             record.failed(from_wire(failure.code, failure.text, failure.facts))
         return record
 
@@ -111,7 +112,7 @@ class _Gateway:
             return True
         # It has vanished without a last report. If it had problems, they stay listed for much longer.
         has_problems = self.to_save() is not None
-        is_abandoned = 0 < self.gone_at <= wall - ABANDONED_AFTER_S
+        is_abandoned = self.gone_at > 0 and self.gone_at <= wall - ABANDONED_AFTER_S
         return is_abandoned or not has_problems
 
     def problems(self) -> Iterator[Problem]:
@@ -151,7 +152,7 @@ class _Gateway:
 
 
 def _key(report: ReportGateway) -> str:
-    """Return the name of a gateway. That of the node stays the same at another address."""
+    """Return the name of a gateway. One that the node runs keeps its name if its address changes."""
     return report.service if report.by_node else f"{report.service} {report.address}"
 
 

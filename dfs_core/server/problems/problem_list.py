@@ -144,9 +144,10 @@ class ProblemList:
     ) -> Iterator[Problem]:
         """Yield the problems of all three sources. `in_health` marks those that the `reasons` mention."""
         context = self._context
-        is_outdated = any(reason.kind == health_kinds.EARLIER.name for reason in reasons)
-        earlier = self._board.last_counted() if is_outdated else []
-        for reason in (*reasons, *earlier):
+        # If the last count of the copies is outdated, one reason sums up its problems. The list has each of them.
+        is_count_outdated = any(reason.kind == health_kinds.EARLIER.name for reason in reasons)
+        last_counted = self._board.last_counted() if is_count_outdated else []
+        for reason in (*reasons, *last_counted):
             # The leader also cites absent and full nodes. The checks know those sooner, and without a leader.
             if reason.kind not in CLUSTER_KINDS:
                 yield replace(reason, in_health=True)

@@ -84,9 +84,10 @@ class GcPause:
         """
         await self._context.consensus.catch_up()
         generation = await asyncio.to_thread(self._context.catalog.generation)
-        if not generation.held and not self._abandoned_files.awaits_lift:
+        is_paused_in_log = generation.held
+        if not is_paused_in_log and not self._abandoned_files.awaits_lift:
             raise InvalidInput("there is nothing to lift: deleting is not paused")
-        if generation.held:
+        if is_paused_in_log:
             self._vault_comparison.follow(generation)
             await self._vault_comparison.begin()
             await self._writer.propose(LiftHold(self._writer.command_id(), generation.number))

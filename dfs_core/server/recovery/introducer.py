@@ -4,7 +4,8 @@ A vault accepts connections only from members on its list. If all full nodes on 
 while the vault was offline, no member can send it the new list. But a vault also accepts the recovery authority, a
 key pair derived from the cluster secret. A full node therefore connects with that key and sends the list.
 
-It sends none to a vault that follows a rival of its generation of the log, because one of 0.15.0 would accept it.
+Two restores of one cluster are *rivals*. A vault that follows a rival gets no list, because a vault of 0.15.0 would
+accept it.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ _log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_S = 3.0  # between attempts to reach disconnected vaults
 DIAL_TIMEOUT_S = 5.0
+_NOBODY = "nobody"  # the role given to the vault, which permits no requests
 
 
 class Introducer:
@@ -109,7 +111,7 @@ class Introducer:
             """Note the node that has responded. Returns None, which ends the handshake, unless it is a wanted vault."""
             reached.add(node)
             self._found_at[address] = node
-            return "nobody" if node in vaults else None
+            return _NOBODY if node in vaults else None
 
         # A vault knows only the authority from when it was last online, which may be any number of rotations ago.
         for key_epoch in sorted(self._keyring.secrets.epochs, reverse=True):
