@@ -16,6 +16,7 @@ from dfs_core.model.audit.health import Totals
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.problems.advice import Explanation
+from dfs_core.problems.health_kinds import COUNTING, NO_LEADER
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server.maintenance.health import CHECK_INTERVAL_S, REPEAT_S, SHARE_S, SILENT_S, HealthBoard, HealthSharer
@@ -64,6 +65,13 @@ async def test_without_a_leader_the_reason_explains_what_is_missing(world):
 
 def report(term, number, state="HEALTHY", *reasons):
     return HealthReport(state=state, reasons=list(reasons), term=term, number=number)
+
+
+def test_the_problems_of_an_outdated_report_are_shown_without_advice_and_without_its_counting():
+    board = HealthBoard(context(clock=ManualClock(), members=known_members(1, 3, []), peers=NO_PEERS))
+    problems = [COUNTING("copies are being counted"), NO_LEADER("no leader is known", "start the voters")]
+    board.receive(HealthReport(state="AT RISK", term=1, number=1, problems=problems))
+    assert [problem.text for problem in board.last_counted()] == ["as last counted, no leader is known"]
 
 
 def test_a_node_keeps_the_newest_report_and_a_vault_notices_when_reports_stop():

@@ -97,6 +97,19 @@ async def test_a_long_search_for_last_copies_shows_its_progress_in_the_preview_a
     assert (shown, len(await client.peers())) == (["a third", "half"], 1)
 
 
+async def test_the_preview_of_a_removal_says_why_the_lost_files_are_unknown(own_world):
+    vault = await own_world.join()
+    removal = MemberChange(str(vault.node_id), state="removed")
+    for error, why in (
+        (NotLeader(), "the copies are still being counted"),
+        (PeerError("attic", "no answer"), "attic: no answer"),
+    ):
+        with patch.object(own_world.node.full.audit.audit, "only_on", side_effect=error):
+            preview = await own_world.client.preview_layout(removal)
+        assert preview.lost_unknown == why
+        assert preview.removal_refused == ""
+
+
 async def test_the_search_for_files_that_only_one_node_holds_waits_for_a_slow_majority(own_world):
     vault = await own_world.join()
     with own_world.without_leader() as catch_up:

@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 from blake3 import blake3
 
+from dfs_core.catalog.query import GenerationRecord
 from dfs_core.client import Client
 from dfs_core.encoding.commands import DropSnapshot, SetMember
 from dfs_core.encoding.peer_messages import AskReceipts, OfferRestorePoint, ReplaceListed, SupersedeRestorePoints
@@ -214,6 +215,20 @@ async def test_a_receipt_is_withdrawn_while_the_vault_lacks_a_chunk(cluster):
     await backup(cluster, lambda cover: not cover.restorable and cover.missing_chunks and "receipt" not in cover.text)
     await cluster.vault.chunk_service.store.put(lost, data)
     await backup(cluster, lambda cover: cover.restorable)
+
+
+async def test_a_receipt_outlasts_its_snapshot_but_not_a_recovery_that_abandons_it(cluster, monkeypatch):
+    full = cluster.full.full
+    receipts = full.recovery.receipts
+    (receipt,) = full.catalog.receipts().values()
+    assert receipts.current([]) == {cluster.vault.node_id: receipt}
+
+    def generation(at=None):
+        return GenerationRecord(number=1 if at == receipt.taken_at else 2)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(full.catalog, "generation", generation)
+        assert receipts.current([]) == {cluster.vault.node_id: receipt.damaged()}
 
 
 async def test_a_new_leader_keeps_the_snapshot_of_an_absent_vault_until_the_vault_is_removed(cluster):

@@ -17,7 +17,7 @@ from dfs_core.encoding.commands import (
     encode_batch,
     encode_command,
 )
-from dfs_core.errors import NoMajority, StoreError, StoreFull
+from dfs_core.errors import NoMajority, PeerError, StoreError, StoreFull
 from dfs_core.limits import CHUNK_BYTES_MIN, PACKED_BYTES_MAX, SEALED_BYTES_MAX
 from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 from dfs_core.model.ids import Address, partition_of
@@ -272,6 +272,17 @@ async def test_a_follower_collects_its_hints_but_not_a_chunk_that_is_in_a_file(b
     bench.pass_time(grace_ms)
     assert await bench.condemned() == [1]
     assert not bench.collect.left_over()
+
+
+async def test_a_node_that_does_not_answer_is_named_as_the_obstacle_until_the_chunk_is_condemned(bench):
+    bench.collect.hint({STRAY: 77}, Reason.ABORTED, is_hurried=True)
+    with patch.object(bench.collect.condemnation, "condemn", side_effect=PeerError("attic", "no answer")) as condemn:
+        assert await bench.condemned() == []
+    assert condemn.call_count == 1
+    assert bench.collect.stats.obstacle == "attic: no answer"
+    bench.pass_time(gc.RETRY_MS)
+    assert await bench.condemned() == [1]
+    assert bench.collect.stats.obstacle == ""
 
 
 async def test_after_an_error_or_while_deleting_is_suspended_chunks_are_condemned_later(bench):
