@@ -2,7 +2,8 @@
 
 The record has the work by node, partition and priority. A node is told its totals when they change. When it requests
 work (`repair_requests.py`), it gets the addresses that the audit has found in the partitions with its most endangered
-chunks. A repair that waits costs nothing.
+chunks. A repair that waits costs nothing. The *priority* of a missing chunk is its number of existing copies, so the
+lowest is the most urgent. Copies to delete have the priority `SURPLUS`.
 
 The addresses are a cache of limited size, and are handed out only while the audit vouches for them (`Examiner`).
 Otherwise the audit examines the partition again, which also yields the addresses for all other nodes.
@@ -21,7 +22,7 @@ import struct
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from dfs_core.encoding.peer_messages import (
     SURPLUS,
@@ -56,9 +57,11 @@ TELL_TIMEOUT_S = 5.0
 
 NOTICE_BATCHES = 16  # sent to a node of an older release in one step of the audit
 
-_Chunks = list[tuple[bytes, int]]
+_Chunks = list[tuple[bytes, int]]  # each address with its number of copies
 
-_KEPT = struct.Struct(f"{Address.size}sB")
+_CACHED_CHUNK = struct.Struct(f"{Address.size}sB")
+
+_NOT_ANNOUNCED = (b"", 0)  # differs from every node's nonce and layout revision
 
 
 class Examiner(Protocol):
@@ -78,21 +81,31 @@ class Examiner(Protocol):
 class _Work:
     """The chunks of one priority that a node should fetch or delete in one partition."""
 
-    chunks: int
-    fingerprint: int
+    chunk_count: int
+    fingerprint: int  # a hash of the chunks, which shows whether the work has changed
     due_at: float
     wait_s: float = 0.0  # the last delay; 0 if the work was never handed out
-    skip: int = 0  # the chunks that were handed out already, if there are too many for one batch
-    kept: bytes = b""  # the chunks, unless there was no room for them
+    handed_out_count: int = 0  # the chunks that were handed out already, if there are too many for one batch
+    cached_chunks: bytes = b""  # empty if there was no room for them
+
+
+class _DueWork(NamedTuple):
+    """A partition whose work may be handed out now. These sort in the order in which that is done."""
+
+    is_repeat: bool
+    priority: int
+    due_at: float
+    partition: int
+    chunk_count: int
 
 
 @dataclass(slots=True)
 class _NodeBacklog:
     work: dict[int, dict[int, _Work]] = field(default_factory=dict)  # by priority and partition
-    chunks: Counter[int] = field(default_factory=Counter)  # by priority
-    kept: Counter[int] = field(default_factory=Counter)  # those of them whose addresses are kept
+    chunk_counts: Counter[int] = field(default_factory=Counter)  # by priority
+    cached_counts: Counter[int] = field(default_factory=Counter)  # those of them whose addresses are cached
     has_news: bool = True
-    known_as: tuple[bytes, int] = (b"", 0)  # the node's nonce and the layout revision at the last announcement
+    announced_to: tuple[bytes, int] = _NOT_ANNOUNCED  # the node's nonce and the layout revision at that time
     silent_until: float = -math.inf
 
     def between(self, least: int, most: int) -> Iterator[tuple[int, int, _Work]]:
@@ -102,19 +115,28 @@ class _NodeBacklog:
                 yield from ((priority, partition, work) for partition, work in by_partition.items())
 
     def start_over(self, least: int, most: int, now: float) -> None:
+        """Treat the work of the priorities from `least` to `most` as if it had never been handed out."""
         for _, _, work in self.between(least, most):
-            work.due_at, work.wait_s = min(work.due_at, now), 0.0
+            work.due_at = min(work.due_at, now)
+            work.wait_s = 0.0
+
+    def seconds_until_due(self, least: int, most: int, now: float) -> float:
+        """Return the time until work of the priorities from `least` to `most` is due, or -1 if there is none."""
+        next_at = min((work.due_at for _, _, work in self.between(least, most)), default=None)
+        if next_at is None:
+            return -1.0
+        return max(0.0, next_at - now)
 
 
 def by_priority(advice: RepairAdvice, node: NodeId) -> dict[int, _Chunks]:
     """Return the work of `node` in `advice`. Copies to delete have the priority `SURPLUS`."""
-    found: dict[int, _Chunks] = {}
-    for address, priority in advice.to_fetch.get(node, ()):
-        priority = min(priority, COPIES_MAX)  # noqa: PLW2901
-        found.setdefault(priority, []).append((address, priority))
+    chunks: dict[int, _Chunks] = {}
+    for address, copies in advice.to_fetch.get(node, ()):
+        priority = min(copies, COPIES_MAX)
+        chunks.setdefault(priority, []).append((address, priority))
     if surplus := advice.to_release.get(node):
-        found[SURPLUS] = surplus
-    return found
+        chunks[SURPLUS] = surplus
+    return chunks
 
 
 class RepairBacklog:
@@ -137,8 +159,12 @@ class RepairBacklog:
           holder that has carried out the deletions of that entry has carried out all earlier ones.
         - `has_folder_copies()` returns whether any folder overrides the cluster's number of copies.
         """
-        self._node, self._peers, self._clock = context.node, context.peers, context.clock
-        self._own, self._nonce, self._condemned_at = own, nonce, condemned_at
+        self._node = context.node
+        self._peers = context.peers
+        self._clock = context.clock
+        self._announce_here = own
+        self._nonce = nonce
+        self._condemned_at = condemned_at
         self.has_folder_copies = has_folder_copies
         self._nodes: dict[NodeId, _NodeBacklog] = {}
         self._nodes_in: dict[int, frozenset[NodeId]] = {}  # the nodes that the last advice for a partition named
@@ -154,16 +180,18 @@ class RepairBacklog:
 
     def record(self, advice: Mapping[int, RepairAdvice]) -> None:
         """Replace the work in these partitions with what the audit has just found there."""
-        for partition, each in advice.items():
-            if not (each.to_fetch or each.to_release or self._nodes_in.get(partition)):  # true of most partitions
+        for partition, new_advice in advice.items():
+            former_nodes = self._nodes_in.get(partition, frozenset())
+            if not (new_advice.to_fetch or new_advice.to_release or former_nodes):  # true of most partitions
                 continue
-            before, self._nodes_in[partition] = self._nodes_in.get(partition, frozenset()), each.nodes
-            for node in before | each.nodes:
+            self._nodes_in[partition] = new_advice.nodes
+            for node in former_nodes | new_advice.nodes:
                 if node not in self._nodes:
                     self._nodes[node] = _NodeBacklog()
-                backlog, found = self._nodes[node], by_priority(each, node)
-                for priority in found.keys() | backlog.work.keys():
-                    self._replace(backlog, priority, partition, found.get(priority, []))
+                backlog = self._nodes[node]
+                chunks = by_priority(new_advice, node)
+                for priority in chunks.keys() | backlog.work.keys():
+                    self._replace(backlog, priority, partition, chunks.get(priority, []))
 
     def remove(self, node: NodeId, partition: int, priorities: Iterable[int]) -> None:
         """Remove the work of these priorities in `partition`, because `node` has done it."""
@@ -171,31 +199,43 @@ class RepairBacklog:
             self._replace(self._nodes[node], priority, partition, [])
 
     def _replace(self, backlog: _NodeBacklog, priority: int, partition: int, chunks: _Chunks) -> None:
+        """Replace the work of one priority in `partition`, and its cached addresses."""
         by_partition = backlog.work.setdefault(priority, {})
-        if (before := by_partition.get(partition)) is not None and before.kept:
-            backlog.kept[priority] -= before.chunks
-            self.kept -= before.chunks
-            before.kept = b""
+        old = by_partition.get(partition)
+        if old is not None and old.cached_chunks:
+            backlog.cached_counts[priority] -= old.chunk_count
+            self.kept -= old.chunk_count
+            old.cached_chunks = b""
         self._update(backlog, priority, partition, chunks)
-        has_room = self.kept + len(chunks) <= KEPT_MAX or backlog.kept[priority] + len(chunks) <= REPAIRS_LISTED_MAX
-        if chunks and has_room:
-            by_partition[partition].kept = b"".join(_KEPT.pack(*chunk) for chunk in chunks)
-            backlog.kept[priority] += len(chunks)
+        fits_cache = self.kept + len(chunks) <= KEPT_MAX
+        fits_one_batch = backlog.cached_counts[priority] + len(chunks) <= REPAIRS_LISTED_MAX
+        if chunks and (fits_cache or fits_one_batch):
+            by_partition[partition].cached_chunks = b"".join(_CACHED_CHUNK.pack(*chunk) for chunk in chunks)
+            backlog.cached_counts[priority] += len(chunks)
             self.kept += len(chunks)
 
     def _update(self, backlog: _NodeBacklog, priority: int, partition: int, chunks: _Chunks) -> None:
-        by_partition, now = backlog.work[priority], self._clock.now()
-        before, work = by_partition.get(partition), _Work(len(chunks), hash(tuple(chunks)), now)
-        if before.fingerprint == work.fingerprint if before else not chunks:
+        """Schedule `chunks` as the work of one priority in `partition`. Unchanged work keeps its delay."""
+        by_partition = backlog.work[priority]
+        now = self._clock.now()
+        old = by_partition.get(partition)
+        new = _Work(len(chunks), hash(tuple(chunks)), due_at=now)
+        if old is None and not chunks:
             return
-        if before is not None and work.chunks < before.chunks and not before.skip:  # the node is working on the rest
-            work.due_at, work.wait_s = min(before.due_at, now + AGAIN_S), min(before.wait_s, AGAIN_S)
-        elif before is not None:
-            work.due_at = min(before.due_at, now)
-        by_partition[partition] = work
-        if not chunks:
+        if old is not None:
+            if old.fingerprint == new.fingerprint:
+                return
+            if new.chunk_count < old.chunk_count and not old.handed_out_count:  # the node is working on the rest
+                new.due_at = min(old.due_at, now + AGAIN_S)
+                new.wait_s = min(old.wait_s, AGAIN_S)
+            else:
+                new.due_at = min(old.due_at, now)
+            backlog.chunk_counts[priority] -= old.chunk_count
+        if chunks:
+            by_partition[partition] = new
+        else:
             del by_partition[partition]
-        backlog.chunks[priority] += work.chunks - (before.chunks if before else 0)
+        backlog.chunk_counts[priority] += new.chunk_count
         backlog.has_news = True
 
     # -- handing out
@@ -206,73 +246,76 @@ class RepairBacklog:
         if request.again:
             backlog.start_over(request.least, request.most, self._clock.now())
         priority, partitions = self._choose(backlog, request)
-        found = await self._addresses(node, priority, partitions, audit)
+        chunks_in = await self._addresses(node, priority, partitions, audit)
         if priority == SURPLUS:  # from here on nothing else runs, so no advice to delete is stale when it is sent
-            found = {partition: found[partition] for partition in audit.proven(found)}
+            chunks_in = {partition: chunks_in[partition] for partition in audit.proven(chunks_in)}
         now = self._clock.now()
-        chunks: _Chunks = []
+        batch: _Chunks = []
         for partition in partitions:
             work = backlog.work[priority].get(partition)
-            if work is None:
+            if work is None:  # the examination has found that it is done
                 continue
-            if partition not in found:
-                work.due_at = work.due_at if found else now + UNEXAMINED_S
-                continue
-            rest = found[partition][work.skip :]
-            room = REPAIRS_LISTED_MAX - len(chunks)
-            chunks += rest[:room]
-            if len(rest) > room:
-                work.skip += room
-            else:
-                work.skip, work.wait_s = 0, min(max(AGAIN_S, 2 * work.wait_s), RESYNC_BACKOFF_S_MAX)
-                work.due_at = now + work.wait_s
-        next_at = min((work.due_at for _, _, work in backlog.between(request.least, request.most)), default=None)
-        return RepairsListed(
-            b"".join(address for address, _ in chunks),
-            bytes(copies for _, copies in chunks) if priority != SURPLUS or self.has_folder_copies() else b"",
-            self._condemned_at(),
-            -1.0 if next_at is None else max(0.0, next_at - now),
-        )
+            if partition in chunks_in:
+                batch += _take_chunks(work, chunks_in[partition], REPAIRS_LISTED_MAX - len(batch), now)
+            elif not chunks_in:  # no partition was available, so an immediate request would be in vain too
+                work.due_at = now + UNEXAMINED_S
+        addresses = b"".join(address for address, _ in batch)
+        copy_counts = b""
+        if priority != SURPLUS or self.has_folder_copies():
+            copy_counts = bytes(copies for _, copies in batch)
+        again_s = backlog.seconds_until_due(request.least, request.most, now)
+        return RepairsListed(addresses, copy_counts, self._condemned_at(), again_s)
 
     async def _addresses(
         self, node: NodeId, priority: int, partitions: Sequence[int], audit: Examiner
     ) -> dict[int, _Chunks]:
         """Return the work in as many of `partitions` as can be found with at most one examination."""
-        work = self._nodes[node].work[priority] if partitions else {}
-        kept = audit.unchanged(each for each in partitions if work[each].kept)
-        if kept:
-            return {each: list(_KEPT.iter_unpack(work[each].kept)) for each in kept}
-        examined = await audit.examine(partitions) if partitions else {}
-        return {each: by_priority(advice, node).get(priority, []) for each, advice in examined.items()}
+        if not partitions:
+            return {}
+        work = self._nodes[node].work[priority]
+        cached = audit.unchanged(partition for partition in partitions if work[partition].cached_chunks)
+        if cached:
+            return {partition: list(_CACHED_CHUNK.iter_unpack(work[partition].cached_chunks)) for partition in cached}
+        examined = await audit.examine(partitions)
+        return {partition: by_priority(advice, node).get(priority, []) for partition, advice in examined.items()}
 
     def _choose(self, backlog: _NodeBacklog, request: AskRepairs) -> tuple[int, list[int]]:
         """Return the priority and the partitions of the next batch."""
         now = self._clock.now()
-        due = sorted(
-            (bool(work.wait_s), priority, work.due_at, partition, work.chunks)
-            for priority, partition, work in backlog.between(request.least, request.most)
-            if work.due_at <= now and (request.is_idle or not work.wait_s)
-        )[:BATCH_PARTITIONS]
-        partitions, total = list[int](), 0
-        for is_repeat, priority, _, partition, chunks in due:
-            total += chunks
-            if partitions and ((is_repeat, priority) != due[0][:2] or total > REPAIRS_LISTED_MAX):
+        due_work = []
+        for priority, partition, work in backlog.between(request.least, request.most):
+            is_repeat = work.wait_s > 0
+            if work.due_at <= now and (request.is_idle or not is_repeat):
+                due_work.append(_DueWork(is_repeat, priority, work.due_at, partition, work.chunk_count))
+        if not due_work:
+            return 0, []
+        first, *others = sorted(due_work)[:BATCH_PARTITIONS]
+        partitions = [first.partition]
+        chunk_count = first.chunk_count
+        for other in others:
+            if other.is_repeat != first.is_repeat or other.priority != first.priority:
                 break
-            partitions.append(partition)
-        return due[0][1] if due else 0, sorted(partitions)
+            chunk_count += other.chunk_count
+            if chunk_count > REPAIRS_LISTED_MAX:
+                break
+            partitions.append(other.partition)
+        return first.priority, sorted(partitions)
 
     # -- announcing
 
     async def announce(self, nodes: Collection[NodeId], term: int, revision: int, audit: Examiner) -> None:
         """Tell each of `nodes` its totals, if they have changed or it may have lost them."""
         for node in self._nodes.keys() - nodes:
-            self._nodes[node].known_as = (b"", 0)
+            self._nodes[node].announced_to = _NOT_ANNOUNCED
         await asyncio.gather(*(self._announce_to(node, term, revision, audit) for node in nodes))
 
     async def _announce_to(self, node: NodeId, term: int, revision: int, audit: Examiner) -> None:
-        backlog, now = self._nodes.setdefault(node, _NodeBacklog()), self._clock.now()
-        if backlog.known_as != (known_as := (self._nonce(node), revision)):
-            backlog.known_as, backlog.has_news = known_as, True
+        backlog = self._nodes.setdefault(node, _NodeBacklog())
+        now = self._clock.now()
+        recipient = (self._nonce(node), revision)
+        if backlog.announced_to != recipient:  # the node may have lost its totals and its queue
+            backlog.announced_to = recipient
+            backlog.has_news = True
             backlog.start_over(0, SURPLUS, now)
         if now < backlog.silent_until:
             return
@@ -280,14 +323,20 @@ class RepairBacklog:
             if node != self._node and not self._peers.supports(node, RepairsDue):
                 await self._send_notices(node, revision, audit)
             elif backlog.has_news:
-                backlog.has_news, backlog.silent_until = False, now + ANNOUNCE_S
-                due = RepairsDue(term, [PriorityCount(*each) for each in sorted((+backlog.chunks).items())])
-                if node == self._node:
-                    self._own(node, due)
-                else:
-                    await self._peers.call(node, due, timeout_s=TELL_TIMEOUT_S)
+                backlog.has_news = False
+                backlog.silent_until = now + ANNOUNCE_S
+                await self._send_totals(node, term, backlog.chunk_counts)
         except DfsError:
-            backlog.known_as, backlog.silent_until = (b"", 0), self._clock.now() + RETRY_S
+            backlog.announced_to = _NOT_ANNOUNCED
+            backlog.silent_until = self._clock.now() + RETRY_S
+
+    async def _send_totals(self, node: NodeId, term: int, chunk_counts: Mapping[int, int]) -> None:
+        totals = [PriorityCount(priority, count) for priority, count in sorted(chunk_counts.items()) if count > 0]
+        announcement = RepairsDue(term, totals)
+        if node == self._node:
+            self._announce_here(node, announcement)
+        else:
+            await self._peers.call(node, announcement, timeout_s=TELL_TIMEOUT_S)
 
     async def _send_notices(self, node: NodeId, revision: int, audit: Examiner) -> None:
         for least, most in ((0, COPIES_MAX), (SURPLUS, SURPLUS)):
@@ -295,16 +344,27 @@ class RepairBacklog:
                 listed = await self.hand_out(node, AskRepairs(revision, least, most, is_idle=True), audit)
                 for notice in _notices(listed, revision, is_surplus=least == SURPLUS):
                     await self._peers.call(node, notice, timeout_s=TELL_TIMEOUT_S)
-                if listed.again_s:
+                if listed.again_s:  # no more work is due now
                     break
+
+
+def _take_chunks(work: _Work, chunks: _Chunks, room: int, now: float) -> _Chunks:
+    """Return the next `room` of the `chunks` of `work`. After the last one, double the delay of `work`."""
+    remaining = chunks[work.handed_out_count :]
+    if len(remaining) > room:
+        work.handed_out_count += room
+    else:
+        work.handed_out_count = 0
+        work.wait_s = min(max(AGAIN_S, 2 * work.wait_s), RESYNC_BACKOFF_S_MAX)
+        work.due_at = now + work.wait_s
+    return remaining[:room]
 
 
 def _notices(listed: RepairsListed, revision: int, *, is_surplus: bool) -> Iterator[OweChunks | ReleaseChunks]:
     for start in range(0, len(listed.addresses) // Address.size, OWE_CHUNKS_MAX):
         addresses = listed.addresses[start * Address.size : (start + OWE_CHUNKS_MAX) * Address.size]
         copies = listed.copies[start : start + OWE_CHUNKS_MAX]
-        yield (
-            ReleaseChunks(addresses, revision, listed.as_of, copies)
-            if is_surplus
-            else OweChunks(addresses, copies, revision)
-        )
+        if is_surplus:
+            yield ReleaseChunks(addresses, revision, listed.as_of, copies)
+        else:
+            yield OweChunks(addresses, copies, revision)

@@ -61,9 +61,15 @@ class RepairRequests:
         release: Callable[[Sequence[Address], int, bytes], None],
     ) -> None:
         """`release` is `SurplusCopies.release`."""
-        self._node, self._peers, self._members = context.node, context.peers, context.members
-        self._clock, self._store, self._pending, self._release = context.clock, store, pending, release
-        self._leader, self._due = context.node, _NOTHING_DUE
+        self._node = context.node
+        self._peers = context.peers
+        self._members = context.members
+        self._clock = context.clock
+        self._store = store
+        self._pending = pending
+        self._release = release
+        self._leader = context.node  # the sender of the announcement
+        self._announcement = _NOTHING_DUE
         self._schedules: list[Schedule] = []
         self.own_backlog: Callable[[NodeId, AskRepairs], Awaitable[RepairsListed]] | None = None  # on a full node
 
@@ -74,60 +80,71 @@ class RepairRequests:
     @property
     def surplus(self) -> int:
         """The number of surplus copies that this node may delete, according to the leader."""
-        return sum(each.chunks for each in self._due.backlog if each.priority == SURPLUS)
+        return sum(total.chunks for total in self._announcement.backlog if total.priority == SURPLUS)
 
     # -- events
 
     def announced(self, leader: NodeId, due: RepairsDue) -> None:
         """Record the work that `leader` has for this node, unless a later leader has announced its own."""
-        is_reachable = self._leader == self._node or self._leader in self._peers.alive()
-        if due.term >= self._due.term or leader == self._leader or not is_reachable:  # a restore may lower the term
+        is_former_reachable = self._leader == self._node or self._leader in self._peers.alive()
+        # A restore may lower the term, so a lower one counts too, unless another leader can still be reached.
+        if due.term >= self._announcement.term or leader == self._leader or not is_former_reachable:
             self._leader = leader
-            self._set_due(due)
+            self._set_announcement(due)
 
     def forget_leader(self) -> None:
         """Discard the last announcement, because its sender no longer leads."""
-        self._set_due(_NOTHING_DUE)
+        self._set_announcement(_NOTHING_DUE)
 
-    def _set_due(self, due: RepairsDue) -> None:
-        self._due = due
+    def _set_announcement(self, announcement: RepairsDue) -> None:
+        self._announcement = announcement
         for schedule in self._schedules:
-            schedule.due_at, schedule.has_news = -math.inf, True
-        self._pending.set_backlog({each.priority: each.chunks for each in due.backlog if each.priority <= COPIES_MAX})
+            schedule.due_at = -math.inf
+            schedule.has_news = True
+        missing = {total.priority: total.chunks for total in announcement.backlog if total.priority <= COPIES_MAX}
+        self._pending.set_backlog(missing)
 
     def retry_now(self) -> None:
         """Request the work that has failed again, for example because a peer has returned."""
         for schedule in self._schedules:
-            schedule.due_at, schedule.has_news, schedule.again = -math.inf, True, True
+            schedule.due_at = -math.inf
+            schedule.has_news = True
+            schedule.again = True
         self._pending.wake()
 
     # -- requesting
 
     async def request_missing(self, schedule: Schedule, least: int, most: int) -> None:
         """Queue the next chunks that this node lacks and that have `least` to `most` copies, if it can use them."""
-        urgent, postponed = self._pending.most_urgent(least, most), self._pending.postponed
-        if urgent is not None:
-            most = urgent - 1
+        queued_priority = self._pending.most_urgent(least, most)
+        postponed = self._pending.postponed
+        if queued_priority is not None:
+            most = queued_priority - 1  # only chunks that are more endangered than all in the queue
         if postponed >= REPAIRS_LISTED_MAX:
             most = min(most, 0)  # only these may be under a deletion hold alone, and then need no space
-        is_idle = urgent is None and not postponed
+        is_idle = queued_priority is None and not postponed
         if not self._pending.backlog(least, most):
             if is_idle:
                 schedule.due_at = math.inf
             return
         listed = await self._request(schedule, least, most, is_idle=is_idle)
-        if listed is not None:
-            addresses = [Address(each) for each in split_addresses(listed.addresses)]
-            held = await self._store.which(addresses)  # the leader's view may be some seconds old
-            lacking = [at for at, is_held in enumerate(held) if not is_held]
-            await self.accept_missing([addresses[at] for at in lacking], [listed.copies[at] for at in lacking])
+        if listed is None:
+            return
+        addresses = [Address(address) for address in split_addresses(listed.addresses)]
+        held = await self._store.which(addresses)  # the leader's view may be some seconds old
+        lacking_indexes = [index for index, is_held in enumerate(held) if not is_held]
+        lacking = [addresses[index] for index in lacking_indexes]
+        copies = [listed.copies[index] for index in lacking_indexes]
+        await self.accept_missing(lacking, copies)
 
     async def request_surplus(self, schedule: Schedule) -> None:
         """Queue the next surplus copies of this node for deletion."""
         if not self.surplus:
             schedule.due_at = math.inf
-        elif (listed := await self._request(schedule, SURPLUS, SURPLUS, is_idle=True)) is not None:
-            addresses = [Address(each) for each in split_addresses(listed.addresses)]
+            return
+        listed = await self._request(schedule, SURPLUS, SURPLUS, is_idle=True)
+        if listed is not None:
+            addresses = [Address(address) for address in split_addresses(listed.addresses)]
             self.accept_surplus(addresses, listed.as_of, listed.copies)
 
     def wake_at(self, schedule: Schedule) -> float:
@@ -139,17 +156,21 @@ class RepairRequests:
 
         Only an idle worker gets work that has failed before, since that could keep it from all other work.
         """
-        if not (schedule.due_at <= self._clock.now() if is_idle else schedule.has_news):
+        is_due = schedule.due_at <= self._clock.now() if is_idle else schedule.has_news
+        if not is_due:
             return None
-        due, again = self._due, schedule.again and is_idle
+        announcement = self._announcement
+        again = schedule.again and is_idle
+        # These are reset before the request, so that an event during it can set them again.
         schedule.has_news = False
         if is_idle:
-            schedule.due_at, schedule.again = math.inf, False  # an event during the request sets these again
+            schedule.due_at = math.inf
+            schedule.again = False
         try:
             listed = await self._call(AskRepairs(self._members.revision, least, most, is_idle, again))
         except DfsError as error:
             _log.debug("cannot get repair work from %s: %s", self._leader.short, error)
-            if isinstance(error, NotLeader) and due is self._due:
+            if isinstance(error, NotLeader) and announcement is self._announcement:  # no new leader has announced
                 self.forget_leader()
             schedule.due_at = min(schedule.due_at, self._clock.now() + RETRY_S)
             schedule.again |= again
@@ -166,9 +187,10 @@ class RepairRequests:
         if self._leader == self._node and self.own_backlog is not None:
             return await self.own_backlog(self._node, request)
         listed = await self._peers.call(self._leader, request, timeout_s=ASK_TIMEOUT_S)
-        count, rest = divmod(len(listed.addresses), Address.size)
-        is_complete = len(listed.copies) == count or (request.least == SURPLUS and not listed.copies)
-        if rest or count > REPAIRS_LISTED_MAX or not is_complete:
+        count, stray_bytes = divmod(len(listed.addresses), Address.size)
+        omits_copies = request.least == SURPLUS and not listed.copies  # which only a list of surplus copies may do
+        has_matching_copies = len(listed.copies) == count or omits_copies
+        if stray_bytes or count > REPAIRS_LISTED_MAX or not has_matching_copies:
             raise RemoteProtocolError("malformed reply: the chunk addresses and their copy counts do not match")
         check_revision(request.revision, self._members.revision)
         return listed
@@ -178,14 +200,15 @@ class RepairRequests:
     async def accept_missing(self, addresses: Sequence[Address], copies: Sequence[int]) -> None:
         """Queue chunks that this node lacks. `copies` has the number of existing copies of each."""
         if not self._members.layout.has_role(self._node, "vault"):
-            for address, known in zip(addresses, copies, strict=True):
-                self._pending.add(address, self._node, known)
+            for address, copy_count in zip(addresses, copies, strict=True):
+                self._pending.add(address, self._node, copy_count)
             return
         # Held chunks come first: their hold ends, and a full vault stops at the first chunk that needs space. The
         # leader's most urgent ones follow, which are those of the catalog snapshots.
-        here = await self._store.which_here(addresses)
-        for address, known, is_held in zip(addresses, copies, here, strict=True):
-            self._pending.add(address, self._node, 0 if is_held else max(1, known), is_first=not known)
+        held = await self._store.which_here(addresses)
+        for address, copy_count, is_held in zip(addresses, copies, held, strict=True):
+            priority = 0 if is_held else max(1, copy_count)
+            self._pending.add(address, self._node, priority, is_first=copy_count == 0)
 
     def accept_surplus(self, addresses: Sequence[Address], as_of: int, copies: bytes) -> None:
         """Queue surplus copies for deletion. The arguments are those of `SurplusCopies.release`."""
