@@ -23,12 +23,15 @@ Content = bytes | memoryview
 
 
 class _Part(NamedTuple):
-    """A reference to one chunk of a file, and the version (epoch) of the cluster secret that is needed to decrypt
-    it.
-    """
+    """One chunk of a file, and the version (epoch) of the cluster secret that decrypts it."""
 
     ref: ChunkRef
     epoch: int
+
+
+class _Manifest(NamedTuple):
+    head: Head
+    parts: Sequence[_Part]  # an inline file has none
 
 
 class WholeFile(NamedTuple):
@@ -67,13 +70,18 @@ def read_opened_batch(
 async def _read(
     reader: FileReader, look_up: Callable[[], Sequence[OpenVersion | None]], *, is_short: bool = False
 ) -> AsyncIterator[list[WholeFile | None]]:
+    """Read the versions that `look_up` returns. `is_short` means that `look_up` itself does no I/O."""
     run = reader.runner.run if is_short else asyncio.to_thread
-    found = await run(lambda: _open_manifests(reader, look_up()))
-    parts = [part for one in found if one is not None for part in one[1]]
-    size = sum(ref.length for part in parts for ref in part.ref.needed)
-    async with reader.memory.working.holding(size):
+    manifests = await run(lambda: _open_manifests(reader, look_up()))
+    parts = [part for manifest in manifests if manifest is not None for part in manifest.parts]
+    async with reader.memory.working.holding(_needed_bytes(parts)):
         contents = await _read_chunks(reader, parts) if parts else {}
-        yield [None if one is None else _assemble(*one, contents) for one in found]
+        yield [_assemble(manifest, contents) for manifest in manifests]
+
+
+def _needed_bytes(parts: Sequence[_Part]) -> int:
+    """Return the length of the chunks of `parts`, including the bases of deltas."""
+    return sum(ref.length for part in parts for ref in part.ref.needed)
 
 
 def _open_versions(reader: FileReader, files: Sequence[tuple[str, int]], size_max: int) -> list[OpenVersion | None]:
@@ -82,39 +90,39 @@ def _open_versions(reader: FileReader, files: Sequence[tuple[str, int]], size_ma
     An entry of the result is None if that version cannot be read as part of a batch.
     """
     opened: list[OpenVersion | None] = []
+    room_bytes = size_max
     for version in reader.catalog.versions(files):
-        one = None
-        if version is not None and not version.removed and version.size <= size_max and version.page_count <= 1:
+        file = None
+        if version is not None and not version.removed and version.size <= room_bytes and version.page_count <= 1:
             with contextlib.suppress(IntegrityError):
-                one = OpenVersion(version, reader.head_of(version), stale=False)
-                size_max -= version.size
-        opened.append(one)
+                file = OpenVersion(version, reader.head_of(version), stale=False)
+                room_bytes -= version.size
+        opened.append(file)
     return opened
 
 
-def _open_manifests(
-    reader: FileReader, opened: Sequence[OpenVersion | None]
-) -> list[tuple[Head, Sequence[_Part]] | None]:
-    """Return the head and the chunks of each version, or None if its manifest is unavailable. Does blocking I/O.
-
-    An inline file has no chunks.
-    """
-    paged = [one.version.version_id for one in opened if one is not None and one.version.page_count]
-    pages = iter(reader.catalog.first_pages(paged) if paged else ())
-    found: list[tuple[Head, Sequence[_Part]] | None] = []
-    for one in opened:
-        parts: Sequence[_Part] | None = ()
-        if one is not None and one.version.page_count:
-            parts = _page_parts(reader, one, next(pages))
-        found.append(None if one is None or parts is None else (one.head, parts))
-    return found
+def _open_manifests(reader: FileReader, files: Sequence[OpenVersion | None]) -> list[_Manifest | None]:
+    """Return the manifest of each of `files`, or None if it is unavailable. Does blocking I/O."""
+    ids_with_pages = [file.version.version_id for file in files if file is not None and file.version.page_count]
+    pages = iter(reader.catalog.first_pages(ids_with_pages) if ids_with_pages else ())
+    manifests: list[_Manifest | None] = []
+    for file in files:
+        if file is None:
+            manifests.append(None)
+        elif file.version.page_count:
+            manifests.append(_open_page(reader, file, next(pages)))
+        else:
+            manifests.append(_Manifest(file.head, ()))
+    return manifests
 
 
-def _page_parts(reader: FileReader, one: OpenVersion, stored: ManifestPage | None) -> Sequence[_Part] | None:
+def _open_page(reader: FileReader, file: OpenVersion, sealed_page: ManifestPage | None) -> _Manifest | None:
+    """Return the manifest of a file that has one page, or None if that page is missing or damaged."""
+    if sealed_page is None:
+        return None
     with contextlib.suppress(IntegrityError):
-        if stored is not None:
-            page = reader.open_page(one, stored)
-            return [_Part(ref, page.epoch) for ref in page.refs]
+        page = reader.open_page(file, sealed_page)
+        return _Manifest(file.head, [_Part(ref, page.epoch) for ref in page.refs])
     return None
 
 
@@ -126,7 +134,7 @@ async def _read_chunks(reader: FileReader, parts: Sequence[_Part]) -> dict[Chunk
     """
     sizes = {Address(ref.address): sealed_size(ref.stored_length) for part in parts for ref in part.ref.needed}
     sealed = await reader.fetch_many(sizes) if reader.fetch_many is not None else {}
-    if sum(ref.length for part in parts for ref in part.ref.needed) <= ON_LOOP_BYTES_MAX:
+    if _needed_bytes(parts) <= ON_LOOP_BYTES_MAX:
         contents = _decrypt(reader, parts, sealed)
     else:
         contents = await asyncio.to_thread(_decrypt, reader, parts, sealed)
@@ -144,13 +152,18 @@ def _decrypt(reader: FileReader, parts: Sequence[_Part], sealed: Mapping[Address
     for ref, epoch in parts:
         # A missing or damaged copy: `read_chunk` will fetch another and trigger a repair.
         with contextlib.suppress(KeyError, IntegrityError):
-            own, *bases = [reader.decrypt(each, epoch, sealed[Address(each.address)]) for each in ref.needed]
+            own, *bases = [reader.decrypt(chunk, epoch, sealed[Address(chunk.address)]) for chunk in ref.needed]
             contents[ref] = decompress(own, ref.length, bases) if bases else own
     return contents
 
 
-def _assemble(head: Head, parts: Sequence[_Part], contents: Mapping[ChunkRef, Content]) -> WholeFile | None:
-    if not parts:
-        return WholeFile(head, [head.inline or b""])
-    found = [contents[part.ref] for part in parts if part.ref in contents]
-    return WholeFile(head, found) if len(found) == len(parts) else None
+def _assemble(manifest: _Manifest | None, contents: Mapping[ChunkRef, Content]) -> WholeFile | None:
+    """Return the file of `manifest`, or None if the manifest or one of its chunks is unavailable."""
+    if manifest is None:
+        return None
+    if not manifest.parts:
+        return WholeFile(manifest.head, [manifest.head.inline or b""])
+    pieces = [contents[part.ref] for part in manifest.parts if part.ref in contents]
+    if len(pieces) < len(manifest.parts):
+        return None
+    return WholeFile(manifest.head, pieces)
