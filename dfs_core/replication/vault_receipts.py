@@ -25,7 +25,9 @@ from dfs_core.replication.restore_point_offer import TIMEOUT_S, RestorePointOffe
 from dfs_core.util.task_record import TaskRecord
 
 STEP_S = 0.5
-RETRY_S_MIN, RETRY_S_MAX = 2.0, 600.0  # an offer reads the whole list of chunks
+RETRY_S_MIN = 2.0  # doubles with each failure, because an offer reads the whole list of chunks
+RETRY_S_MAX = 600.0
+_DOUBLINGS_MAX = 16  # enough to reach RETRY_S_MAX
 CONFIRM_S = 3600.0  # how often a vault hears that its restore point is still current
 
 
@@ -34,11 +36,11 @@ class _Vault:
     """What this leader has exchanged with a connected vault."""
 
     task: TaskRecord
-    told: ReceiptsTold = field(default_factory=ReceiptsTold)
-    asked: tuple[int, int] | None = None  # the vault's incarnation and its count of changes, when it was asked
-    superseded: object = None  # what was last sent in `SupersedeRestorePoints`, and when
-    failures: int = 0
-    not_before: float = 0.0
+    response: ReceiptsTold = field(default_factory=ReceiptsTold)  # to the last `AskReceipts`
+    asked_in_state: tuple[int, int] | None = None  # the vault's boot and its count of changes; None to ask again
+    last_superseding: object = None  # what was last sent in `SupersedeRestorePoints`, and in which period
+    failures: int = 0  # in a row
+    retry_at: float = 0.0
 
 
 def _new_vault(node: NodeId) -> _Vault:
@@ -51,8 +53,12 @@ class VaultReceipts:
     def __init__(
         self, context: FullContext, offers: RestorePointOffers, levels: FeatureLevels, changes: LogChanges
     ) -> None:
-        self._context, self._catalog, self._peers = context, context.catalog, context.peers
-        self._offers, self._levels, self._changes = offers, levels, changes
+        self._context = context
+        self._catalog = context.catalog
+        self._peers = context.peers
+        self._offers = offers
+        self._levels = levels
+        self._changes = changes
         self._vaults: dict[NodeId, _Vault] = {}
         self.outdated = b""  # the root of a snapshot that can no longer be offered
         context.tasks.add_source(self._tasks)
@@ -70,69 +76,82 @@ class VaultReceipts:
         """Keep the vaults' restore points and the log's receipts up to date, until cancelled."""
         watch = self._context.watch(STEP_S)
         while True:
-            await watch.wait((self._context.clock.now() // CONFIRM_S + 1) * CONFIRM_S)
-            layout, reports = self._context.members.layout, self._context.reports
-            vaults = layout.vaults & self._peers.alive() & reports.keys() if self._context.consensus.leads else ()
-            self._vaults = {node: self._vaults.get(node) or _new_vault(node) for node in sorted(vaults)}
+            next_confirmation_at = (self._context.clock.now() // CONFIRM_S + 1) * CONFIRM_S
+            await watch.wait(next_confirmation_at)
+            layout = self._context.members.layout
+            self._vaults = {node: self._vaults.get(node) or _new_vault(node) for node in self._vaults_to_serve(layout)}
             await asyncio.gather(*(self._serve(node, vault, layout) for node, vault in self._vaults.items()))
-            if any(vault.asked is None and self.issues_receipts(node) for node, vault in self._vaults.items()):
+            if any(vault.asked_in_state is None and self.issues_receipts(node) for node, vault in self._vaults.items()):
                 watch.check_soon()
+
+    def _vaults_to_serve(self, layout: Layout) -> list[NodeId]:
+        """Return the vaults that are connected and have sent a report, or none if this node does not lead."""
+        if not self._context.consensus.leads:
+            return []
+        return sorted(layout.vaults & self._peers.alive() & self._context.reports.keys())
 
     async def _serve(self, node: NodeId, vault: _Vault, layout: Layout) -> None:
         clock = self._context.clock
-        if clock.now() < vault.not_before or not self._peers.supports(node, AskReceipts):
+        if clock.now() < vault.retry_at or not self._peers.supports(node, AskReceipts):
             return
         try:
-            kept = await asyncio.to_thread(self._catalog.snapshots)
+            snapshots = await asyncio.to_thread(self._catalog.snapshots)
             await self._ask(node, vault)
-            await self._record(node, vault, kept)
-            if kept and layout.vault_copies and node in layout.storing_nodes:
-                await self._offer(node, vault, kept[-1], layout)
+            await self._record(node, vault, snapshots)
+            if snapshots and layout.vault_copies and node in layout.storing_nodes:
+                await self._offer(node, vault, snapshots[-1], layout)
             vault.failures = 0
             vault.task.succeeded()
         except DfsError as error:
             if vault.failures:  # a single one is usually a restart
                 vault.task.failed(error)
-            vault.not_before = clock.now() + min(RETRY_S_MAX, RETRY_S_MIN * 2 ** min(vault.failures, 16))
-            vault.failures, vault.asked = vault.failures + 1, None
+            delay_s = RETRY_S_MIN * 2 ** min(vault.failures, _DOUBLINGS_MAX)
+            vault.retry_at = clock.now() + min(RETRY_S_MAX, delay_s)
+            vault.failures += 1
+            vault.asked_in_state = None
 
     async def _ask(self, node: NodeId, vault: _Vault) -> None:
+        """Fetch the vault's receipts if its report shows that they may have changed."""
         report = self._context.reports[node]
-        if vault.asked != (report.boot, report.restore_points):
-            told = await self._peers.call(node, AskReceipts(), timeout_s=TIMEOUT_S)
-            vault.told, vault.asked = told, (report.boot, report.restore_points)
+        state = (report.boot, report.restore_points)
+        if vault.asked_in_state != state:
+            vault.response = await self._peers.call(node, AskReceipts(), timeout_s=TIMEOUT_S)
+            vault.asked_in_state = state
             self._context.changes.notify()
 
     async def _offer(self, node: NodeId, vault: _Vault, newest: KeptSnapshot, layout: Layout) -> None:
-        last = vault.told.last_offer
-        if newest.root == self.outdated or (last and last.offer == (newest.root, layout.revision)):
+        if newest.root == self.outdated:
+            return
+        last_offer = vault.response.last_offer
+        if last_offer and last_offer.offer == (newest.root, layout.revision):  # the vault has it already
             return
         try:
             await self._offers.send(node, newest, layout)
         except SnapshotOutdated:
             self.outdated = newest.root
-        vault.asked = None
+        vault.asked_in_state = None
 
-    async def _record(self, node: NodeId, vault: _Vault, kept: Sequence[KeptSnapshot]) -> None:
+    async def _record(self, node: NodeId, vault: _Vault, snapshots: Sequence[KeptSnapshot]) -> None:
         """Record the vault's receipt if it has changed. Only then are its earlier restore points superseded."""
         recorded = await asyncio.to_thread(self._catalog.receipts)
-        receipt = await asyncio.to_thread(self._receipt_of, node, vault, recorded.get(node), kept)
+        receipt = await asyncio.to_thread(self._receipt_of, node, vault, recorded.get(node), snapshots)
         if receipt is None:
             return
         if receipt != recorded.get(node) and await self._can_record():
             await self._context.consensus.propose(RecordReceipt(self._context.token(16), node.digest, receipt))
-        is_newest = bool(kept) and receipt.root == kept[-1].root
+        is_newest = bool(snapshots) and receipt.root == snapshots[-1].root
         is_current = is_newest and not await asyncio.to_thread(self._changes.exist_after, receipt.taken_at)
-        subject = receipt.offer, is_current, vault.asked, self._context.clock.now() // CONFIRM_S
-        if receipt.is_intact and subject != vault.superseded:
-            chunks = await asyncio.to_thread(self._snapshot_chunks, receipt, kept)
+        period = self._context.clock.now() // CONFIRM_S  # an unchanged request is repeated once in each
+        superseding = (receipt.offer, is_current, vault.asked_in_state, period)
+        if receipt.is_intact and superseding != vault.last_superseding:
+            chunks = await asyncio.to_thread(self._snapshot_chunks, receipt, snapshots)
             request = SupersedeRestorePoints(*receipt.offer, is_current, chunks)
             await self._peers.call(node, request, timeout_s=TIMEOUT_S)
-            vault.superseded = subject
+            vault.last_superseding = superseding
 
-    def _snapshot_chunks(self, receipt: Receipt, kept: Sequence[KeptSnapshot]) -> bytes:
+    def _snapshot_chunks(self, receipt: Receipt, snapshots: Sequence[KeptSnapshot]) -> bytes:
         """Return the addresses of the snapshot of `receipt`, or nothing if it was dropped. Does blocking I/O."""
-        for snapshot in kept:
+        for snapshot in snapshots:
             if snapshot.root == receipt.root:
                 return b"".join(page.addresses for page in self._catalog.pages(snapshot.snapshot_id))
         return b""
@@ -145,28 +164,32 @@ class VaultReceipts:
             return True
         return level >= LEVEL_RECEIPTS
 
-    def current(self, kept: Sequence[KeptSnapshot]) -> dict[NodeId, Receipt]:
+    def current(self, snapshots: Sequence[KeptSnapshot]) -> dict[NodeId, Receipt]:
         """Return each vault's receipt: the recorded one, unless the vault has sent another. Does blocking I/O."""
         receipts = self._catalog.receipts()
         for node, vault in list(self._vaults.items()):
-            if receipt := self._receipt_of(node, vault, receipts.get(node), kept):
+            if receipt := self._receipt_of(node, vault, receipts.get(node), snapshots):
                 receipts[node] = receipt
         return receipts
 
     def _receipt_of(
-        self, node: NodeId, vault: _Vault, recorded: Receipt | None, kept: Sequence[KeptSnapshot]
+        self, node: NodeId, vault: _Vault, recorded: Receipt | None, snapshots: Sequence[KeptSnapshot]
     ) -> Receipt | None:
         """Return the receipt of the newest restore point from which `vault` can restore this cluster.
 
         If there is none, the vault's last one is returned, and is marked if the vault has lost a part of it.
         """
-        if vault.asked is None and not vault.told.receipts:
+        if vault.asked_in_state is None and not vault.response.receipts:  # the vault has not responded yet
             return recorded
-        issued = {each: other.told.receipts for each, other in list(self._vaults.items())}
-        roots, generation = {each.root for each in kept}, self._catalog.generation
-        for receipt in vault.told.receipts:
-            if receipt.root not in roots and generation(receipt.taken_at).number != generation().number:
+        receipts_by_vault = {other_node: other.response.receipts for other_node, other in list(self._vaults.items())}
+        roots = {snapshot.root for snapshot in snapshots}
+        for receipt in vault.response.receipts:
+            if receipt.root not in roots and not self._is_of_this_generation(receipt):
                 continue  # a recovery has abandoned that state
-            if (recorded and receipt.offer == recorded.offer) or has_partners(receipt, issued):
+            is_recorded = recorded is not None and receipt.offer == recorded.offer
+            if is_recorded or has_partners(receipt, receipts_by_vault):
                 return receipt
         return recorded.damaged() if recorded else None
+
+    def _is_of_this_generation(self, receipt: Receipt) -> bool:
+        return self._catalog.generation(receipt.taken_at).number == self._catalog.generation().number

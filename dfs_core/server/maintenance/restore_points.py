@@ -3,12 +3,14 @@
 A restore point is complete only when this vault has looked for each of its chunks and found it. The deletion hold then
 keeps these chunks (`store/hold/deletion_hold_index.py`). No request can end that for the newest restore point, and none
 can shorten the hold of an earlier one. docs/internals/restore-points.md describes the design.
+
+An offered restore point is *pending* until it is complete. Its *serial* is its number on this vault; 0 stands for none.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from blake3 import blake3
@@ -52,10 +54,13 @@ class RestorePoints:
 
     def __init__(self, store: DeletionHoldStore, clock: Clock, info: NodeInfo, reporting: ChunkStore) -> None:
         """`reporting` is the node's `ReportingStore` around `store`. Chunks are looked for through it."""
-        self._store, self._clock, self._info = store, clock, info
+        self._store = store
+        self._clock = clock
+        self._info = info
         self._reporting = reporting
-        self._points, self._write = RestorePointIndex(store.index), store.index.write_using_reserve
-        self._editing = asyncio.Lock()  # of the open list
+        self._points = RestorePointIndex(store.index)
+        self._write = store.index.write_using_reserve
+        self._editing = asyncio.Lock()  # of the list of chunks that the next offer will refer to
         self._completing = asyncio.Lock()
         self._copying = asyncio.Lock()
         self._rows = -1  # an upper bound of the index's size; -1 if it was not counted yet
@@ -80,56 +85,82 @@ class RestorePoints:
             await self._store.changed.wait()
 
     async def _check(self) -> None:
-        points, recounts = self._points, self._store.recounts
-        if complete := await asyncio.to_thread(points.newest_complete):
-            if recounts != self._recounts:
+        """Verify the newest complete restore point, and complete the newest pending one whose chunks are all here."""
+        recounts = self._store.recounts
+        complete_serial = await asyncio.to_thread(self._points.newest_complete)
+        if complete_serial:
+            if recounts != self._recounts:  # chunks may have vanished without notice
                 await self._look_for_all()
-            await self._first_incomplete(complete)
+            await self._first_incomplete(complete_serial)  # to record the chunks that have returned
         self._recounts = recounts
-        serial = await asyncio.to_thread(points.newest_pending)
+        await self._complete_newest_possible()
+        await self._reload()
+
+    async def _complete_newest_possible(self) -> None:
+        serial = await asyncio.to_thread(self._points.newest_pending)
         while serial:
-            if first := await self._first_incomplete(serial):
-                serial = await asyncio.to_thread(points.newest_pending, first)
+            first_incomplete = await self._first_incomplete(serial)
+            if first_incomplete:  # try the newest restore point before that one
+                serial = await asyncio.to_thread(self._points.newest_pending, first_incomplete)
                 continue
             await self._look_for_all()
             async with self._store.freeing:  # a chunk that is being freed still counts as found
-                if await self._write(points.complete, serial, int(self._clock.wall() * 1000)):
-                    break
-        await self._reload()
+                if await self._write(self._points.complete, serial, int(self._clock.wall() * 1000)):
+                    return
 
     async def _first_incomplete(self, serial: int) -> int:
         """Look for the chunks of a restore point that were not found before. Return 0 if they are all here now.
 
         Otherwise return the first restore point that needs one of the missing chunks, as all up to `serial` do.
         """
-        while wanted := await asyncio.to_thread(self._points.not_found, serial, CHECK_CHUNKS):
-            lacking = await self._lacking(list(wanted))
-            if found := wanted.keys() - set(lacking):
-                await self._write(self._store.index.set_found, sorted(found), True)
+        while first_serials := await asyncio.to_thread(self._points.not_found, serial, CHECK_CHUNKS):
+            lacking = await self._lacking(list(first_serials))
+            present = first_serials.keys() - set(lacking)
+            if present:
+                await self._write(self._store.index.set_found, sorted(present), True)
             if lacking:
-                return min(wanted[address] for address in lacking)
+                return min(first_serials[address] for address in lacking)
         return 0
 
     async def _look_for_all(self) -> None:
         """Look again for the chunks that count as found, except in partitions that have not changed since."""
-        before, searched = await self._checksums(), await asyncio.to_thread(self._points.searched)
-        due = [each for each in range(PARTITION_COUNT) if each not in before or before[each] != searched.get(each)]
-        pages, visited = self._points.found_in(due), set[int]()
+        checksums_before = await self._checksums()
+        checksums_at_last_search = await asyncio.to_thread(self._points.searched)
+        due_partitions = []
+        for partition in range(PARTITION_COUNT):
+            checksum = checksums_before.get(partition)
+            if checksum is None or checksum != checksums_at_last_search.get(partition):
+                due_partitions.append(partition)
+        pages = self._points.found_in(due_partitions)
+        searched_partitions: set[int] = set()
         while page := await asyncio.to_thread(next, pages, None):
-            visited.update(map(partition_of, page))
-            if lacking := await self._lacking(page):
+            searched_partitions.update(map(partition_of, page))
+            lacking = await self._lacking(page)
+            if lacking:
                 await self._write(self._store.index.set_found, lacking, False)
-        after = await self._checksums() if visited else {}
-        if unchanged := {each: after[each] for each in visited & after.keys() if after[each] == before.get(each)}:
+        if searched_partitions:
+            await self._record_search(searched_partitions, checksums_before)
+
+    async def _record_search(self, partitions: set[int], checksums_before: Mapping[int, str]) -> None:
+        """Save the checksums of those searched `partitions` that have not changed during the search."""
+        checksums = await self._checksums()
+        unchanged = {
+            partition: checksums[partition]
+            for partition in partitions & checksums.keys()
+            if checksums[partition] == checksums_before.get(partition)
+        }
+        if unchanged:
             with suppress(StoreFull):  # they are then searched again
                 await asyncio.to_thread(self._points.set_searched, unchanged)
 
     async def _checksums(self) -> dict[int, str]:
         """Return the checksums of the partitions that are not empty, as far as they are known without a listing."""
-        first, checksums = 0, dict[int, str]()
-        while first < PARTITION_COUNT:
-            first, sums, unknown = await self._store.summarize_here(range(first, PARTITION_COUNT))
-            checksums |= {each: f"{sums[each].digest:x} {sums[each].chunks}" for each in sums.keys() - unknown}
+        checksums = {}
+        next_partition = 0
+        while next_partition < PARTITION_COUNT:
+            next_partition, sums, unknown = await self._store.summarize_here(range(next_partition, PARTITION_COUNT))
+            for partition in sums.keys() - unknown:
+                checksums[partition] = f"{sums[partition].digest:x} {sums[partition].chunks}"
         return checksums
 
     async def _lacking(self, addresses: Sequence[bytes]) -> list[bytes]:
@@ -145,7 +176,8 @@ class RestorePoints:
 
     async def _publish(self) -> None:
         """Copy the receipts to the vault's bucket, which may outlive this machine."""
-        if (receipts := self.receipts) != self._published and self._info.config.chunks:
+        receipts = self.receipts
+        if receipts != self._published and self._info.config.chunks:
             await asyncio.to_thread(publish_receipts, self._info.config.chunks, receipts)
             self._published = receipts
 
@@ -153,13 +185,13 @@ class RestorePoints:
 
     @answers(AskReceipts)
     async def _ask_receipts(self, exchange: Exchange, _: AskReceipts) -> None:
-        told = await asyncio.to_thread(lambda: ReceiptsTold(self._points.receipts(), self._points.last_offer()))
-        await exchange.respond(told)
+        response = await asyncio.to_thread(lambda: ReceiptsTold(self._points.receipts(), self._points.last_offer()))
+        await exchange.respond(response)
 
     @answers(AskListSums)
     async def _ask_sums(self, exchange: Exchange, request: AskListSums) -> None:
         _check_count(request.prefixes)
-        sums = (each for prefix in request.prefixes for each in sums_of_children(prefix, self._points.pages(prefix)))
+        sums = (child for prefix in request.prefixes for child in sums_of_children(prefix, self._points.pages(prefix)))
         await exchange.respond(ListSumsTold(await asyncio.to_thread(b"".join, sums)))
 
     @answers(ReplaceListed)
@@ -186,10 +218,10 @@ class RestorePoints:
         self._store.changed.set()
 
     def _hash_of_list(self) -> bytes:
-        whole = blake3()
+        hasher = blake3()
         for page in self._points.pages():
-            whole.update(b"".join(page))
-        return whole.digest()
+            hasher.update(b"".join(page))
+        return hasher.digest()
 
     async def _make_room(self, rows: int) -> None:
         """Account for `rows` more rows. If there are too many, discard the pending offers and raise StoreFull."""
@@ -215,9 +247,12 @@ class RestorePoints:
         if self._info.disks is None:
             return
         async with self._copying:
-            if share := await asyncio.to_thread(self._points.needed_among, split_addresses(addresses)):
-                for address in await self._info.disks.snapshot_copies.replace([Address(each) for each in share]):
-                    await reread(self._reporting, address)  # the disks were read directly, which reports nothing
+            share = await asyncio.to_thread(self._points.needed_among, split_addresses(addresses))
+            if not share:
+                return
+            unreadable = await self._info.disks.snapshot_copies.replace([Address(address) for address in share])
+            for address in unreadable:
+                await reread(self._reporting, address)  # the disks were read directly, which reports nothing
 
 
 def _check_count(prefixes: Sequence[str]) -> None:
