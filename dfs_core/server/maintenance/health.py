@@ -51,6 +51,8 @@ SHARE_S = 1.0  # the minimum time between two reports
 
 REPEAT_S = 3.0  # an unchanged report is repeated this often, to show that the leader is still auditing
 
+_OVERDUE_S = 2 * REPEAT_S  # from then on, the leader's silence matters
+
 SILENT_S = 12.0  # after this long without a report, a vault assumes that there is no leader
 
 CHECK_INTERVAL_S = 1.0
@@ -63,7 +65,7 @@ COUNT_WAIT_S = 6.0  # how long a request waits for a count of the latest changes
 
 COUNT_POLL_S = 0.1
 
-_LEVELS = ("info", "warning", "error", "error")
+_EVENT_LEVELS = ("info", "warning", "error", "error")  # for each of STATES
 
 
 class HealthBoard:
@@ -88,27 +90,35 @@ class HealthBoard:
         `is_sending()` returns whether uploads on this node are still sending copies. A full node passes its
         log's `voters`. `locked()` returns the nodes that wait for their keys.
         """
-        self._context, self._clock, self._events = context, context.clock, context.events
-        self._lost_disks, self._basis = lost_disks, basis
-        self._voters, self._locked = voters or (lambda: context.members.voters), locked
-        self._report, self._received_at = HealthReport(), context.clock.now()
-        self._is_sending, self._expected_until = is_sending, -math.inf
+        self._context = context
+        self._clock = context.clock
+        self._events = context.events
+        self._leaderless = leaderless
+        self._voters_wait = voters_wait
+        self._lost_disks = lost_disks
+        self._voters = voters or (lambda: context.members.voters)
+        self._locked = locked
+        self._basis = basis
+        self._is_sending = is_sending
+        self._report = HealthReport()
+        self._received_at = context.clock.now()
         self._alive_at_report: frozenset[NodeId] = frozenset()
-        self._shown = ""
-        self._leaderless, self._voters_wait = leaderless, voters_wait
+        self._expects_missing_until = -math.inf
+        self._published_state = ""
 
     def receive(self, report: HealthReport) -> None:
         """Accept `report` as the latest one, unless it is older or from an earlier leader."""
         if report.state not in STATES or (report.term, report.number) < (self._report.term, self._report.number):
             return
-        if msgspec.structs.replace(report, number=self._report.number) != self._report:
+        if not _has_same_content(report, self._report):
             self._context.changes.notify()
-        self._report, self._received_at = report, self._clock.now()
+        self._report = report
+        self._received_at = self._clock.now()
         self._alive_at_report = self._context.peers.alive()
 
     def expect_missing_copies(self) -> None:
         """Record that this node has done something after which copies may be missing, before the audit can know."""
-        self._expected_until = self._clock.now() + EXPECT_S
+        self._expects_missing_until = self._clock.now() + EXPECT_S
 
     def current(self) -> HealthFound:
         """Return the latest report, its age, and the health state to display given that age.
@@ -117,7 +127,8 @@ class HealthBoard:
         """
         has_report = bool(self._report.state)
         silent_s = self._clock.now() - self._received_at
-        report, age_s = self._report, silent_s + self._report.behind_s
+        report = self._report
+        age_s = silent_s + report.behind_s
         state, reasons = displayed_health(
             report.state, self._reasons(), age_s, leaderless=self._leaderless_reason(silent_s)
         )
@@ -130,33 +141,42 @@ class HealthBoard:
         if locked := self._locked():
             reasons = with_locked_nodes(reasons, list(locked.values()))
         reasons = [reason.map(self._events.name_nodes) for reason in reasons]
-        report = msgspec.structs.replace(report, vaults=self.vault_cover())
+        texts = [reason.text for reason in reasons]
+        findings = [as_finding(reason) for reason in reasons]
+        return HealthFound(self._report_to_show(), state, texts, age_s if has_report else -1.0, findings, reasons)
+
+    def _report_to_show(self) -> HealthReport:
+        """Return the latest report with the names of nodes in its texts, and without outdated claims about vaults."""
+        name_nodes = self._events.name_nodes
+        report = msgspec.structs.replace(self._report, vaults=self.vault_cover())
         if report.surplus_copies:
-            wait = self._events.name_nodes(report.surplus_wait or OLDER_LEADER_TEXT)
-            report = msgspec.structs.replace(report, surplus_wait=wait)
-        if waits_for := [*map(self._events.name_nodes, report.repair.waits_for)]:
-            report = msgspec.structs.replace(report, repair=msgspec.structs.replace(report.repair, waits_for=waits_for))
-        texts = [each.text for each in reasons]
-        findings = [as_finding(each) for each in reasons]
-        return HealthFound(report, state, texts, age_s if has_report else -1.0, findings, reasons)
+            report = msgspec.structs.replace(report, surplus_wait=name_nodes(report.surplus_wait or OLDER_LEADER_TEXT))
+        if report.repair.waits_for:
+            names = [name_nodes(node) for node in report.repair.waits_for]
+            report = msgspec.structs.replace(report, repair=msgspec.structs.replace(report.repair, waits_for=names))
+        return report
 
     def last_counted(self) -> list[Problem]:
         """Return the problems of an outdated report, which `current` only sums up. Their remedies may not work now."""
-        kept = [each for each in self._reasons() if each.kind not in (COUNTING.name, STORAGE_FAILED.name)]
-        return [each.without_remedy().prefixed("as last counted, ").map(self._events.name_nodes) for each in kept]
+        return [
+            reason.without_remedy().prefixed("as last counted, ").map(self._events.name_nodes)
+            for reason in self._reasons()
+            if reason.kind not in (COUNTING.name, STORAGE_FAILED.name)
+        ]
 
     def vault_cover(self) -> VaultCover:
         """Return what the vaults could restore, as far as the latest report still shows it."""
         cover = self._report.vaults
         age_s = self._clock.now() - self._received_at + self._report.behind_s
-        if cover.restorable and (why := self._why_vaults_are_unknown(age_s)):
+        why = self._why_vaults_are_unknown(age_s) if cover.restorable else ""
+        if why:
             return msgspec.structs.replace(
                 cover, restorable=False, text=f"not known: {why}", summary=f"not known: {why}", fills={}
             )
         if not cover.receipts and not cover.fills:
             return cover
-        named = self._events.name_nodes
-        return msgspec.structs.replace(cover, text=named(cover.text), summary=named(cover.summary))
+        name_nodes = self._events.name_nodes
+        return msgspec.structs.replace(cover, text=name_nodes(cover.text), summary=name_nodes(cover.summary))
 
     @property
     def has_no_files(self) -> bool:
@@ -178,9 +198,13 @@ class HealthBoard:
         """
         context = self._context
         is_of_earlier_term = isinstance(context, FullContext) and self._report.term < context.consensus.term
-        absent = [node for node in context.peers.silences() if is_of_earlier_term or node in self._alive_at_report]
-        members = (context.members.member(node) for node in absent)
-        return any(each and each.placed and not each.is_intermittent for each in members)
+        for absent_node in context.peers.silences():
+            if not is_of_earlier_term and absent_node not in self._alive_at_report:
+                continue  # the report already counts without it
+            member = context.members.member(absent_node)
+            if member and member.placed and not member.is_intermittent:
+                return True
+        return False
 
     def _slow_nodes(self) -> list[NodeId]:
         slow = self._context.nodes_with_storage(SLOW)
@@ -200,7 +224,7 @@ class HealthBoard:
 
         To show DEGRADED at once would be a false alarm whenever the last copies follow in time.
         """
-        if not self._is_sending() and self._clock.now() >= self._expected_until:
+        if not self._is_sending() and self._clock.now() >= self._expects_missing_until:
             return
         log_index = self._basis().log_index
         deadline = self._clock.now() + COUNT_WAIT_S
@@ -210,7 +234,8 @@ class HealthBoard:
             await self._clock.sleep(COUNT_POLL_S)
 
     def _leaderless_reason(self, silent_s: float) -> Problem | None:
-        if not (why := self._why_leaderless(silent_s)):
+        why = self._why_leaderless(silent_s)
+        if not why:
             return None
         summary = why.summary or why.problem
         details = why.problem if why.summary else ""
@@ -222,8 +247,10 @@ class HealthBoard:
     def _why_leaderless(self, silent_s: float) -> Explanation:
         if self._leaderless is not None:
             return self._leaderless()
-        if (silent_s > 2 * REPEAT_S or not self._report.state) and (why := self._voters_wait()):
-            return why
+        if silent_s > _OVERDUE_S or not self._report.state:
+            why = self._voters_wait()
+            if why:
+                return why
         if silent_s < SILENT_S:
             return Explanation()
         return explained(
@@ -239,38 +266,61 @@ class HealthBoard:
         A change for the worse is written to the event log only after it has lasted for a while, because nodes that are
         starting or joining are briefly missing. A recovery is logged only if the change for the worse was logged.
         """
-        recorded, worse_at = "", math.inf
+        recorded_state = ""  # the state that the event log shows; at first it shows none, which stands for HEALTHY
+        worse_since = math.inf
         watch = self._context.watch(CHECK_INTERVAL_S)
         while True:
-            found, now = self.current(), self._clock.now()
-            if found.state != self._shown:
-                if self._shown:
-                    self._events.publish(HealthChanged(self._shown, found.state, found.reasons))
-                self._shown = found.state
-                self._context.changes.notify()
-            worse = STATES.index(found.state) - STATES.index(recorded or HEALTHY)
-            worse_at = min(worse_at, now) if worse > 0 else math.inf
-            if worse < 0 or (worse > 0 and (found.state == LOST or now - worse_at >= WORSE_STATE_DELAY_S)):
-                before = f" (before: {recorded})" if recorded else ""
-                change = f"the cluster is {found.state}{before}"
-                text = "; ".join((change, *(with_advice(each.summary, each.remedy.text) for each in found.problems)))
-                details = "; ".join((change, *found.reasons))
-                self._events.record(_LEVELS[STATES.index(found.state)], text, details=details)
-                recorded = found.state
-            elif found.state == HEALTHY:
-                recorded = HEALTHY
-            if found.state != HEALTHY:
+            health = self.current()
+            now = self._clock.now()
+            self._publish_change(health)
+            severity = STATES.index(health.state)
+            recorded_severity = STATES.index(recorded_state or HEALTHY)
+            if severity > recorded_severity:
+                worse_since = min(worse_since, now)
+                must_record = health.state == LOST or now - worse_since >= WORSE_STATE_DELAY_S
+            else:
+                worse_since = math.inf
+                must_record = severity < recorded_severity
+            if must_record:
+                self._record_change(health, recorded_state)
+                recorded_state = health.state
+            if health.state == HEALTHY:
+                recorded_state = HEALTHY
+            else:
                 watch.check_soon()
-            await watch.wait(self._received_at + 2 * REPEAT_S)  # from then on, the leader's silence matters
+            await watch.wait(self._received_at + _OVERDUE_S)
+
+    def _publish_change(self, health: HealthFound) -> None:
+        """Notify watchers if the state differs from the last one."""
+        if health.state == self._published_state:
+            return
+        if self._published_state:
+            self._events.publish(HealthChanged(self._published_state, health.state, health.reasons))
+        self._published_state = health.state
+        self._context.changes.notify()
+
+    def _record_change(self, health: HealthFound, former_state: str) -> None:
+        change = f"the cluster is {health.state}"
+        if former_state:
+            change += f" (before: {former_state})"
+        summaries = [with_advice(problem.summary, problem.remedy.text) for problem in health.problems]
+        text = "; ".join((change, *summaries))
+        details = "; ".join((change, *health.reasons))
+        self._events.record(_EVENT_LEVELS[STATES.index(health.state)], text, details=details)
+
+
+def _has_same_content(report: HealthReport, other: HealthReport) -> bool:
+    """Return whether two reports differ at most in their numbers."""
+    return msgspec.structs.replace(report, number=other.number) == other
 
 
 def describe_drill(drilled: Drilled) -> str:
     """Describe the result of the last restore drill."""
-    on = f"{datetime.datetime.fromtimestamp(drilled.at_ms / 1000, datetime.UTC):%Y-%m-%d}"
+    day = f"{datetime.datetime.fromtimestamp(drilled.at_ms / 1000, datetime.UTC):%Y-%m-%d}"
     if drilled.ok:
-        but = f", but {drilled.text}" if drilled.text else ""
-        return f"a restore test on {on} could restore all {drilled.files:,} files{but}"
-    return f"a restore test on {on} failed: {drilled.text}"
+        caveat = f", but {drilled.text}" if drilled.text else ""
+        return f"a restore test on {day} could restore all {drilled.files:,} files{caveat}"
+    return f"a restore test on {day} failed: {drilled.text}"
 
 
 class HealthSharer:
@@ -302,11 +352,20 @@ class HealthSharer:
 
         `add_command` is the command that the advice names for adding a node.
         """
-        self._node, self._members, self._peers = context.node, context.members, context.peers
-        self._clock, self._consensus = context.clock, context.consensus
-        self._board, self._without_space, self._add_command = board, without_space, add_command
-        self._sealed, self._drilled, self._behind, self._chunk_bytes = sealed, drilled, behind, chunk_bytes
-        self._crowded, self._has_room = crowded, has_room
+        self._node = context.node
+        self._members = context.members
+        self._peers = context.peers
+        self._clock = context.clock
+        self._consensus = context.consensus
+        self._board = board
+        self._without_space = without_space
+        self._crowded = crowded
+        self._has_room = has_room
+        self._sealed = sealed
+        self._drilled = drilled
+        self._behind = behind
+        self._add_command = add_command
+        self._chunk_bytes = chunk_bytes
         self._progress = RepairProgress()
         self._fill_times: dict[NodeId, TimeLeft] = {}
         self._report = HealthReport()
@@ -323,15 +382,18 @@ class HealthSharer:
             return self._shared_at + SHARE_S
         alive = self._peers.alive()
         report = self._build_report(audit, now)
-        same = msgspec.structs.replace(report, number=self._report.number) == self._report and alive == self._recipients
-        if same and now - self._shared_at < REPEAT_S - SHARE_S / 2:  # the audit's next step would be late
+        is_repeat = _has_same_content(report, self._report) and alive == self._recipients
+        # A repeat may be a little early, because the audit's next step would be late.
+        if is_repeat and now - self._shared_at < REPEAT_S - SHARE_S / 2:
             return self._shared_at + REPEAT_S
-        self._report, self._recipients, self._shared_at = report, alive, now
+        self._report = report
+        self._recipients = alive
+        self._shared_at = now
         self._board.receive(report)
-        for_vaults = _with_reasons(report, [without_names(each) for each in report.problems])
+        for_vaults = _with_reasons(report, [without_names(problem) for problem in report.problems])
         for node in sorted(alive):
-            sent = report if self._members.layout.has_role(node, "full") else for_vaults
-            self._peers.notify(node, ShareHealth(sent), within_s=SHARE_PACKET_S if same else 0.0)
+            for_node = report if self._members.layout.has_role(node, "full") else for_vaults
+            self._peers.notify(node, ShareHealth(for_node), within_s=SHARE_PACKET_S if is_repeat else 0.0)
         return now + REPEAT_S
 
     def _build_report(self, audit: Audit, now: float) -> HealthReport:
@@ -379,15 +441,18 @@ class HealthSharer:
         return _with_reasons(report, reasons)
 
     def _repair(self, totals: Totals, now: float) -> Repair:
-        full = [node for node in self._without_space() if node in totals.left_on]
-        fits = not full and all(self._has_room(node, size) for node, size in totals.left_on.items())
-        stalled = len(full) == len(totals.left_on)
+        nodes_without_space = [node for node in self._without_space() if node in totals.left_on]
+        fits = not nodes_without_space and all(self._has_room(node, size) for node, size in totals.left_on.items())
+        stalled = len(nodes_without_space) == len(totals.left_on)
         progress = self._progress.at(now, totals.left, totals.left_bytes, fits=fits, stalled=stalled)
-        return msgspec.structs.replace(progress, waits_for=[node.short for node in full])
+        return msgspec.structs.replace(progress, waits_for=[node.short for node in nodes_without_space])
 
     def _fills(self, totals: Totals, now: float) -> dict[NodeId, VaultFill]:
-        lacking = () if totals.uncounted_partitions else sorted(self._members.layout.vaults & totals.left_on.keys())
-        self._fill_times = {vault: self._fill_times.get(vault) or TimeLeft() for vault in lacking}
+        """Return the progress of each vault that still lacks chunks, once all partitions are counted."""
+        filling_vaults = []
+        if not totals.uncounted_partitions:
+            filling_vaults = sorted(self._members.layout.vaults & totals.left_on.keys())
+        self._fill_times = {vault: self._fill_times.get(vault) or TimeLeft() for vault in filling_vaults}
         fills = {}
         for vault, time_left in self._fill_times.items():
             left_bytes = totals.left_on[vault]
@@ -397,30 +462,32 @@ class HealthSharer:
         return fills
 
     def _vault_cover(self, totals: Totals, now: float) -> VaultCover:
-        layout, sealed = self._members.layout, self._sealed()
-        full = sum(each.holds_secrets for each in layout.members)
-        missing = -1 if totals.uncounted_partitions else totals.off_vaults
-        age_s = self._clock.wall() - sealed.taken_ms / 1000
+        layout = self._members.layout
+        snapshot = self._sealed()
+        vault_count = len(layout.vaults)
+        full_node_count = sum(1 for member in layout.members if member.holds_secrets)
+        missing_chunks = -1 if totals.uncounted_partitions else totals.off_vaults
+        age_s = self._clock.wall() - snapshot.taken_ms / 1000
         age = format_duration(age_s) if age_s >= 60 else "under a minute"
-        answer, text, summary = restorable(len(layout.vaults), full, missing, sealed, age)
+        is_restorable, text, summary = restorable(vault_count, full_node_count, missing_chunks, snapshot, age)
         fills = self._fills(totals, now)
         text += "".join(f"; {fill_progress(vault.short, fill)}" for vault, fill in fills.items())
-        drilled, vaults = self._drilled(), len(layout.vaults)
-        if drilled.at_ms and vaults:
+        drilled = self._drilled()
+        if drilled.at_ms and vault_count:
             text += f"; {describe_drill(drilled)}"
-        complete_on = {str(vault): number for vault, number in sealed.complete_on.items()}
+        complete_on = {str(vault): number for vault, number in snapshot.complete_on.items()}
         return VaultCover(
-            answer,
-            sealed.taken_ms,
-            sealed.newer,
-            vaults,
-            missing,
+            is_restorable,
+            snapshot.taken_ms,
+            snapshot.newer,
+            vault_count,
+            missing_chunks,
             text,
             drilled,
-            sealed.current,
+            snapshot.current,
             complete_on,
-            sealed.deleted,
-            {str(vault): _shown(receipt) for vault, receipt in sealed.receipts.items()},
+            snapshot.deleted,
+            {str(vault): _as_vault_receipt(receipt) for vault, receipt in snapshot.receipts.items()},
             summary,
             {str(vault): fill for vault, fill in fills.items()},
         )
@@ -428,13 +495,13 @@ class HealthSharer:
 
 def _with_reasons(report: HealthReport, reasons: list[Problem]) -> HealthReport:
     """Return `report` with its reasons in the forms of all releases."""
-    texts = [each.text for each in reasons]
-    findings = [as_finding(each) for each in reasons]
+    texts = [reason.text for reason in reasons]
+    findings = [as_finding(reason) for reason in reasons]
     return msgspec.structs.replace(report, reasons=texts, findings=findings, problems=reasons)
 
 
-def _shown(receipt: Receipt) -> VaultReceipt:
-    vaults = [each.hex() for each in receipt.vaults]
+def _as_vault_receipt(receipt: Receipt) -> VaultReceipt:
+    vaults = [vault.hex() for vault in receipt.vaults]
     return VaultReceipt(
         receipt.number, receipt.taken_ms, receipt.completed_ms, receipt.chunks, receipt.is_intact, vaults
     )
