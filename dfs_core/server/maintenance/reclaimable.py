@@ -59,50 +59,64 @@ class Reclaimable:
         With `folder`, a version may be deleted only if both its own key and its file's last name are in that folder.
         Any other version is a part of another folder's past, or of the history of a file there.
         """
-        self._catalog, self._reader, self._interrupted = reader.catalog, reader, frozenset(interrupted)
+        self._catalog = reader.catalog
+        self._reader = reader
+        self._interrupted = frozenset(interrupted)
         self._progress = progress
         self.folder = to_nfc(folder)
 
     def abandoned_parts(self) -> list[str]:
         """Return the keys of the parts of abandoned multipart uploads."""
         cluster = self._catalog.cluster()
-        return self._catalog.stale_multipart_parts(cluster.log_ms - ABANDONED_AFTER_MS, PARTS_MAX) if cluster else []
+        if cluster is None:
+            return []
+        return self._catalog.stale_multipart_parts(cluster.log_ms - ABANDONED_AFTER_MS, PARTS_MAX)
 
     def old_versions(self, as_of: int = -1) -> Iterator[list[OldVersions]]:
         """Yield the noncurrent versions of each file that has any, in pages.
 
-        Files that changed after version `as_of` are left out.
+        Files that changed after version `as_of` are left out, unless that is -1.
         """
-        buckets, after = BucketVersions(self._reader), ""
+        buckets = BucketVersions(self._reader)
+        after = ""
         while True:
-            histories, after = self._catalog.old_histories(after, PAGE_FILES)
-            locked = self._catalog.locked(row.number for file in histories for each in file for row in each.rows)
+            files, after = self._catalog.old_histories(after, PAGE_FILES)
+            locked = self._catalog.locked(row.number for file in files for stretch in file for row in stretch.rows)
             page = []
-            for file in histories:
-                newest = file[0].rows[-1]
-                if is_hidden(file[0].key) or 0 <= as_of < newest.number:
-                    continue
-                old = {row.number: each.key for each in file for row in each.rows if row != newest or newest.removed}
-                keys = self._deletable(file, old, locked, buckets)
-                renames = {*moved_copies(file), *(each.move.number for each in file if each.move)}
-                kept = {number: key for number, key in old.items() if number not in keys}
-                kind = REMOVED if newest.removed else VERSIONS
-                page.append(OldVersions(kind, keys, len(keys.keys() - renames), kept, file[0].key))
+            for file in files:
+                last_stretch = file[0]  # a stretch has the rows under one of the file's names
+                has_changed = as_of >= 0 and last_stretch.rows[-1].number > as_of
+                if not is_hidden(last_stretch.key) and not has_changed:
+                    page.append(self._old_versions_of(file, locked, buckets))
             yield page
             if not after:
                 return
 
+    def _old_versions_of(self, file: FileHistory, locked: Collection[int], buckets: BucketVersions) -> OldVersions:
+        last_stretch = file[0]
+        newest = last_stretch.rows[-1]
+        old = {row.number: stretch.key for stretch in file for row in stretch.rows if row != newest or newest.removed}
+        deletable = self._deletable(file, old, locked, buckets)
+        rename_numbers = {*moved_copies(file), *(stretch.move.number for stretch in file if stretch.move)}
+        return OldVersions(
+            kind=REMOVED if newest.removed else VERSIONS,
+            keys=deletable,
+            versions=len(deletable.keys() - rename_numbers),
+            kept={number: key for number, key in old.items() if number not in deletable},
+            key=last_stretch.key,
+        )
+
     def _deletable(
         self, file: FileHistory, old: Mapping[int, str], locked: Collection[int], buckets: BucketVersions
     ) -> Mapping[int, str]:
-        """Return those of the `old` rows of `file` that may be deleted."""
+        """Return those of the `old` rows of `file` that may be deleted. Both have each row's key by its number."""
         if not is_inside(file[0].key, self.folder):
             return {}
         spared = {
             row.number
-            for each in file
-            for row in each.rows
-            if row.number in locked or not is_inside(each.key, self.folder)
+            for stretch in file
+            for row in stretch.rows
+            if row.number in locked or not is_inside(stretch.key, self.folder)
         }
         return buckets.without_kept(file, old, spared)
 
@@ -112,57 +126,76 @@ class Reclaimable:
         Reads the manifests of all old versions, but none of a current file: a chunk is in a current file if it has more
         references than were found here.
         """
-        found, references = NoncurrentChunks(), Counter[bytes]()
-        for addresses, use in self._manifests(found):
+        chunks = NoncurrentChunks()
+        references: Counter[bytes] = Counter()
+        for addresses, use in self._manifests(chunks):
             for address in addresses:
-                if first <= partition_of(address) < found.end:
-                    found.uses[address] = found.uses.get(address, use).shared_with(use)
-                    references[address] += 1
-                    if len(references) > CHUNKS_MAX and found.end > first + 1:
-                        found.end = (first + found.end) // 2
-                        for dropped in [each for each in references if partition_of(each) >= found.end]:
-                            del references[dropped], found.uses[dropped]
+                if not first <= partition_of(address) < chunks.end:
+                    continue
+                chunks.uses[address] = chunks.uses.get(address, use).shared_with(use)
+                references[address] += 1
+                if len(references) > CHUNKS_MAX and chunks.end > first + 1:
+                    _halve_partitions(first, chunks, references)
         for address, count in self._catalog.references(references).items():
             if count > references[address]:
-                del found.uses[address]
-        return found
+                del chunks.uses[address]
+        return chunks
 
-    def _manifests(self, found: NoncurrentChunks) -> Iterator[tuple[Iterable[bytes], ChunkUse]]:
+    def _manifests(self, totals: NoncurrentChunks) -> Iterator[tuple[Iterable[bytes], ChunkUse]]:
         """Yield the chunks and the use of each manifest that is not that of a current file.
 
-        Fills in the totals of `found` on the way.
+        Fills in the counts and inline sizes of `totals` on the way.
         """
-        catalog, abandoned = self._catalog, set(self.abandoned_parts())
-        found.counts[UNFINISHED] = len(abandoned)
-        uses = {each.snapshot_id: ChunkUse(SNAPSHOTS) for each in catalog.snapshots()}
+        catalog = self._catalog
+        abandoned = set(self.abandoned_parts())
+        totals.counts[UNFINISHED] = len(abandoned)
+        uses = {snapshot.snapshot_id: ChunkUse(SNAPSHOTS) for snapshot in catalog.snapshots()}
         for upload in catalog.uploads():
             uses[upload.version_id] = ORPHAN if upload.version_id in self._interrupted else ChunkUse(UNFINISHED)
         for part in catalog.multipart_parts():
             uses[part.version_id] = ChunkUse(UNFINISHED, UNFINISHED if part.key in abandoned else "")
         for version_id, use in uses.items():
             yield (address for address, _ in catalog.chunks_of(version_id)), use
-        files = 0
+        file_count = 0
         for page in self.old_versions():
-            versions: dict[tuple[str, int], ChunkUse] = {}
+            version_uses: dict[tuple[str, int], ChunkUse] = {}
             for old in page:
-                found.counts[old.kind] += bool(old.keys) if old.kind == REMOVED else old.versions
-                if is_inside(old.key, self.folder):
-                    found.moved_in += not all(is_inside(key, self.folder) for key in old.kept.values())
-                versions |= self._uses(old)
-            for version, inline, addresses in catalog.contents_of(versions):
-                use = versions[version]
-                if use.kind:
-                    found.inline_bytes[use.kind] += inline
-                    found.inline_folders.add(use.folder, use.kind, inline)
+                self._count(old, totals)
+                version_uses |= self._uses(old)
+            for version, inline_bytes, addresses in catalog.contents_of(version_uses):
+                use = version_uses[version]
+                if use.kind:  # it may be deleted
+                    totals.inline_bytes[use.kind] += inline_bytes
+                    totals.inline_folders.add(use.folder, use.kind, inline_bytes)
                 yield split_addresses(addresses), use
-            files += len(page)
-            self._progress(f"counted the old versions of {files:,} files")
+            file_count += len(page)
+            self._progress(f"counted the old versions of {file_count:,} files")
+
+    def _count(self, old: OldVersions, totals: NoncurrentChunks) -> None:
+        """Add one file to `totals`. A removed file counts once, however many versions it has."""
+        if old.kind == REMOVED:
+            totals.counts[REMOVED] += 1 if old.keys else 0
+        else:
+            totals.counts[VERSIONS] += old.versions
+        if is_inside(old.key, self.folder) and any(not is_inside(key, self.folder) for key in old.kept.values()):
+            totals.moved_in += 1
 
     def _uses(self, old: OldVersions) -> dict[tuple[str, int], ChunkUse]:
         """Return the use of the chunks of each version in `old`, by its key and number."""
         uses = {(key, number): ChunkUse(old.kind) for number, key in old.kept.items()}
-        last = listed_folder(old.key, self.folder)
+        last_folder = listed_folder(old.key, self.folder)
         for number, key in old.keys.items():
-            folder = last if key == old.key else common_folder(last, listed_folder(key, self.folder))
+            folder = last_folder
+            if key != old.key:  # only freeing a folder that contains both names deletes this version
+                folder = common_folder(last_folder, listed_folder(key, self.folder))
             uses[key, number] = ChunkUse(old.kind, old.kind, sys.intern(folder))
         return uses
+
+
+def _halve_partitions(first: int, chunks: NoncurrentChunks, references: Counter[bytes]) -> None:
+    """Forget the upper half of the partitions from `first` to `chunks.end`, which a later call will cover."""
+    chunks.end = (first + chunks.end) // 2
+    dropped = [address for address in references if partition_of(address) >= chunks.end]
+    for address in dropped:
+        del references[address]
+        del chunks.uses[address]

@@ -90,40 +90,51 @@ class SpaceSurvey:
 
         `forbidden()` returns why garbage collection is paused, or "" if it is not.
         """
-        self._context, self._info, self._meter, self._reader = context, info, meter, reader
-        self._inventories, self._pins, self._interrupted_uploads = inventories, pins, interrupted_uploads
-        self._summaries, self._surplus_kept_s, self._forbidden = summaries, surplus_kept_s, forbidden
+        self._context = context
+        self._info = info
+        self._meter = meter
+        self._reader = reader
+        self._interrupted_uploads = interrupted_uploads
+        self._summaries = summaries
+        self._inventories = inventories
+        self._pins = pins
         self._erasures = erasures
+        self._surplus_kept_s = surplus_kept_s
+        self._forbidden = forbidden
         self._counting = asyncio.Lock()  # one census at a time, to bound memory
 
     @answers(MeasureSpace)
     async def _measure(self, exchange: Exchange, request: MeasureSpace) -> None:
         async with reporting_progress(exchange) as progress:
-            found = await self._measure_on_leader(request, progress)
-        await exchange.respond(found)
+            survey = await self._measure_on_leader(request, progress)
+        await exchange.respond(survey)
 
     async def _measure_on_leader(self, request: MeasureSpace, progress: WorkProgress) -> FreeableFound:
-        context, leader = self._context, self._context.consensus.leader
+        """Forward the request to the leader, or measure here if that is impossible."""
+        context = self._context
+        leader = context.consensus.leader
         # Only the leader knows how long it keeps surplus copies. Any other full node can measure the rest.
         if leader is not None and leader != context.node and not request.forwarded:
             with suppress(DfsError):
                 forwarded = replace(request, forwarded=True)
-                found = await context.peers.call_with_progress(
+                survey = await context.peers.call_with_progress(
                     leader, forwarded, progress.set, timeout_s=SURVEY_TIMEOUT_S
                 )
-                return (
-                    found if context.peers.supports(leader, ErasePurged) else await self._erasures.mark_pending(found)
-                )
+                if context.peers.supports(leader, ErasePurged):
+                    return survey
+                return await self._erasures.mark_pending(survey)  # which a leader of an older release has not done
         is_current = await context.consensus.catch_up()
-        return replace(await self.measure(progress, request.folder, directories=True), stale=not is_current)
+        survey = await self.measure(progress, request.folder, directories=True)
+        return replace(survey, stale=not is_current)
 
     async def measure(self, progress: WorkProgress, folder: str, *, directories: bool) -> FreeableFound:
         """Return the accounts and the reclaimable data, of `folder` alone unless that is empty.
 
         Without `directories`, no data directory is walked.
         """
-        context, layout = self._context, self._context.members.layout
-        members = [each for each in layout.members if each.is_node and each.listed]
+        context = self._context
+        layout = context.members.layout
+        members = [member for member in layout.members if member.is_node and member.listed]
         alive = context.peers.alive() | {context.node}
         async with self._counting:
             as_of = await asyncio.to_thread(context.catalog.last_version)
@@ -131,30 +142,33 @@ class SpaceSurvey:
             census = ChunkCensus(
                 context.catalog, layout, self._summaries, reclaimable, self._inventories.empty_copy(), self._pinned
             )
-            await census.run([each.node for each in members if each.node in alive], progress.set)
-        measured = await asyncio.gather(
-            *(self._node_space(each.node, walk=directories and each.node in census.listed) for each in members)
+            await census.run([member.node for member in members if member.node in alive], progress.set)
+        measurements = await asyncio.gather(
+            *(self._node_space(member.node, walk=directories and member.node in census.listed) for member in members)
         )
-        known = {member.node: each for member, each in zip(members, measured, strict=True)}
-        accounts = [self._account(member, known[member.node].account, census) for member in members]
-        accounts.sort(key=lambda each: natural_key(each.name))
-        held = [HeldOn(each.node, each.used[HELD]) for each in accounts if HELD in each.used]
-        kinds = self._freeable(census, known, await self._expiries())
-        absent = any(each.holds_secrets and each.state != "out" and each.node not in alive for each in members)
+        spaces = {member.node: space for member, space in zip(members, measurements, strict=True)}
+        accounts = [self._account(member, spaces[member.node].account, census) for member in members]
+        accounts.sort(key=lambda account: natural_key(account.name))
+        held = [HeldOn(account.node, account.used[HELD]) for account in accounts if HELD in account.used]
+        freeables = self._freeable(census, spaces, await self._expiries())
+        is_full_node_absent = any(
+            member.holds_secrets and member.state != "out" and member.node not in alive for member in members
+        )
         folder_copies = await asyncio.to_thread(context.catalog.folder_copies)
-        if absent and folder_copies and not self._forbidden():
+        if is_full_node_absent and folder_copies and not self._forbidden():
             # Every full node must then approve the deletion of a surplus copy (`SurplusCopies`).
-            kinds[KINDS.index(COPIES)] = Freeable(COPIES, 0, 0, 0, "within 1 h, as a node is offline")
+            freeables[KINDS.index(COPIES)] = Freeable(COPIES, 0, 0, 0, "within 1 h, as a node is offline")
         largest = await asyncio.to_thread(census.folders.largest, reclaimable.folder)
         folders = [FreeableFolder(path, dict(sizes)) for path, sizes in largest.items()]
-        if paused := self._forbidden():
-            kinds = [Freeable(each.kind, 0, 0, 0, each.expiry) for each in kinds]
+        why_paused = self._forbidden()
+        if why_paused:
+            freeables = [Freeable(freeable.kind, 0, 0, 0, freeable.expiry) for freeable in freeables]
             folders = []
-        found = FreeableFound(kinds, held, accounts, as_of=as_of, paused=paused, folders=folders)
+        survey = FreeableFound(freeables, held, accounts, as_of=as_of, paused=why_paused, folders=folders)
         if not folder:
-            return await self._erasures.mark_pending(found)
-        history = [each for each in kinds if each.kind in HISTORY_KINDS]
-        return replace(found, kinds=history, folder=folder, moved_in=census.moved_in)
+            return await self._erasures.mark_pending(survey)
+        history = [freeable for freeable in freeables if freeable.kind in HISTORY_KINDS]
+        return replace(survey, kinds=history, folder=folder, moved_in=census.moved_in)
 
     async def _node_space(self, node: NodeId, *, walk: bool) -> NodeSpaceKnown:
         if walk:
@@ -165,38 +179,47 @@ class SpaceSurvey:
         return as_reported(str(node), self._info.all_reports().get(node))
 
     def _account(self, member: Member, measured: SpaceAccount, census: ChunkCensus) -> SpaceAccount:
-        node, used = member.node, measured.used
+        node = member.node
+        is_witness = member.role == "vault" and not member.capacity
+        used = measured.used
+        if node in census.listed:  # the census has put each of its chunks into a category
+            used = {**used, UNLISTED: 0, **census.tally.used[node]}
+        capacity = member.capacity
+        if measured.free >= 0:  # otherwise the node's disk is unknown
+            capacity = min(capacity, measured.capacity)
         return replace(
             measured,
             node=str(node),
             name=self._info.names.label(node),
-            role="witness" if member.role == "vault" and not member.capacity else member.role,
-            used=in_order({**used, UNLISTED: 0, **census.tally.used[node]} if node in census.listed else used),
-            capacity=min(member.capacity, measured.capacity) if measured.free >= 0 else member.capacity,
+            role="witness" if is_witness else member.role,
+            used=in_order(used),
+            capacity=capacity,
             reachable=node in census.listed,
         )
 
     def _freeable(
-        self, census: ChunkCensus, known: Mapping[NodeId, NodeSpaceKnown], expiries: Mapping[str, str]
+        self, census: ChunkCensus, spaces: Mapping[NodeId, NodeSpaceKnown], expiries: Mapping[str, str]
     ) -> list[Freeable]:
+        """Return what deleting each kind of data would free, in the order of KINDS."""
         layout = self._context.members.layout
-        tally, copies = census.tally, max(1, layout.target_copies())
+        tally = census.tally
+        copies = max(1, layout.target_copies())
         counts = {**census.counts, DELETED: tally.orphans, COPIES: tally.surplus_copies}
-        freeing = [node for node in census.listed if not known[node].holds_deleted]
-        dead = {DELETED: sum(known[node].account.used.get(DEAD, 0) + known[node].releasable for node in census.listed)}
-        inline, catalogs = census.inline_bytes, sum(layout.has_role(node, "full") for node in census.listed)
-        return [
-            Freeable(
-                kind,
-                counts.get(kind, 0),
-                tally.one_copy_bytes[kind] + dead.get(kind, 0) // copies + inline.get(kind, 0),
-                sum(tally.freeable[kind][node] for node in freeing)
-                + dead.get(kind, 0)
-                + max(0, inline.get(kind, 0) - CATALOG_SLACK_BYTES) * catalogs,
-                expiries.get(kind, ""),
-            )
-            for kind in KINDS
-        ]
+        nodes_without_hold = [node for node in census.listed if not spaces[node].holds_deleted]
+        catalog_count = sum(1 for node in census.listed if layout.has_role(node, "full"))
+        # This data is deleted already, but the nodes have not yet given its space back.
+        dead_bytes = sum(spaces[node].account.used.get(DEAD, 0) + spaces[node].releasable for node in census.listed)
+        freeables = []
+        for kind in KINDS:
+            inline_bytes = census.inline_bytes.get(kind, 0)
+            one_copy_bytes = tally.one_copy_bytes[kind] + inline_bytes
+            freed_bytes = sum(tally.freeable[kind][node] for node in nodes_without_hold)
+            freed_bytes += max(0, inline_bytes - CATALOG_SLACK_BYTES) * catalog_count
+            if kind == DELETED:
+                one_copy_bytes += dead_bytes // copies
+                freed_bytes += dead_bytes
+            freeables.append(Freeable(kind, counts.get(kind, 0), one_copy_bytes, freed_bytes, expiries.get(kind, "")))
+        return freeables
 
     async def _expiries(self) -> Mapping[str, str]:
         """Return for each kind when such data is deleted automatically."""
@@ -205,15 +228,18 @@ class SpaceSurvey:
             return {}
         if self._forbidden():
             return dict.fromkeys(KINDS, "not until 'dfs-core recovery lift'")
-        kept = {name: format_duration(ms / 1000) for name, ms in cluster.settings.items() if name.endswith("_ms")}
-        surplus_s, newest = self._surplus_kept_s(), cluster.settings["history_versions"]
-        orphans_ms = max(cluster.settings["grace_ms"], leftovers_kept_ms(cluster.settings))
+        settings = cluster.settings
+        surplus_s = self._surplus_kept_s()
+        orphans_ms = max(settings["grace_ms"], leftovers_kept_ms(settings))
+        versions_expiry = f"after {_duration(settings['history_ms'])}"
+        if settings["history_versions"] > 1:
+            versions_expiry += f", except the newest {settings['history_versions']}"
         return {
-            DELETED: f"within {format_duration(orphans_ms / 1000)}",
-            UNFINISHED: f"if idle {kept['upload_silence_ms']}; S3 parts {format_duration(PARTS_KEPT_MS / 1000)}",
+            DELETED: f"within {_duration(orphans_ms)}",
+            UNFINISHED: f"if idle {_duration(settings['upload_silence_ms'])}; S3 parts {_duration(PARTS_KEPT_MS)}",
             COPIES: f"in {format_duration(surplus_s)}, as a node was away" if surplus_s > 0 else "now",
-            REMOVED: f"{kept['removed_ms']} after their removal",
-            VERSIONS: f"after {kept['history_ms']}" + (f", except the newest {newest}" if newest > 1 else ""),
+            REMOVED: f"{_duration(settings['removed_ms'])} after their removal",
+            VERSIONS: versions_expiry,
         }
 
     # -- chunks of uploads in progress, which the catalog does not know yet
@@ -225,7 +251,8 @@ class SpaceSurvey:
 
     async def _pinned(self, addresses: Sequence[bytes]) -> set[bytes]:
         """Return those of `addresses` that an upload on any full node uses, or may use."""
-        peers, layout = self._context.peers, self._context.members.layout
+        peers = self._context.peers
+        layout = self._context.members.layout
         pinned = {address for address in addresses if self._pins.is_pinned(Address(address))}
         for node in sorted(node for node in peers.alive() if layout.has_role(node, "full")):
             try:
@@ -244,3 +271,7 @@ class SpaceSurvey:
         # An older node takes this for an announced deletion, so a new upload of an orphan waits a few seconds there.
         relied = await peers.call(node, AskRelied(addresses), timeout_s=PIN_QUERY_TIMEOUT_S)
         return [not is_free for is_free in relied.free]
+
+
+def _duration(milliseconds: int) -> str:
+    return format_duration(milliseconds / 1000)
