@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import compress
+from typing import NamedTuple
 
 from dfs_core.encoding.admin_messages import (
     SEARCHING,
@@ -50,6 +51,18 @@ HOLDER_TIMEOUT_S = 2.0
 
 LOST_FILES_MAX = 100  # in the preview of a removal
 
+_HOUR_MS = 3_600_000
+
+_DAY_S = 86_400
+
+
+class _Losses(NamedTuple):
+    """The result of searching for the files that the removals in a previewed change would lose."""
+
+    listings: list[ItemsListed]  # one for each removed node, or none if a search has failed
+    why_unknown: str = ""
+    search_progress: str = ""  # set if the search is still running
+
 
 class LayoutApi:
     """Handle layout requests on a full node. A change is a log entry, so all nodes apply it at the same log index."""
@@ -68,28 +81,39 @@ class LayoutApi:
 
         Only the leader has these counts. `only_on` is `AuditService.only_on`, and `held_here` is `ChunkStore.which`.
         """
-        self._levels, self._only_on, self._removal, self._held_here = levels, only_on, removal, held_here
-        self._consensus, self._catalog, self._peers = context.consensus, context.catalog, context.peers
-        self._events, self._token, self._info, self._held_by = context.events, context.token, info, held_by
+        self._consensus = context.consensus
+        self._catalog = context.catalog
+        self._peers = context.peers
+        self._events = context.events
+        self._token = context.token
+        self._info = info
+        self._held_by = held_by
+        self._only_on = only_on
+        self._removal = removal
+        self._levels = levels
+        self._held_here = held_here
 
     @answers(GetLayout)
     async def _get(self, exchange: Exchange, _: GetLayout) -> None:
         stale = not await self._consensus.catch_up()
         layout = await asyncio.to_thread(self._catalog.layout)
-        now, stored_bytes, _exact = await self._estimate(layout, layout)
+        estimate, stored_bytes, _exact = await self._estimate(layout, layout)
         space = await asyncio.to_thread(cluster_capacity, layout, self._info.all_reports())
-        placed = {share.node: share.before_bytes for share in now.shares}
-        held_by = await self._leader_counts() if exchange.link.role in CLIENTS else self._held_by
+        placed_bytes = {share.node: share.before_bytes for share in estimate.shares}
+        held_by = self._held_by
+        if exchange.link.role in CLIENTS:  # a request from a node is not forwarded again
+            held_by = await self._leader_counts()
         nodes = [
-            self._node(member, placed.get(member.node, 0), held_by(member.node))
+            self._node(member, placed_bytes.get(member.node, 0), held_by(member.node))
             for member in layout.members
             if member.is_node
         ]
-        copies, usable = layout.target_copies(), now.usable_before
-        most = max(copies, await self._folder_copies(layout))
+        copies = layout.target_copies()
+        most_copies = max(copies, await self._folder_copies(layout))
+        usable = estimate.usable_before
         await exchange.respond(
             LayoutFound(
-                layout.revision, copies, nodes, usable, stored_bytes, stale, space, most, layout.placement_groups
+                layout.revision, copies, nodes, usable, stored_bytes, stale, space, most_copies, layout.placement_groups
             )
         )
 
@@ -111,19 +135,19 @@ class LayoutApi:
             response = await self._peers.call(leader, GetLayout(), timeout_s=LEADER_TIMEOUT_S)
         except DfsError:
             return self._held_by
-        held = {each.node: each.held_chunks for each in response.nodes}
+        held = {listed.node: listed.held_chunks for listed in response.nodes}
         return lambda node: held.get(str(node), -1)
 
     def _node(self, member: Member, placed_bytes: int, held_chunks: int) -> LayoutNode:
-        here = member.node == self._info.node
-        report = self._info.reports.own if here else self._info.reports.of_peers.get(member.node)
+        is_this_node = member.node == self._info.node
+        report = self._info.reports.own if is_this_node else self._info.reports.of_peers.get(member.node)
         return LayoutNode(
             node=str(member.node),
             role=member.role,
             zone=member.zone,
             capacity=member.capacity,
             state=member.state,
-            up=here or member.node in self._peers.alive(),
+            up=is_this_node or member.node in self._peers.alive(),
             chunks=report.chunks if report else -1,
             bytes=report.bytes if report else -1,
             placed_bytes=placed_bytes,
@@ -139,52 +163,72 @@ class LayoutApi:
         before = await asyncio.to_thread(self._catalog.layout)
         edits = _edits(request.changes)
         after = edited_layout(before, edits, request.copies or None)
-        switches = request.placement_groups and not before.placement_groups
-        if switches:
+        switches_to_groups = request.placement_groups and not before.placement_groups
+        if switches_to_groups:
             after = replace(after, placement_groups=True)
-        found, _, exact = await self._estimate(before, after)
-        held = await asyncio.gather(*(self._held_on(node, [*sizes]) for node, sizes in found.sampled_moves.items()))
-        found = found.without(dict(zip(found.sampled_moves, held, strict=True)))
-        try:
-            lost = [await self._only_on(node, LOST_FILES_MAX) for node in edits if edits[node].state == "removed"]
-            unknown, progress = "", ""
-        except DfsError as error:
-            progress = str(error) if isinstance(error, Refused) and error.reason == SEARCHING else ""
-            lost, unknown = [], "the copies are still being counted" if isinstance(error, NotLeader) else error.problem
-        at_risk, lost_chunks = found.at_risk_chunks, found.lost_chunks
-        is_one_removal = len(edits) == len(lost) == 1
-        refusal = kind = ""
-        if [edit.state for edit in edits.values()] == ["removed"]:
-            refusal, kind = await self._removal_refusal(next(iter(edits)), lost[0] if lost else None)
-            if progress and not refusal:
-                refusal, kind = progress, SEARCHING
-        if is_one_removal and not (lost[0].items or lost[0].key):
-            # The estimate assumes that chunks are where they belong. The search has found copies on other nodes.
-            at_risk, lost_chunks = at_risk + lost_chunks, 0
+        estimate, _, exact = await self._estimate(before, after)
+        estimate = await self._without_existing_copies(estimate)
+        removed_nodes = [node for node, edit in edits.items() if edit.state == "removed"]
+        losses = await self._search_losses(removed_nodes)
+        at_risk_chunks = estimate.at_risk_chunks
+        lost_chunks = estimate.lost_chunks
+        removal_refusal = ""
+        removal_refusal_kind = ""
+        if len(edits) == 1 and removed_nodes:  # a preview of `dfs-core remove`
+            listing = losses.listings[0] if losses.listings else None
+            removal_refusal, removal_refusal_kind = await self._removal_refusal(removed_nodes[0], listing)
+            if losses.search_progress and not removal_refusal:
+                removal_refusal = losses.search_progress
+                removal_refusal_kind = SEARCHING
+            if listing is not None and not listing.items and not listing.key:
+                # The estimate assumes that chunks are where they belong. The search has found copies on other nodes.
+                at_risk_chunks += lost_chunks
+                lost_chunks = 0
+        refusal = rejection_reason(after)
+        if not refusal and switches_to_groups:
+            refusal = await self._why_no_groups()
+        lost_files = [item for listing in losses.listings for item in listing.items]
+        has_further_pages = any(listing.key for listing in losses.listings)
         await exchange.respond(
             LayoutPreviewed(
                 revision=before.revision,
                 copies_before=before.target_copies(),
                 copies_after=after.target_copies(),
-                moved_chunks=found.moved_chunks,
-                moved_bytes=found.moved_bytes,
-                usable_before=found.usable_before,
-                usable_after=found.usable_after,
-                at_risk_chunks=at_risk,
+                moved_chunks=estimate.moved_chunks,
+                moved_bytes=estimate.moved_bytes,
+                usable_before=estimate.usable_before,
+                usable_after=estimate.usable_after,
+                at_risk_chunks=at_risk_chunks,
                 lost_chunks=lost_chunks,
-                nodes=[NodeBytes(str(share.node), share.before_bytes, share.after_bytes) for share in found.shares],
+                nodes=[NodeBytes(str(share.node), share.before_bytes, share.after_bytes) for share in estimate.shares],
                 exact=exact,
-                refused=rejection_reason(after) or (await self._why_no_groups() if switches else ""),
+                refused=refusal,
                 storing_after=len(after.storing()),
-                lost_files=[item for each in lost for item in each.items][:LOST_FILES_MAX],
-                more_lost=any(each.key for each in lost) or sum(len(each.items) for each in lost) > LOST_FILES_MAX,
-                lost_unknown=self._info.names.in_text(unknown),
-                removal_refused=refusal,
-                removal_refusal_kind=kind,
+                lost_files=lost_files[:LOST_FILES_MAX],
+                more_lost=has_further_pages or len(lost_files) > LOST_FILES_MAX,
+                lost_unknown=self._info.names.in_text(losses.why_unknown),
+                removal_refused=removal_refusal,
+                removal_refusal_kind=removal_refusal_kind,
                 folder_copies=await self._folder_copies(before),
-                lacking_bytes=self._lacking_for(before, found) if switches else {},
+                lacking_bytes=self._lacking_for(before, estimate) if switches_to_groups else {},
             )
         )
+
+    async def _without_existing_copies(self, estimate: Preview) -> Preview:
+        """Return `estimate` without the moves to nodes that hold those chunks already."""
+        moves = estimate.sampled_moves
+        held = await asyncio.gather(*(self._held_on(node, list(sizes)) for node, sizes in moves.items()))
+        return estimate.without(dict(zip(moves, held, strict=True)))
+
+    async def _search_losses(self, removed_nodes: Sequence[NodeId]) -> _Losses:
+        try:
+            return _Losses([await self._only_on(node, LOST_FILES_MAX) for node in removed_nodes])
+        except NotLeader:
+            return _Losses([], "the copies are still being counted")
+        except DfsError as error:
+            if isinstance(error, Refused) and error.reason == SEARCHING:
+                return _Losses([], error.problem, search_progress=str(error))
+            return _Losses([], error.problem)
 
     async def _why_no_groups(self) -> str:
         """Return which nodes keep the cluster from switching to placement groups, with advice, or ""."""
@@ -193,9 +237,9 @@ class LayoutApi:
             return ""
         return self._info.names.in_text(self._levels.why_blocked(layout, LEVEL_PLACEMENT_GROUPS))
 
-    def _lacking_for(self, layout: Layout, found: Preview) -> dict[str, int]:
+    def _lacking_for(self, layout: Layout, estimate: Preview) -> dict[str, int]:
         """Return the space that each node lacks for its new copies, if it deletes no old ones in the meantime."""
-        lacking = lacking_bytes(layout, self._info.all_reports(), found.received_bytes())
+        lacking = lacking_bytes(layout, self._info.all_reports(), estimate.received_bytes())
         return {str(node): size for node, size in lacking.items()}
 
     async def _held_on(self, node: NodeId, addresses: Sequence[bytes]) -> list[bytes]:
@@ -204,7 +248,9 @@ class LayoutApi:
         with suppress(DfsError):
             if node == self._info.node:
                 return [*compress(addresses, await self._held_here([*map(Address, addresses)]))]
-            for start in range(0, len(addresses) if node in self._peers.alive() else 0, ASK_CHUNKS_MAX):
+            if node not in self._peers.alive():
+                return []
+            for start in range(0, len(addresses), ASK_CHUNKS_MAX):
                 part = addresses[start : start + ASK_CHUNKS_MAX]
                 reply = await self._peers.call(node, AskChunks(b"".join(part)), timeout_s=HOLDER_TIMEOUT_S)
                 held += compress(part, reply.held)
@@ -229,13 +275,12 @@ class LayoutApi:
         sample.
         """
         up = {self._info.node, *self._peers.alive()}
-
         reports = self._info.all_reports()
 
         def work() -> tuple[Preview, int, bool]:
             sample = self._catalog.sample(SAMPLE_CHUNKS)
             counts = self._catalog.counts()
-            found = preview(
+            estimate = preview(
                 before,
                 after,
                 sample,
@@ -245,7 +290,7 @@ class LayoutApi:
                 copies=self._catalog.copies_of(address for address, _ in sample),
                 spaces=lambda layout: spaces_if_empty(layout, reports, before),
             )
-            return found, counts.chunk_bytes, len(sample) >= counts.chunks
+            return estimate, counts.chunk_bytes, len(sample) >= counts.chunks
 
         return await asyncio.to_thread(work)
 
@@ -267,7 +312,10 @@ class LayoutApi:
                 "a layout change cannot remove a node: use 'dfs-core remove', which first checks what would be lost"
             )
         if any(edit.away_ms or edit.witness for edit in edits.values()):
-            await (self._levels.check if request.dry_run else self._levels.require)(LEVEL_INTERMITTENT_NODES)
+            if request.dry_run:
+                await self._levels.check(LEVEL_INTERMITTENT_NODES)
+            else:
+                await self._levels.require(LEVEL_INTERMITTENT_NODES)
         if request.dry_run:  # the preview says whether placement groups are possible
             await catch_up_or_fail(self._consensus)
             return
@@ -278,10 +326,10 @@ class LayoutApi:
             member = before.member(node)
             assert member is not None
             commands: list[AnyCommand] = [_command(self._token(16), member, edit)]
-            now = after.member(node)
-            assert now is not None
-            if (now.away_ms, now.witness) != (member.away_ms, member.witness):
-                commands.append(SetPresence(self._token(16), node.digest, now.away_ms, now.witness))
+            edited = after.member(node)
+            assert edited is not None
+            if (edited.away_ms, edited.witness) != (member.away_ms, member.witness):
+                commands.append(SetPresence(self._token(16), node.digest, edited.away_ms, edited.witness))
             for command in commands:
                 outcome = await self._consensus.propose(command)
                 if outcome.reason:
@@ -317,7 +365,7 @@ def _edits(changes: Sequence[MemberChange]) -> dict[NodeId, MemberEdit]:
                 f"a node's capacity must be at least 1 byte; 'dfs-core drain {node.short}' moves all chunks off a node"
             )
         if change.away_s is not None and not 0 <= change.away_s <= AWAY_S_MAX:  # also refuses NaN
-            raise InvalidInput(f"the time that a node may be offline must be at most {AWAY_S_MAX / 86400:.0f} days")
+            raise InvalidInput(f"the time that a node may be offline must be at most {AWAY_S_MAX / _DAY_S:.0f} days")
         edits[node] = MemberEdit(
             change.zone,
             change.capacity,
@@ -342,10 +390,14 @@ def _command(command_id: bytes, member: Member, edit: MemberEdit) -> SetMember:
 
 def _describe_change(member: Member, edit: MemberEdit) -> str:
     parts = [member.node.short]
-    parts += [f"zone {edit.zone or 'none'}"] if edit.zone is not None else []
-    parts += [f"{edit.capacity:,} bytes"] if edit.capacity is not None else []
-    parts += [edit.state] if edit.state is not None else []
+    if edit.zone is not None:
+        parts.append(f"zone {edit.zone or 'none'}")
+    if edit.capacity is not None:
+        parts.append(f"{edit.capacity:,} bytes")
+    if edit.state is not None:
+        parts.append(edit.state)
     if edit.away_ms is not None:
-        parts.append(f"may be offline for {edit.away_ms / 3_600_000:,.0f} h" if edit.away_ms else "must stay online")
-    parts += ["votes" if edit.witness else "does not vote"] if edit.witness is not None else []
+        parts.append(f"may be offline for {edit.away_ms / _HOUR_MS:,.0f} h" if edit.away_ms else "must stay online")
+    if edit.witness is not None:
+        parts.append("votes" if edit.witness else "does not vote")
     return ", ".join(parts)
