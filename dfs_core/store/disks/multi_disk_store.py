@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import fields, replace
 from functools import reduce
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from blake3 import blake3
 
@@ -32,6 +32,14 @@ T = TypeVar("T")
 _Page = list[tuple[Address, int]]
 
 
+class _Batch(NamedTuple):
+    """Identifies chunks that a disk stores all or not at all: one file, or new chunks for a pack, or existing ones."""
+
+    disk: NodeDisk
+    file_index: int | None  # the position in the call of a chunk that gets a file of its own
+    is_existing: bool
+
+
 class MultiDiskStore(ChunkStore):
     """The chunks on all disks in `disks`. `NodeDisks` keeps that list."""
 
@@ -40,7 +48,7 @@ class MultiDiskStore(ChunkStore):
         self.disks: Sequence[NodeDisk] = ()
         self._set_capacity = set_capacity
         self._calls: set[asyncio.Future[None]] = set()  # one for each call in progress
-        self._moving: Collection[int] = ()
+        self._moving: Collection[int] = ()  # partitions
         self._moved = asyncio.Event()
 
     # -- choosing disks
@@ -51,10 +59,14 @@ class MultiDiskStore(ChunkStore):
         return self.disks[0] if len(self.disks) == 1 and not self.disks[0].is_watched else None
 
     def _working(self) -> Sequence[NodeDisk]:
+        """Return the disks that work. Raises StoreError if there is none."""
         if working := [disk for disk in self.disks if disk.works]:
             return working
         problems = "; ".join(f"{disk.path}: {disk.storage.reason}" for disk in self.disks)
         raise StoreError(f"no disk of this node works: {problems or 'all were removed'}")
+
+    def _check_any_works(self) -> None:
+        self._working()
 
     def ranked(self, partition: int) -> Sequence[NodeDisk]:
         """Return the disks that take chunks, starting with the one that `partition` belongs on."""
@@ -70,15 +82,16 @@ class MultiDiskStore(ChunkStore):
     ) -> dict[NodeDisk, Mapping[int, T]]:
         """Call `ask` on each disk for those of `addresses` that it may have. The results are keyed by index."""
 
-        async def on(disk: NodeDisk, indexes: Sequence[int]) -> tuple[NodeDisk, Mapping[int, T]]:
-            found = await disk.call(lambda store: ask(store, [addresses[index] for index in indexes]), writes=writes)
-            return disk, dict(zip(indexes, found, strict=True))
+        async def ask_disk(disk: NodeDisk, indexes: Sequence[int]) -> tuple[NodeDisk, Mapping[int, T]]:
+            results = await disk.call(lambda store: ask(store, [addresses[index] for index in indexes]), writes=writes)
+            return disk, dict(zip(indexes, results, strict=True))
 
-        asked = {
+        indexes_by_disk = {
             disk: [index for index, address in enumerate(addresses) if disk.has_partition(address.partition)]
             for disk in self._working()
         }
-        return dict(await self._gather(on(disk, indexes) for disk, indexes in asked.items() if indexes))
+        calls = (ask_disk(disk, indexes) for disk, indexes in indexes_by_disk.items() if indexes)
+        return dict(await self._gather(calls))
 
     async def _on_any_holder(
         self,
@@ -90,8 +103,8 @@ class MultiDiskStore(ChunkStore):
         """Return for each of `addresses` whether `ask` returns True on any disk."""
         if alone := self._alone:
             return [*await alone.call(lambda store: ask(store, addresses))]
-        found = (await self._ask_holders(addresses, ask, writes=writes)).values()
-        return [any(each.get(index) for each in found) for index in range(len(addresses))]
+        results_by_disk = await self._ask_holders(addresses, ask, writes=writes)
+        return [any(results.get(index) for results in results_by_disk.values()) for index in range(len(addresses))]
 
     async def _gather(self, calls: Iterable[Awaitable[T]]) -> list[T]:
         """Run calls on several disks to their end, and return the results of the disks that were not lost."""
@@ -99,7 +112,7 @@ class MultiDiskStore(ChunkStore):
         for result in results:
             if isinstance(result, BaseException) and not isinstance(result, DiskLost):
                 raise result
-        self._working()
+        self._check_any_works()
         return [result for result in results if not isinstance(result, BaseException)]
 
     async def _on_all(self, work: Callable[[ChunkStore], Awaitable[T]]) -> list[T]:
@@ -111,7 +124,8 @@ class MultiDiskStore(ChunkStore):
 
     @contextmanager
     def _in_progress(self) -> Iterator[None]:
-        self._calls.add(ended := asyncio.get_running_loop().create_future())
+        ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._calls.add(ended)
         try:
             yield
         finally:
@@ -160,41 +174,47 @@ class MultiDiskStore(ChunkStore):
         """Store each chunk on the disk that has it already, or else on the first one that accepts it."""
         is_small = [size_of(data) <= PACKED_BYTES_MAX for _, data in chunks]
         held = await self._ask_holders([address for address, _ in chunks], lambda store, some: store.which(some))
-        choices = {
-            index: [
-                *dict.fromkeys([*(disk for disk in held if held[disk].get(index)), *self.ranked(address.partition)])
-            ]
-            for index, (address, _) in enumerate(chunks)
-        }
-        new: dict[int, bool] = {}
+        untried_disks: list[list[NodeDisk]] = []  # for each chunk, the best first
+        for index, (address, _) in enumerate(chunks):
+            holders = [disk for disk in held if held[disk].get(index)]
+            others = [disk for disk in self.ranked(address.partition) if disk not in holders]
+            untried_disks.append(holders + others)
+        was_new: dict[int, bool] = {}  # by the index of each chunk that is stored
         errors: list[StoreError] = []
 
         async def put_on(disk: NodeDisk, indexes: Sequence[int]) -> None:
             batch = [(chunks[index][0], bytes(chunks[index][1])) for index in indexes]
+            first_address, _ = batch[0]
             try:
-                stored = await disk.call(lambda on: on.put_many(batch, verify=verify), writes=True, chunk=batch[0][0])
-                new.update(zip(indexes, stored, strict=True))
+                results = await disk.call(
+                    lambda store: store.put_many(batch, verify=verify), writes=True, chunk=first_address
+                )
+                was_new.update(zip(indexes, results, strict=True))
             except DiskLost:
                 pass
             except StoreError as error:
                 errors.append(error)
 
-        while waiting := [index for index in choices if index not in new]:
-            # Each batch is stored whole or not at all: it is one file, or new chunks for a pack, or existing ones.
-            batches: dict[tuple[NodeDisk, int, bool], list[int]] = {}
+        while waiting := [index for index in range(len(chunks)) if index not in was_new]:
+            indexes_by_batch: dict[_Batch, list[int]] = {}
             for index in waiting:
-                if not choices[index]:
-                    self._working()
-                    raise errors[0] if errors else StoreFull("no disk of this node takes chunks; add a disk")
-                disk = choices[index].pop(0)
-                key = disk, -1 if is_small[index] else index, held.get(disk, {}).get(index, False)
-                batches.setdefault(key, []).append(index)
-            await self._gather(put_on(disk, indexes) for (disk, _, _), indexes in batches.items())
-        return [new[index] for index in range(len(chunks))]
+                if not untried_disks[index]:
+                    self._check_any_works()
+                    if errors:
+                        raise errors[0]
+                    raise StoreFull("no disk of this node takes chunks; add a disk")
+                disk = untried_disks[index].pop(0)
+                file_index = None if is_small[index] else index
+                is_existing = held.get(disk, {}).get(index, False)
+                indexes_by_batch.setdefault(_Batch(disk, file_index, is_existing), []).append(index)
+            await self._gather(put_on(batch.disk, indexes) for batch, indexes in indexes_by_batch.items())
+        return [was_new[index] for index in range(len(chunks))]
 
     async def settle(self, addresses: Sequence[Address]) -> None:
         async with self._changing(addresses):
-            for disk in [each for each in self.disks if not each.entry.id and each.works]:  # it was alone at the time
+            # Only the data directory can have unsettled chunks, from a time when it was alone.
+            data_dirs = [disk for disk in self.disks if not disk.entry.id and disk.works]
+            for disk in data_dirs:
                 with suppress(DiskLost):
                     await disk.call(lambda store: store.settle(addresses), writes=True)
 
@@ -234,7 +254,8 @@ class MultiDiskStore(ChunkStore):
             if alone := self._alone:
                 return await alone.call(lambda store: store.get(address, verify=verify))
             problem: Exception | None = None
-            for disk in [each for each in self.disks if each.works and each.has_partition(address.partition)]:
+            holders = [disk for disk in self.disks if disk.works and disk.has_partition(address.partition)]
+            for disk in holders:
                 try:
                     return await disk.call(lambda store: store.get(address, verify=verify), chunk=address)
                 except (ChunkNotFound, DiskLost):
@@ -242,21 +263,26 @@ class MultiDiskStore(ChunkStore):
                 except (ChunkCorrupt, StoreError) as error:
                     problem = error
         for disk in self.disks:
-            if not disk.works and (data := await disk.salvage(address)) is not None:
-                return data
-        self._working()
+            if not disk.works:
+                data = await disk.salvage(address)
+                if data is not None:
+                    return data
+        self._check_any_works()
         raise problem or ChunkNotFound(str(address), "this node has no copy")
 
     async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
         with self._in_progress():
             if alone := self._alone:
                 return await alone.call(lambda store: store.get_many(addresses, size_max))
-            read = await self._ask_holders(addresses, lambda store, some: store.get_many(some, size_max))
-        found: list[bytes | None] = [None] * len(addresses)
-        for index, data in sorted((index, data) for each in read.values() for index, data in each.items() if data):
-            if found[index] is None and len(data) <= size_max:
-                found[index], size_max = data, size_max - len(data)
-        return found
+            results_by_disk = await self._ask_holders(addresses, lambda store, some: store.get_many(some, size_max))
+        copies = [(index, data) for results in results_by_disk.values() for index, data in results.items() if data]
+        contents: list[bytes | None] = [None] * len(addresses)
+        room_bytes = size_max  # each disk has applied the limit only to its own chunks
+        for index, data in sorted(copies):
+            if contents[index] is None and len(data) <= room_bytes:
+                contents[index] = data
+                room_bytes -= len(data)
+        return contents
 
     async def has(self, address: Address) -> bool:
         async def has(store: ChunkStore, _: Sequence[Address]) -> list[bool]:
@@ -279,12 +305,13 @@ class MultiDiskStore(ChunkStore):
             return [address not in lacking for address in some]
 
         with self._in_progress():
-            found = await self._on_any_holder(addresses, has)
-        return [address for address, is_here in zip(addresses, found, strict=True) if not is_here]
+            present = await self._on_any_holder(addresses, has)
+        return [address for address, is_here in zip(addresses, present, strict=True) if not is_here]
 
     async def list_packed(self, after: bytes, limit: int) -> list[tuple[bytes, Address, int]]:
         # A position begins with the random id of its pack, and a page ends with the pack, so pages do not overlap.
-        return min(filter(None, await self._on_all(lambda store: store.list_packed(after, limit))), default=[])
+        pages = await self._on_all(lambda store: store.list_packed(after, limit))
+        return min((page for page in pages if page), default=[])
 
     async def list_bucket(self, bucket: int, after: Address | None, limit: int) -> _Page:
         with self._in_progress():
@@ -316,18 +343,24 @@ class MultiDiskStore(ChunkStore):
         with self._in_progress():
             if alone := self._alone:
                 return await alone.call(lambda store: store.summarize(partitions, reread=reread))
-            divided = self._divided(partitions)  # also afterwards, since chunks may be moving
-            found = await self._gather(
+            divided = self._divided(partitions)
+            summaries = await self._gather(
                 disk.call(lambda store: store.summarize(partitions, reread=reread))
                 for disk in self._working()
                 if len(partitions) > 1 or disk.has_partition(partitions.start)
             )
-            return reduce(Summaries.plus, found, Summaries(partitions.stop, {}, divided | self._divided(partitions)))
+            divided |= self._divided(partitions)  # again, since chunks may be moving
+            return reduce(Summaries.plus, summaries, Summaries(partitions.stop, {}, divided))
 
     def _divided(self, partitions: range) -> frozenset[int]:
         """Return the partitions that are on several disks, and so may have a chunk twice."""
         disks = self._working()
-        return frozenset(each for each in partitions if sum(disk.has_partition(each) for disk in disks) > 1)
+        divided = set()
+        for partition in partitions:
+            holders = [disk for disk in disks if disk.has_partition(partition)]
+            if len(holders) > 1:
+                divided.add(partition)
+        return frozenset(divided)
 
     async def reclaim(self) -> None:
         await self._unwatched(lambda store: store.reclaim())
@@ -344,8 +377,12 @@ class MultiDiskStore(ChunkStore):
     async def take_loss(self) -> bool:
         if alone := self._alone:
             return await alone.call(lambda store: store.take_loss())
-        used = [disk for disk in self._working() if disk.take_use() or disk.last_usage.checks_due]
-        return any(await self._gather(disk.call(lambda store: store.take_loss()) for disk in used))
+        to_check = []  # the other disks may sleep
+        for disk in self._working():
+            was_used = disk.take_use()
+            if was_used or disk.last_usage.checks_due:
+                to_check.append(disk)
+        return any(await self._gather(disk.call(lambda store: store.take_loss()) for disk in to_check))
 
     async def close(self) -> None:
         if alone := self._alone:
@@ -360,11 +397,11 @@ class MultiDiskStore(ChunkStore):
         if limit < 1:
             raise ValueError(f"cannot list chunks: the argument 'limit' must be at least one chunk, not {limit}")
         page: _Page = []
-        self._working()
+        self._check_any_works()
         for partition in range(after.partition if after else 0, PARTITION_COUNT):
             if any(disk.works and disk.has_partition(partition) for disk in self.disks):
-                first = after if after and after.partition == partition else None
-                page += await self.list_bucket(partition, first, limit - len(page))
+                after_in_partition = after if after and after.partition == partition else None
+                page += await self.list_bucket(partition, after_in_partition, limit - len(page))
                 if len(page) == limit:
                     break
         return page
@@ -376,22 +413,28 @@ def _total(staying: Sequence[Usage], leaving: Sequence[Usage]) -> Usage:
     for usage in staying:
         by_file_system.setdefault(usage.disk, []).append(usage)
     groups = by_file_system.values()
-    on_disk = [min(each.disk_free_bytes for each in group) for group in groups]
-    free = sum(
-        min(room, sum(each.free_bytes for each in group if not is_full(each.free_bytes, each.capacity_bytes)))
-        for group, room in zip(groups, on_disk, strict=True)
-    )  # the remains of several full disks do not add up to room for a chunk
-    free = free or max((each.free_bytes for each in staying), default=0)
-    needed = sum(each.stored_bytes for each in leaving)
-    counts = [field.name for field in fields(Usage) if field.type == "int"]
-    ids = sorted(by_file_system)
+    free_bytes = 0
+    disk_free_bytes = 0
+    for group in groups:
+        file_system_free_bytes = min(usage.disk_free_bytes for usage in group)
+        # The remains of several full disks do not add up to room for a chunk.
+        with_room = [usage for usage in group if not is_full(usage.free_bytes, usage.capacity_bytes)]
+        free_bytes += min(file_system_free_bytes, sum(usage.free_bytes for usage in with_room))
+        disk_free_bytes += file_system_free_bytes
+    if not free_bytes:
+        free_bytes = max((usage.free_bytes for usage in staying), default=0)
+    leaving_bytes = sum(usage.stored_bytes for usage in leaving)
+    counters = [field.name for field in fields(Usage) if field.type == "int"]
+    sums = {name: sum(getattr(usage, name) for usage in (*staying, *leaving)) for name in counters}
+    file_systems = sorted(by_file_system)
+    is_one_file_system = len(file_systems) == 1
     return replace(
-        Usage(**{name: sum(getattr(each, name) for each in (*staying, *leaving)) for name in counts}),  # type: ignore[arg-type]
-        capacity_bytes=sum(each.capacity_bytes for each in staying),
-        free_bytes=max(0, free - needed),
-        disk=ids[0] if len(ids) == 1 else blake3(" ".join(ids).encode()).hexdigest(8),
-        disk_free_bytes=max(0, sum(on_disk) - needed),
-        disk_is_pool=len(ids) == 1 and staying[0].disk_is_pool,
-        reserve_bytes=sum(max(each.reserve_bytes for each in group) for group in groups),
-        reserve_used_bytes=sum(max(each.reserve_used_bytes for each in group) for group in groups),
+        Usage(**sums),  # type: ignore[arg-type]
+        capacity_bytes=sum(usage.capacity_bytes for usage in staying),
+        free_bytes=max(0, free_bytes - leaving_bytes),
+        disk=file_systems[0] if is_one_file_system else blake3(" ".join(file_systems).encode()).hexdigest(8),
+        disk_free_bytes=max(0, disk_free_bytes - leaving_bytes),
+        disk_is_pool=is_one_file_system and staying[0].disk_is_pool,
+        reserve_bytes=sum(max(usage.reserve_bytes for usage in group) for group in groups),
+        reserve_used_bytes=sum(max(usage.reserve_used_bytes for usage in group) for group in groups),
     )

@@ -38,7 +38,8 @@ from dfs_core.util.task_record import TaskRecord
 
 _log = logging.getLogger(__name__)
 
-RETRY_S, RETRY_S_MAX = 15.0, 3600.0  # after chunks could not be moved; the pause doubles each time
+RETRY_S = 15.0  # after chunks could not be moved; the pause doubles each time
+RETRY_S_MAX = 3600.0
 _PAUSE_FACTOR = 0.25  # each step of a move is followed by a pause of this multiple of its duration
 
 
@@ -47,13 +48,15 @@ class NodeDisks:
 
     def __init__(self, data_dir: DataDir, disks: DiskList, open_store: OpenStore) -> None:
         """Do not call this directly; use `open`."""
-        self._data_dir, self._list, self._open_store = data_dir, disks, open_store
+        self._data_dir = data_dir
+        self._list = disks
+        self._open_store = open_store
         self._owner = DiskOwner(str(data_dir.marker.cluster), str(data_dir.marker.node))
         self._layout_capacity = data_dir.marker.capacity
         self._listeners: list[Callable[[], None]] = []
         self._editing = asyncio.Lock()
         self._movers: dict[NodeDisk, DiskMover] = {}
-        self._must_plan = asyncio.Event()
+        self._must_plan = asyncio.Event()  # the disks or their chunks have changed, so the moves must start over
         self._has_other_disks = asyncio.Event()
         self.have_changed = asyncio.Event()  # a disk was added, removed, lost or has returned; one waiter clears it
         self.store = MultiDiskStore(self._set_capacity)
@@ -123,17 +126,26 @@ class NodeDisks:
                     self._save_task.succeeded()
 
     def _scaled(self, size_bytes: int) -> int:
+        """Convert a part of the disks' own capacity into the same part of the node's capacity in the layout."""
         if not self._list.is_in_layout:
             return size_bytes
-        return size_bytes * self._layout_capacity // self.capacity if self.capacity else self._layout_capacity
+        if not self.capacity:
+            return self._layout_capacity
+        return size_bytes * self._layout_capacity // self.capacity
 
     def _set_capacity(self, capacity_bytes: int) -> None:
+        """Divide the node's capacity in the layout among the disks that stay."""
         self._layout_capacity = capacity_bytes
-        shares = 0
-        for disk in self.store.disks:  # running totals, so that rounding loses nothing
-            before, shares = shares, shares + (0 if disk.entry.leaving else disk.entry.share)
-            limit = self._scaled(shares) - self._scaled(before) if self.capacity else self._scaled(disk.entry.share)
-            disk.set_limit(disk.entry.share if disk.entry.leaving else limit)
+        earlier_shares = 0  # running totals are scaled, so that rounding loses nothing
+        for disk in self.store.disks:
+            share = disk.entry.share
+            if disk.entry.leaving:
+                disk.set_limit(share)
+            elif not self.capacity:
+                disk.set_limit(self._scaled(share))
+            else:
+                disk.set_limit(self._scaled(earlier_shares + share) - self._scaled(earlier_shares))
+                earlier_shares += share
 
     # -- changing the list
 
@@ -146,9 +158,9 @@ class NodeDisks:
         for disk in self.store.disks:
             if path == disk.path:
                 return disk
-        real = Path(os.path.realpath(path))
-        own = Path(os.path.realpath(self._data_dir.path))
-        return next((disk for disk in self.store.disks if real == disk.entry.location(own)), None)
+        real_path = Path(os.path.realpath(path))
+        data_dir_path = Path(os.path.realpath(self._data_dir.path))
+        return next((disk for disk in self.store.disks if real_path == disk.entry.location(data_dir_path)), None)
 
     async def add(
         self, path: Path, capacity: int | None, offer: Callable[[Path], int], members: Collection[str]
@@ -162,7 +174,8 @@ class NodeDisks:
             if any(disk.works and not disk.can_move_chunks for disk in self.store.disks):
                 raise InvalidInput("this node does not keep its chunks on a disk")
             await self.store.usage()
-            entries, disk = self._entries(), await asyncio.to_thread(self._find, path)
+            entries = self._entries()
+            disk = await asyncio.to_thread(self._find, path)
             if disk is not None and disk.works:
                 if capacity is None and not disk.entry.leaving:
                     raise InvalidInput(f"{disk.path} is already a disk of this node; --capacity changes its capacity")
@@ -175,42 +188,54 @@ class NodeDisks:
                     " soon as it works. To put another disk in its place, first remove it with 'dfs-core disk remove'"
                 )
             disk = self._new_disk(await finish_in_thread(self._prepare, path, capacity, offer, members))
-            await asyncio.wait([disk.open_soon()])
-            try:
-                if not disk.works:
-                    raise StoreError(f"cannot use {disk.path}: {disk.storage.reason}")
-                usage = await disk.usage()
-                former = next((each for each in entries if each.entry.id == disk.entry.id), None)  # at another path
-                usual = entries.pop(former).capacity if former else disk.entry.capacity + usage.stored_bytes
-                await self._replace_list({**entries, disk: replace(disk.entry, capacity=capacity or usual)})
-            except BaseException:
-                if disk not in self.store.disks:
-                    await disk.close()
-                raise
-            if usage.chunks or former:
-                self._chunks_changed()
+            await self._open_and_list(disk, capacity, entries)
             return disk
+
+    async def _open_and_list(self, disk: NodeDisk, capacity: int | None, entries: dict[NodeDisk, DiskEntry]) -> None:
+        """Open `disk`, and save a list that has it beside `entries`. Close it again if that fails."""
+        await asyncio.wait([disk.open_soon()])
+        try:
+            if not disk.works:
+                raise StoreError(f"cannot use {disk.path}: {disk.storage.reason}")
+            usage = await disk.usage()
+            at_former_path = next((listed for listed in entries if listed.entry.id == disk.entry.id), None)
+            if at_former_path:
+                default_capacity = entries.pop(at_former_path).capacity
+            else:
+                default_capacity = disk.entry.capacity + usage.stored_bytes
+            await self._replace_list({**entries, disk: replace(disk.entry, capacity=capacity or default_capacity)})
+        except BaseException:
+            if disk not in self.store.disks:
+                await disk.close()
+            raise
+        if usage.chunks or at_former_path:
+            self._chunks_changed()
 
     def _prepare(
         self, path: Path, capacity: int | None, offer: Callable[[Path], int], members: Collection[str]
     ) -> DiskEntry:
         """Check the directory `path`, create the disk's directory in it if there is none, and return its entry."""
-        path, own = Path(os.path.realpath(path)), Path(os.path.realpath(self._data_dir.path))
-        if path == own:
-            return DiskEntry("", "", size := capacity or offer(path), size)
+        path = Path(os.path.realpath(path))
+        data_dir_path = Path(os.path.realpath(self._data_dir.path))
+        if path == data_dir_path:
+            size = capacity or offer(path)
+            return DiskEntry(id="", path="", capacity=size, share=size)
         if not str(path).isprintable():
             raise InvalidInput(f"the path of a disk must be printable, which {str(path)!r} is not")
         if len(self.store.disks) >= DISKS_MAX:
             raise InvalidInput(f"a node can have at most {DISKS_MAX} disks")
-        disk_list.check_not_nested(path, [own, *(disk.path for disk in self.store.disks if disk.entry.id)])
-        disk_id = disk_list.find_usable_disk(path, self._owner, [each.id for each in self._list.disks], members)
-        for disk in self.store.disks:
-            if disk_id and disk.entry.id == disk_id and disk.works:
-                raise InvalidInput(f"{path} is the same disk as {disk.path}, or a copy of it; nothing was changed")
-        size = capacity or (_offer_or_nothing(offer, path) if disk_id else offer(path))
-        entry = DiskEntry(disk_id or secrets.token_hex(disk_list.ID_BYTES), str(path), size, size)
-        if not disk_id:
-            disk_list.create_disk_directory(entry.directory(own), self._owner)
+        disk_list.check_not_nested(path, [data_dir_path, *(disk.path for disk in self.store.disks if disk.entry.id)])
+        listed_ids = [entry.id for entry in self._list.disks]
+        existing_id = disk_list.find_usable_disk(path, self._owner, listed_ids, members)
+        if existing_id:
+            for disk in self.store.disks:
+                if disk.entry.id == existing_id and disk.works:
+                    raise InvalidInput(f"{path} is the same disk as {disk.path}, or a copy of it; nothing was changed")
+            size = capacity or _offer_or_nothing(offer, path)
+            return DiskEntry(existing_id, str(path), capacity=size, share=size)
+        size = capacity or offer(path)
+        entry = DiskEntry(secrets.token_hex(disk_list.ID_BYTES), str(path), capacity=size, share=size)
+        disk_list.create_disk_directory(entry.directory(data_dir_path), self._owner)
         return entry
 
     async def remove(self, path: Path) -> NodeDisk:
@@ -220,10 +245,11 @@ class NodeDisks:
         """
         async with self._editing:
             await self.store.usage()
-            entries, disk = self._entries(), await asyncio.to_thread(self._find, path)
+            entries = self._entries()
+            disk = await asyncio.to_thread(self._find, path)
             if disk is None:
-                known = ", ".join(str(each.path) for each in self.store.disks)
-                raise NotFound(f"{path} is not a disk of this node, which has: {known}")
+                paths = ", ".join(str(listed.path) for listed in self.store.disks)
+                raise NotFound(f"{path} is not a disk of this node, which has: {paths}")
             if not disk.works:
                 del entries[disk]
             elif disk.entry.leaving:
@@ -242,10 +268,12 @@ class NodeDisks:
 
     async def _use(self, entries: dict[NodeDisk, DiskEntry], *, is_in_layout: bool) -> None:
         """Save a new list, use its disks from now on, and close the others."""
-        await self._save(disks := DiskList([*entries.values()], is_in_layout))
+        new_list = DiskList([*entries.values()], is_in_layout)
+        await self._save(new_list)
         dropped = [disk for disk in self.store.disks if disk not in entries]
         for disk, entry in entries.items():
-            disk.entry, disk.is_watched = entry, not disks.is_only_data_dir or not disk.works
+            disk.entry = entry
+            disk.is_watched = not new_list.is_only_data_dir or not disk.works
         self.store.disks = [*entries]
         self._list_changed()
         await self.store.wait_for_calls()
@@ -292,8 +320,10 @@ class NodeDisks:
             return True
         loop = asyncio.get_running_loop()
         await self.store.usage()
-        sources = sorted((disk for disk in self.store.disks if disk.works), key=lambda disk: not disk.entry.leaving)
-        movers = self._movers = {disk: DiskMover(self.store, disk, self._chunks_changed) for disk in sources}
+        working = [disk for disk in self.store.disks if disk.works]
+        leaving_first = sorted(working, key=lambda disk: not disk.entry.leaving)
+        movers = {disk: DiskMover(self.store, disk, self._chunks_changed) for disk in leaving_first}
+        self._movers = movers
         for disk, mover in movers.items():
             try:
                 while mover.has_work and not self._must_plan.is_set():
@@ -313,7 +343,7 @@ class NodeDisks:
         async with self._editing:
             if not disk.entry.leaving or disk not in self.store.disks or not await mover.is_source_empty():
                 return
-            others = {each: each.entry for each in self.store.disks if each is not disk}
+            others = {other: other.entry for other in self.store.disks if other is not disk}
             await self._use(others, is_in_layout=self._list.is_in_layout)
             self._chunks_changed()  # the move has passed over the chunks that had vanished from this disk
             if disk.entry.id:
@@ -338,27 +368,37 @@ class NodeDisks:
         return [self.report(disk) for disk in self.store.disks]
 
     def report(self, disk: NodeDisk) -> DiskReport:
-        usage, storage, mover = disk.last_usage, disk.storage, self._movers.get(disk) if disk.works else None
-        is_used_up = storage.state == WORKING and is_full(usage.free_bytes, usage.capacity_bytes)
-        stuck = mover.problem if mover and disk.entry.leaving and mover.has_failed else ""
-        moving_bytes = min(mover.remaining_bytes, usage.stored_bytes) if mover else 0
+        usage = disk.last_usage
+        storage = disk.storage
+        mover = self._movers.get(disk) if disk.works else None
+        state = storage.state
+        if state == WORKING and not disk.entry.leaving and is_full(usage.free_bytes, usage.capacity_bytes):
+            state = FULL
+        why_stuck = ""
+        if mover and disk.entry.leaving and mover.has_failed:
+            why_stuck = mover.problem
+        moving_bytes = 0
+        if disk.entry.leaving and disk.works:
+            moving_bytes = usage.stored_bytes
+        elif mover:
+            moving_bytes = min(mover.remaining_bytes, usage.stored_bytes)
         return DiskReport(
             path=str(disk.path),
-            state=FULL if is_used_up and not disk.entry.leaving else storage.state,
-            reason=storage.reason or (stuck),
+            state=state,
+            reason=storage.reason or why_stuck,
             chunks=usage.chunks if disk.works else -1,
             bytes=usage.stored_bytes if disk.works else -1,
             capacity=disk.limit_bytes,
             free=usage.free_bytes if disk.takes_chunks else 0,
             leaving=disk.entry.leaving,
-            moving_bytes=usage.stored_bytes if disk.entry.leaving and disk.works else moving_bytes,
+            moving_bytes=moving_bytes,
             is_data_dir=not disk.entry.id,
             needs_restart=not disk.works and is_sandboxed(),
         )
 
     def beside(self, disk: NodeDisk) -> Sequence[NodeDisk]:
         """Return the other disks of this node that are on the same file system as `disk`."""
-        return [each for each in _on_one_file_system(disk, self.store.disks) if each is not disk]
+        return [other for other in _on_one_file_system(disk, self.store.disks) if other is not disk]
 
 
 def _offer_or_nothing(offer: Callable[[Path], int], path: Path) -> int:
@@ -368,7 +408,7 @@ def _offer_or_nothing(offer: Callable[[Path], int], path: Path) -> int:
 
 
 def _on_one_file_system(disk: NodeDisk, disks: Sequence[NodeDisk]) -> list[NodeDisk]:
-    return [each for each in disks if each is disk or (each.works and disk.works and _same_space(each, disk))]
+    return [other for other in disks if other is disk or (other.works and disk.works and _same_space(other, disk))]
 
 
 def _same_space(one: NodeDisk, other: NodeDisk) -> bool:
@@ -377,27 +417,33 @@ def _same_space(one: NodeDisk, other: NodeDisk) -> bool:
 
 def _with_shares(entries: dict[NodeDisk, DiskEntry]) -> dict[NodeDisk, DiskEntry]:
     """Set the share of each disk, so that those on one file system do not offer its space several times."""
-    shared = {}
+    with_shares = {}
     for disk, entry in entries.items():
         group = _on_one_file_system(disk, [*entries])
-        capacities = [entries[each].capacity for each in group if not entries[each].leaving]
-        room = disk.last_usage.disk_free_bytes + sum(each.last_usage.stored_bytes for each in group)
-        total = min(sum(capacities), max([room, *capacities]))
-        shared[disk] = replace(entry, share=entry.capacity * total // sum(capacities) if total else entry.capacity)
-    return shared
+        capacities = [entries[member].capacity for member in group if not entries[member].leaving]
+        room = disk.last_usage.disk_free_bytes + sum(member.last_usage.stored_bytes for member in group)
+        # Together they offer the room of the file system, but at least what the largest of them would offer alone.
+        group_capacity = min(sum(capacities), max([room, *capacities]))
+        share = entry.capacity
+        if group_capacity:
+            share = entry.capacity * group_capacity // sum(capacities)
+        with_shares[disk] = replace(entry, share=share)
+    return with_shares
 
 
-def _check_room(disk: NodeDisk, entries: dict[NodeDisk, DiskEntry]) -> None:
+def _check_room(leaving_disk: NodeDisk, entries: dict[NodeDisk, DiskEntry]) -> None:
     """Raise Refused unless the disks that stay have room for the chunks of those that leave."""
-    staying = [each for each, entry in entries.items() if each.works and not entry.leaving]
+    staying = [disk for disk, entry in entries.items() if disk.works and not entry.leaving]
     if not staying:
-        raise Refused("room", with_advice(f"{disk.path} is the only working disk of this node", ADD_DISK()))
-    needed = sum(each.last_usage.stored_bytes for each, entry in entries.items() if each.works and entry.leaving)
-    room = sum(
-        max(0, min(entries[each].share - usage.stored_bytes, usage.disk_free_bytes + needed * _same_space(each, disk)))
-        for each in staying
-        for usage in [each.last_usage]
-    )
+        raise Refused("room", with_advice(f"{leaving_disk.path} is the only working disk of this node", ADD_DISK()))
+    needed = sum(disk.last_usage.stored_bytes for disk, entry in entries.items() if disk.works and entry.leaving)
+    room = 0
+    for disk in staying:
+        unused_share = entries[disk].share - disk.last_usage.stored_bytes
+        free_bytes = disk.last_usage.disk_free_bytes
+        if _same_space(disk, leaving_disk):  # the move frees as much of this file system as it fills
+            free_bytes += needed
+        room += max(0, min(unused_share, free_bytes))
     if needed > room:
         problem = f"the other disks of this node have room for {format_size(room)}, but {format_size(needed)} must move"
         raise Refused("room", with_advice(problem, ADD_DISK()))
