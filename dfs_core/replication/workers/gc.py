@@ -16,6 +16,9 @@ schedules the rest. Hinted chunks and orphans wait in the table of *candidates* 
 The collector only proposes (`chunks/condemnation.py`). Waiting periods save work but protect no data, so it is safe for
 the collector to be wrong or late, or to run on several nodes. It sleeps until the log or the audit reports a change, or
 something is due. Periods are measured in *log time*, which stands still while the cluster is off.
+
+A chunk's *consent* says which full nodes must confirm that none of their uploads needs it. The catalog keeps a record
+of each deletion until all nodes have carried it out. The *horizon* is the log index up to which records are pruned.
 """
 
 from __future__ import annotations
@@ -180,11 +183,11 @@ class GcWorker:
     @property
     def is_hurried(self) -> bool:
         """Whether chunks whose space is needed are left, or may still be found."""
-        if self._is_hurrying() or self._is_freeing():
+        if self._hurries_new_finds() or self._is_freeing():
             return True
         return any(candidate.is_hurried for candidate in self.candidates.chunks.values())
 
-    def _is_hurrying(self) -> bool:
+    def _hurries_new_finds(self) -> bool:
         """Return whether the orphans and interrupted uploads that are found now are due at once."""
         return self._clock.now() < self._hurry_until
 
@@ -293,7 +296,8 @@ class GcWorker:
             return
         settings = await self._settings()
         if leftovers_kept_ms(settings) > settings["grace_ms"]:
-            # Released chunks would last only for the grace period, so their uploads stay until they are due.
+            # Released chunks would last only for the grace period, which is too short for a retry. So an upload that is
+            # not hurried is left in the catalog, where `_end_interrupted_uploads` finds it when it is due.
             self._ended_uploads = {
                 version_id: upload for version_id, upload in self._ended_uploads.items() if upload.is_hurried
             }
@@ -342,7 +346,7 @@ class GcWorker:
             for address in orphans:
                 self._reread_at_index[partition_of(address)] = next_deletion_index
         else:
-            is_hurried = self._is_hurrying()
+            is_hurried = self._hurries_new_finds()
             self.candidates.add(orphans, Reason.ORPHAN, self._now_ms(), is_hurried=is_hurried)
         return bool(self._unread_partitions)
 
@@ -379,7 +383,7 @@ class GcWorker:
 
     async def _end_interrupted_uploads(self, scope: _Scope, now_ms: int) -> float:
         """Abandon the unfinished uploads that are due and that no node is running. Return when the next one is due."""
-        is_hurried = self._is_hurrying()
+        is_hurried = self._hurries_new_finds()
         if not is_hurried and (scope == _Scope.HURRIED or not self._consensus.leads):
             return math.inf  # only the leader's schedule covers uploads whose space is not needed
         uploads = await asyncio.to_thread(self._catalog.uploads)
@@ -396,6 +400,7 @@ class GcWorker:
         return min(self._retry_ms.get(version_id, due_ms[version_id]) for version_id in due_ms)
 
     async def _end_unless_running(self, version_ids: Collection[bytes], consent: Consent, now_ms: int) -> None:
+        """Abandon those of these uploads that no node is running. The others are asked about again after `RETRY_MS`."""
         self._retry_ms |= dict.fromkeys(version_ids, now_ms + RETRY_MS)
         with suppress(PeerError, PeerTooOld):
             for version_id in await self.condemnation.not_running(version_ids, consent):

@@ -344,7 +344,7 @@ class RepairBacklog:
                 listed = await self.hand_out(node, AskRepairs(revision, least, most, is_idle=True), audit)
                 for notice in _notices(listed, revision, is_surplus=least == SURPLUS):
                     await self._peers.call(node, notice, timeout_s=TELL_TIMEOUT_S)
-                if listed.again_s:  # no more work is due now
+                if listed.again_s != 0:  # the next work is due later, or there is none (-1)
                     break
 
 

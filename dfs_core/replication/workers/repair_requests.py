@@ -2,7 +2,10 @@
 
 The leader announces only how many chunks the node lacks or may delete (`repair_backlog.py`). A worker requests the next
 addresses when it has run out of work, or when the leader knows chunks that are more endangered than those in the queue.
-A paused worker therefore requests nothing, and neither does a full node once its queue has enough to try.
+A paused worker therefore requests nothing.
+
+Repairs are *postponed* while the node could store no chunk at its last attempt, as on a full disk. It then stops asking
+once its queue has enough to try. A worker is *idle* if none of its queued repairs is due, and none is postponed.
 
 A leader of release 0.10 or older sends all addresses without a request. They are accepted as far as they fit into the
 queue, and that leader repeats the others.
@@ -87,7 +90,7 @@ class RepairRequests:
     def announced(self, leader: NodeId, due: RepairsDue) -> None:
         """Record the work that `leader` has for this node, unless a later leader has announced its own."""
         is_former_reachable = self._leader == self._node or self._leader in self._peers.alive()
-        # A restore may lower the term, so a lower one counts too, unless another leader can still be reached.
+        # A restore may lower the term. So a lower one counts too if the same leader sends it, or the former is gone.
         if due.term >= self._announcement.term or leader == self._leader or not is_former_reachable:
             self._leader = leader
             self._set_announcement(due)
@@ -121,7 +124,8 @@ class RepairRequests:
         if queued_priority is not None:
             most = queued_priority - 1  # only chunks that are more endangered than all in the queue
         if postponed >= REPAIRS_LISTED_MAX:
-            most = min(most, 0)  # only these may be under a deletion hold alone, and then need no space
+            # Only a chunk without a counted copy may still be in this vault's deletion hold, and then needs no space.
+            most = min(most, 0)
         is_idle = queued_priority is None and not postponed
         if not self._pending.backlog(least, most):
             if is_idle:

@@ -228,6 +228,7 @@ class HealthBoard:
             return
         log_index = self._basis().log_index
         deadline = self._clock.now() + COUNT_WAIT_S
+        # The index is 0 if the report does not say what it includes, so that waiting would be in vain.
         while 0 < self._report.basis.log_index < log_index and self._clock.now() < deadline:
             if self.current().state != HEALTHY:
                 return
@@ -285,7 +286,7 @@ class HealthBoard:
                 self._record_change(health, recorded_state)
                 recorded_state = health.state
             if health.state == HEALTHY:
-                recorded_state = HEALTHY
+                recorded_state = HEALTHY  # also without an event, so that the next one says "before: HEALTHY"
             else:
                 watch.check_soon()
             await watch.wait(self._received_at + _OVERDUE_S)
@@ -457,7 +458,7 @@ class HealthSharer:
         for vault, time_left in self._fill_times.items():
             left_bytes = totals.left_on[vault]
             fits = vault not in self._without_space() and self._has_room(vault, left_bytes)
-            eta_s = time_left.at(now, left_bytes if fits else 0)
+            eta_s = time_left.at(now, left_bytes if fits else 0)  # 0 discards the estimate
             fills[vault] = VaultFill(totals.on_vault.get(vault, 0), left_bytes, eta_s)
         return fills
 

@@ -188,7 +188,7 @@ class Reclaimable:
             folder = last_folder
             if key != old.key:  # only freeing a folder that contains both names deletes this version
                 folder = common_folder(last_folder, listed_folder(key, self.folder))
-            uses[key, number] = ChunkUse(old.kind, old.kind, sys.intern(folder))
+            uses[key, number] = ChunkUse(category=old.kind, kind=old.kind, folder=sys.intern(folder))
         return uses
 
 

@@ -172,7 +172,7 @@ class SpaceSurvey:
 
     async def _node_space(self, node: NodeId, *, walk: bool) -> NodeSpaceKnown:
         if walk:
-            with suppress(DfsError):  # it is older, or has just failed
+            with suppress(DfsError):  # the node runs an older release, or has just failed
                 if node == self._context.node:
                     return await self._meter.measure()
                 return await self._context.peers.call(node, AskNodeSpace(), timeout_s=WALK_TIMEOUT_S)
@@ -259,7 +259,7 @@ class SpaceSurvey:
                 for start in range(0, len(addresses), PIN_QUERY_CHUNKS_MAX):
                     part = addresses[start : start + PIN_QUERY_CHUNKS_MAX]
                     pinned.update(compress(part, await self._pinned_on(node, b"".join(part))))
-            except DfsError:  # `free` then deletes only chunks that were in a file
+            except DfsError:  # that node may use any chunk that the catalog does not know, so `free` spares them all
                 pinned |= {*addresses} - await asyncio.to_thread(self._context.catalog.known_chunks, addresses)
         return pinned
 

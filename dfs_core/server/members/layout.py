@@ -188,7 +188,7 @@ class LayoutApi:
         if not refusal and switches_to_groups:
             refusal = await self._why_no_groups()
         lost_files = [item for listing in losses.listings for item in listing.items]
-        has_further_pages = any(listing.key for listing in losses.listings)
+        has_further_pages = any(listing.key for listing in losses.listings)  # `key` begins the next page
         await exchange.respond(
             LayoutPreviewed(
                 revision=before.revision,
@@ -261,9 +261,10 @@ class LayoutApi:
 
         If the files that would be `lost` are not known, only the reasons that force does not override are checked.
         """
+        force = lost is None
         try:
             async with self._removal.mentioning_drain(node):
-                await self._removal.check(node, lost is None, lost)
+                await self._removal.check(node, force, lost)
         except Refused as error:
             return self._info.names.in_text(str(error)), error.reason
         return "", ""

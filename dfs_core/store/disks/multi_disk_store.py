@@ -421,7 +421,7 @@ def _total(staying: Sequence[Usage], leaving: Sequence[Usage]) -> Usage:
         with_room = [usage for usage in group if not is_full(usage.free_bytes, usage.capacity_bytes)]
         free_bytes += min(file_system_free_bytes, sum(usage.free_bytes for usage in with_room))
         disk_free_bytes += file_system_free_bytes
-    if not free_bytes:
+    if not free_bytes:  # all disks are full, so report the largest remainder
         free_bytes = max((usage.free_bytes for usage in staying), default=0)
     leaving_bytes = sum(usage.stored_bytes for usage in leaving)
     counters = [field.name for field in fields(Usage) if field.type == "int"]

@@ -3,7 +3,8 @@
 A disk is in the saved list before its first chunk is written, and leaves it after its last chunk has gone.
 
 The node's capacity in the layout is divided among the disks in proportion to their own. After the list has changed, the
-disks keep their own capacities until the layout has taken over their sum (`wanted_capacity`).
+disks keep their own capacities until the layout has taken over their sum (`wanted_capacity`). A disk's *share* is the
+part of its capacity that counts, which is less if other disks of the node are on the same file system.
 """
 
 from __future__ import annotations
