@@ -204,3 +204,11 @@ async def test_a_stolen_node_is_removed_and_can_be_reported_again(own_at, own_wo
     assert "shows each further step" in removed.err
     again = await own_at("remove", vault.node, "--stolen", "--yes")
     assert again.code == 0 and "was already removed" in again.out, again
+
+
+@pytest.mark.parametrize("options", [(), ("--force",)])
+async def test_the_only_node_is_not_removed_even_by_force(at, world, options):
+    (own,) = await world.client.peers()
+    refused = await at("remove", own.node[:12], "--yes", *options)
+    assert refused.code == 10 and "cannot remove itself" in refused.err, refused
+    assert world.asked(RemoveMember) == [], "the preview's refusal ends the command"

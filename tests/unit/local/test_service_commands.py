@@ -85,6 +85,17 @@ def test_installing_again_keeps_each_option_until_it_is_replaced_or_dropped(mach
     assert (plan.options, plan.environment) == (("--map-port", "--advertise", "c:1"), None)
 
 
+def test_status_shows_the_node_its_options_and_where_the_unit_is(machine):
+    installed("--", "--metrics", "7421")
+    (machine / "state").write_text("ActiveState=active\nMainPID=7\nUnitFileState=disabled\n")
+    result = run("service", "status")
+    fields = dict(re.findall(r"^(\S.*?)  +(.*)", result.output, re.MULTILINE))
+    assert (result.return_value, list(fields)) == (0, ["service", "at boot", "node", "options", "file", "log"])
+    assert fields["at boot"].startswith("it does not start")
+    assert (fields["node"], fields["options"]) == (str(machine / "node"), "-- --metrics 7421")
+    assert fields["file"] == str(service("dfs", system=False).path)
+
+
 def test_the_unit_of_an_older_release_is_updated_with_its_directory_and_options(machine):
     directory = (machine / "node").rename(machine / "a 100% $disk")
     unit = service("dfs", system=False).path
