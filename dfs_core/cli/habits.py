@@ -374,7 +374,7 @@ def _with_own_words(line: _Line, command_names: Sequence[str]) -> str:
 
 
 def _own_name(line: _Line, command_names: Sequence[str]) -> str:
-    """Return dfs's name for the command of `line`, or "" if there is none."""
+    """Return dfs's name for the command of `line`, which may be a synonym or a typo, or "" if there is none."""
     if line.name in _BY_ARGUMENT:
         without_argument, with_argument = _BY_ARGUMENT[line.name]
         return with_argument if line.arguments else without_argument
@@ -417,7 +417,6 @@ def _similar_command(line: _Line, command_names: Sequence[str]) -> str:
 
 def _unmarked(word: str) -> str:
     """Return the key of a word that begins with 'dfs:' or 's3://', and any other word as it is."""
-
     return plain_key(word) if is_marked_remote(word) else word
 
 

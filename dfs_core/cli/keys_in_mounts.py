@@ -31,7 +31,7 @@ class _Shown(NamedTuple):
     is_past: bool
 
 
-Folders = Mapping[Path, _Shown]  # by mount point
+Folders = Mapping[Path, _Shown]  # what each mount of dfs shows, by mount point
 
 
 class _Word(str):
@@ -73,7 +73,9 @@ def refuse_paths_in_mounts(ctx: click.Context, typed: Sequence[str]) -> None:
     paths = [word for word in keys if _is_path_in_mount(word, folders, inside=inside)]
     shown_keys = {id(word): _key_at(word, folders) for word in paths}
     ambiguous = paths
-    if not sources:  # `put` would take any last argument that the mount shows for one more source
+    # A word is harmless if it means the same as a path and as a key, except after the sources of `put`, which would
+    # take it for one more source.
+    if not sources:
         ambiguous = [word for word in paths if not _is_same(word, shown_keys[id(word)])]
     if not ambiguous:
         if inside and _lacks_destination(keys, sources, folders):
@@ -171,7 +173,10 @@ def _refuse_missing_destination(typed: Sequence[str], source: str, folders: Fold
 
 
 def _refuse_substitute(path: str, key: str, *, inside: bool) -> None:
-    """Raise InvalidInput if `key`, which `path` spells, has a substitute name. Only the cluster knows the real one."""
+    """Raise InvalidInput if `key`, which `path` spells, seems to have a substitute name.
+
+    A mount shows a substitute in place of a name that a local file cannot have. Only the cluster knows the real one.
+    """
     from dfs_core.client.folders.name_mapping import looks_like_substitute
 
     if looks_like_substitute(key):
@@ -251,7 +256,7 @@ def _mounted_folders() -> Folders:
 
 
 def _is_path_in_mount(word: str, folders: Folders, *, inside: bool) -> bool:
-    """Return whether `word` may be such a path. Outside a mount, a valid key keeps the meaning it has in scripts."""
+    """Return whether `word` may be a path in a mount. Outside one, a valid key keeps the meaning it has in scripts."""
     if not word or word.startswith("b3:") or is_marked_remote(word):
         return False
     if inside and not word.startswith("/"):

@@ -173,7 +173,7 @@ async def report_no_keys(client: Client, prefix: str, at: datetime | None = None
         say(_with_reason(f"no key {verb} {prefix!r}", reason))
     else:
         verb = "matched" if has_wildcards(name) else "began with"
-        reason = await _why_no_key(client, name)
+        reason = await _hint_if_path(client, name)
         say(_with_reason(f"no key {verb} {prefix!r} at that time", reason))
 
 
@@ -189,12 +189,12 @@ def _with_reason(statement: str, reason: str) -> str:
 
 async def _why_missing(client: Client, name: str) -> str:
     """Return the likely reason why `name` does not exist now, or ""."""
-    if hint := await _why_no_key(client, name):
+    if hint := await _hint_if_path(client, name):
         return hint
     return await _advice(client, name) if name else ""
 
 
-async def _why_no_key(client: Client, name: str) -> str:
+async def _hint_if_path(client: Client, name: str) -> str:
     """Return a hint if `name` is a path and not a key, or "". Unlike `_advice`, it also holds for a past time."""
     return await synced_path_hint(client, name) or _other_notation(name)
 

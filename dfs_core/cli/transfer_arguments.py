@@ -68,8 +68,9 @@ def possible_roles(last: LastArgument) -> list[LastArgumentRole]:
         roles = [LastArgumentRole.INTO, LastArgumentRole.AS]
     else:
         roles = [LastArgumentRole.INTO]
-    is_unexplained = last.sources > 1 and not (last.says_folder or last.is_folder)  # a new folder, or a typo
-    if last.may_be_source or is_unexplained:
+    # After several sources, an unknown name without a slash is a new folder, or a misspelt source.
+    may_be_typo = last.sources > 1 and not (last.says_folder or last.is_folder)
+    if last.may_be_source or may_be_typo:
         roles.append(LastArgumentRole.SOURCE)
     return roles
 
@@ -151,10 +152,11 @@ async def plan_upload(client: Client, words: Sequence[str], *, recursive: bool, 
     is_into = roles == [LastArgumentRole.INTO]
     receiving_folder = key if is_into or is_directory(only_source) else key.rpartition("/")[0]
     await refuse_file_as_folder(client, receiving_folder)
-    return [
-        UploadArgument(path, prefix=key) if is_into and not _means_content(path) else UploadArgument(path, key)
-        for path in sources
-    ]
+    uploads = []
+    for path in sources:
+        keeps_its_name = is_into and not _means_content(path)
+        uploads.append(UploadArgument(path, prefix=key) if keeps_its_name else UploadArgument(path, key))
+    return uploads
 
 
 def _needs_new_name(source: str, last: LastArgument) -> bool:
@@ -190,9 +192,9 @@ async def _is_source(client: Client, sources: Sequence[str], last: str, *, recur
         return len(sources) > 1 or _last_part(last) != _last_part(sources[0])
     if not recursive:
         return False
-    is_like_others = any(map(_says_folder, sources)) and not _means_content(last)  # as the last word of `*/` is
-    stands_out = _says_folder(last) and not is_like_others
-    if stands_out and is_interactive():  # 'put -r trip photos/' may mean the stored folder of that name
+    if any(map(_says_folder, sources)) and not _means_content(last):
+        return True  # the shell expands `*/` to words that all end with a slash, so the last one's slash means nothing
+    if _says_folder(last) and is_interactive():  # 'put -r trip photos/' may mean the stored folder of that name
         return not await is_folder(client, plain_key(typed_key(last)))
     return True
 

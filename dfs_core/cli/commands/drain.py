@@ -111,7 +111,7 @@ async def _watch_drain(client: Client, node: str) -> str:
             empty_since = now
         elif now - empty_since >= REPORT_DELAY_S:
             unmoved_files = await with_wait_notice(client, describe_unmoved_files(client, node))
-            if unmoved_files is not None:
+            if unmoved_files is not None:  # None until the cluster can tell
                 return unmoved_files
             status_line.show("no chunks left; waiting for the other nodes to confirm their copies")
         await asyncio.sleep(POLL_S)

@@ -302,7 +302,8 @@ def resume(names: tuple[str, ...], accept: bool, undo: bool, delete: bool, bring
         if not is_answer:
             return with_request(synced, "run", question_digests(questions))
         _check_answer(synced, questions, accept=accept, uses_former_name=uses_former_name)
-        return with_request(synced, "remove" if accept else "keep", question_digests(questions))
+        answer = "remove" if accept else "keep"  # the sync service's words for --accept and --undo, in every question
+        return with_request(synced, answer, question_digests(questions))
 
     for synced in _change(names, add_request):
         line = f"{printable(tilde(synced.path))} is being compared"
@@ -316,7 +317,7 @@ def _check_answer(synced: SyncedFolder, questions: Sequence[Question], *, accept
     """Raise InvalidInput if the answer does not fit the folder's `questions`. Unless `accept`, the answer is --undo."""
     if not questions:
         raise InvalidInput(f"{synced.path} has nothing to confirm; 'dfs-core folder list' shows its status")
-    can_be_accepted = any(question.wish for question in questions)  # a missing directory cannot
+    can_be_accepted = any(question.wish for question in questions)  # only a missing directory has no `wish`
     if accept and not can_be_accepted:
         raise InvalidInput(
             f"{synced.path} is missing; if it was moved, use 'dfs-core folder move'. To stop syncing it, use"
@@ -331,9 +332,9 @@ def _check_answer(synced: SyncedFolder, questions: Sequence[Question], *, accept
 
 def _effect_of_answer(questions: Sequence[Question], *, accept: bool) -> str:
     """Return what the sync service does after --accept, or else after --undo."""
-    if any(question.returned for question in questions):
+    if any(question.returned for question in questions):  # a new folder has files that the cluster has deleted
         return "the files are being uploaded again" if accept else "the files are being deleted here"
-    if any(question.went_back for question in questions):
+    if any(question.went_back for question in questions):  # files were emptied, or set back to older versions
         return "all machines get the changed files" if accept else "it gets the cluster's versions back"
     if not accept:
         return "the missing files are being copied back"

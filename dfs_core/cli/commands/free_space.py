@@ -82,7 +82,8 @@ async def free(client: Client, kinds: tuple[str, ...], folder: str | None, yes: 
     announcement = _announcement(space, kinds_to_free, freed_text(to_free))
     if not confirm_with_yes([announcement], yes=yes, otherwise="nothing was deleted"):
         return 1
-    at_stake = await paths_at_stake(client, kinds_to_free, space.folder)
+    # Settings can name paths that are about to be purged. Those can only be found while they exist.
+    paths_in_settings = await paths_at_stake(client, kinds_to_free, space.folder)
     freed = await client.free(kinds_to_free, folder=folder, as_of=space.as_of, report=False, progress=say)
     if as_json:
         out_json(replace(space, unerased=freed.unerased))
@@ -91,7 +92,7 @@ async def free(client: Client, kinds: tuple[str, ...], folder: str | None, yes: 
             out(line)
         for warning in await freed_warnings(client, to_free, freed):
             say(str(warning))
-    for note in await notes_after_free(client, at_stake):
+    for note in await notes_after_free(client, paths_in_settings):
         say(note)
     return 0
 

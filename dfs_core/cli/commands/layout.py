@@ -111,8 +111,9 @@ def _free_space_fields(cluster_layout: LayoutFound) -> list[tuple[str, str]]:
     if space.free_bytes < 0:  # older nodes do not report the cluster's free space
         return []
     fields = [("free", f"{format_size(space.free_bytes)} of files{beyond_vaults_text(space)}")]
-    if space.full and space.left_bytes > UNUSABLE_FRACTION_MIN * space.offered_bytes:
-        names = some_names(label_of(node) for node in cluster_layout.nodes if node.node in space.full)
+    first_to_fill = space.full
+    if first_to_fill and space.left_bytes > UNUSABLE_FRACTION_MIN * space.offered_bytes:
+        names = some_names(label_of(node) for node in cluster_layout.nodes if node.node in first_to_fill)
         fields.append(
             ("limit", f"{names} will fill up first, leaving {format_size(space.left_bytes)} unusable on other nodes")
         )

@@ -456,7 +456,7 @@ async def _say_if_due_elsewhere(client: Client, command: str, outcome: str) -> N
 def worker_row(status: WorkerStatus) -> tuple[str, ...]:
     """Format the status of a worker as a table row with the columns of `WORKER_TITLES`."""
     state = status.state
-    if status.paused != (state == "paused"):  # the worker has not followed the request yet
+    if status.paused != (state == "paused"):  # the worker has not yet followed a request to pause or resume
         state += ", pausing"
     rate = ""
     if status.rate_bytes >= 1:

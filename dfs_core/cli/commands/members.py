@@ -148,8 +148,10 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
         matching = nodes_named(everyone, node)
         if not matching:
             labels = [(member.node, label_of(member)) for member in everyone]
-            # Only the node knows the removed members. It would take an empty name for a theft of the secrets.
-            if stolen and node and not sharing_name(node, labels):
+            # A name that several members share matches none, because their labels have suffixes.
+            is_shared_name = bool(sharing_name(node, labels))
+            # It may be a removed member, which only the node knows. An empty name would report another kind of theft.
+            if stolen and node and not is_shared_name:
                 await with_wait_notice(client, client.report_theft(node))
                 out(f"{node} was already removed")
                 await _show_theft_steps(client, peers, is_remembered=True)

@@ -111,6 +111,7 @@ def _possible_copies_text(node_status: NodeStatus) -> str:
         peer for peer in node_status.peers if peer.member_state == "joined" and peer.capacity > 0 and peer.free >= 0
     ]
     possible = len(accepting_nodes)
+    # `wanted_copies` is the setting (0 from an older node), and `copies` is that, limited by the number of nodes.
     for target in (node_status.copies, node_status.wanted_copies):
         if possible < target:
             return f"{possible} of {counted(target, 'copy')}"
