@@ -8,10 +8,11 @@ from msgspec.structs import replace
 
 from dfs_core.client import FileVersion, VersionLock
 from dfs_core.encoding.commands import LockVersion
+from dfs_core.errors import IntegrityError
 from dfs_core.model.copies.layout import LEVEL_LOCKED_COMMITS
 from dfs_core.model.s3.default_retention import OBJECT_LOCK
 from dfs_core.model.s3.object_acl import ACL
-from dfs_core.model.s3.s3_versioning import CREATED, DOCUMENT, STATUS
+from dfs_core.model.s3.s3_versioning import CREATED, DOCUMENT, STANDS_FOR, STATUS
 
 RULE = (
     '<s:ObjectLockConfiguration xmlns:s="http://s3.amazonaws.com/doc/2006-03-01/"><s:ObjectLockEnabled>Enabled'
@@ -107,3 +108,27 @@ async def test_a_file_inherits_the_mode_of_a_file_but_not_of_a_link(world, old_m
     await world.client.store(key, b"target", mode=old_mode)
     await world.client.store(key, b"content", mode=0)
     assert (await world.client.stat(key)).entry.mode == new_mode
+
+
+async def test_a_version_with_a_damaged_head_can_be_replaced(own_world, monkeypatch):
+    client = own_world.client
+    with monkeypatch.context() as patched:
+        patched.setattr(own_world.node.full.writer, "seal_part", lambda *_, **__: bytes(100))
+        await client.store("a", b"old")
+    with pytest.raises(IntegrityError):
+        await client.stat("a")
+    stored = await client.store("a", b"new")
+    assert (await client.stat("a")).entry.version == stored.version
+
+
+async def test_during_the_rename_of_a_bucket_only_a_copy_of_the_keys_own_version_is_a_stand_in(own_world):
+    client = own_world.client
+    await client.store("ledger/‛folder", b"", attributes=LOCKING)
+    await client.store("ledger/a", b"a", lock=VersionLock("-"))
+    original = await client.store("ledger/b", b"b", lock=VersionLock("-"))
+    await client.move("ledger/‛folder", "books/‛folder")  # begins the rename
+    await client.copy("ledger/b", "books/b")
+    assert (await client.stat("books/b")).entry.attributes[STANDS_FOR] == str(original.version)
+    copied = await client.copy("ledger/b", "books/a")
+    assert STANDS_FOR not in (await client.stat("books/a")).entry.attributes
+    assert (await client.find_lock(copied.version)).mode == "governance"
