@@ -191,7 +191,7 @@ def count_page(context: ApplyContext, version_id: bytes, number: int, addresses:
     """Record that the chunks in page `number` of a version's manifest need `copies` copies (0: the cluster setting)."""
     rows = context.rows
     before = rows.get(PAGE_COPIES, version_id, number) if rows.counter(PAGE_COPIES.name) else None
-    old_copies = before[2] if before else 0
+    old_copies = before[2] if before else 0  # a row is (version id, page number, copies)
     if copies == old_copies:
         return
     _write(rows, PAGE_COPIES, before, (version_id, number, copies) if copies else None)
@@ -206,7 +206,7 @@ def count_page(context: ApplyContext, version_id: bytes, number: int, addresses:
 def _add_references(rows: Rows, address: bytes, copies: int, change: int) -> None:
     """Add `change`, which may be negative, to the number of references to a chunk that need `copies` copies."""
     before = rows.get(CHUNK_COPIES, address, copies)
-    old_count = before[2] if before else 0
+    old_count = before[2] if before else 0  # a row is (address, copies, count)
     new_count = old_count + change
     _write(rows, CHUNK_COPIES, before, (address, copies, new_count) if new_count else None)
 

@@ -48,6 +48,7 @@ def followed_history(connection: SqliteConnection, key: str) -> list[HistoryRow]
             continue
         new_key = moves.current_key(key, move.number)
         history.append(HistoryRow(move.number, key, renamed_to=new_key))
+        # The file at `key` is older than this move, so the one that left had only passed through.
         has_passed_through = bool(file) and file[0].rows[0].number < move.number
         if has_passed_through:
             continue
@@ -266,7 +267,7 @@ def rows_until(
         " WHERE (log_index, number) > (?, ?) ORDER BY log_index, number LIMIT ?"
     )
     cursor = connection.execute(query, (*after, limit))
-    rows = list(takewhile(lambda row: row[2] <= log_ms, cursor))
+    rows = list(takewhile(lambda row: row[2] <= log_ms, cursor))  # the third column is `log_ms`
     cursor.close()
     results = []
     for log_index, number, _, removed, key, has_other_rows in rows:

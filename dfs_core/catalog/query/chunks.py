@@ -6,9 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from dfs_core.catalog.listing import (
-    stale_multipart_parts,
-)
+from dfs_core.catalog.listing import stale_multipart_parts
 from dfs_core.catalog.query.connection_pool import ConnectionPool
 from dfs_core.catalog.query.counters import counter
 from dfs_core.catalog.reference_changes import ReferenceView

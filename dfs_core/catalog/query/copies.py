@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from dfs_core.catalog import (
-    folder_target_copies,
-)
+from dfs_core.catalog import folder_target_copies
 from dfs_core.catalog.folder_copies_queries import chunked_versions_at, paths_with_files, sample_versions
 from dfs_core.catalog.query.cluster import ClusterQueries, copies_setting
 from dfs_core.catalog.query.counters import counter

@@ -10,9 +10,7 @@ from contextlib import closing
 from itertools import islice
 from typing import NamedTuple
 
-from dfs_core.catalog import (
-    folder_queries,
-)
+from dfs_core.catalog import folder_queries
 from dfs_core.catalog.folder_queries import FolderSum, sum_folders
 from dfs_core.catalog.listing import (
     key_range,
@@ -30,9 +28,7 @@ from dfs_core.catalog.query.version_rows import (
     read_heads,
 )
 from dfs_core.limits import LIST_PAGE_MAX
-from dfs_core.model.copies.layout import (
-    LEVEL_FOLDER_MOVES,
-)
+from dfs_core.model.copies.layout import LEVEL_FOLDER_MOVES
 from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, NodeId
 

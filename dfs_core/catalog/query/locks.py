@@ -4,20 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from dfs_core.catalog import (
-    removal_queries,
-)
-from dfs_core.catalog.listing import (
-    prefix_upper_bound,
-)
+from dfs_core.catalog import removal_queries
+from dfs_core.catalog.listing import prefix_upper_bound
 from dfs_core.catalog.query.connection_pool import ConnectionPool
 from dfs_core.catalog.query.counters import counter
-from dfs_core.catalog.query.version_rows import (
-    NUMBER_MAX,
-)
-from dfs_core.model.copies.layout import (
-    LEVEL_OBJECT_LOCK,
-)
+from dfs_core.catalog.query.version_rows import NUMBER_MAX
+from dfs_core.model.copies.layout import LEVEL_OBJECT_LOCK
 from dfs_core.model.s3.locked_version import LockedVersion
 
 

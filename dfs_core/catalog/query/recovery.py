@@ -7,9 +7,7 @@ from pathlib import Path
 
 from dfs_core.catalog.query.counters import count_deleted_versions, counter
 from dfs_core.catalog.query.totals import TotalQueries
-from dfs_core.catalog.query.version_rows import (
-    NUMBER_MAX,
-)
+from dfs_core.catalog.query.version_rows import NUMBER_MAX
 from dfs_core.catalog.schema import (
     END_OF_INVITATIONS,
     LIFTED,
@@ -17,9 +15,7 @@ from dfs_core.catalog.schema import (
     SNAPSHOT_SKIP_LIMIT,
 )
 from dfs_core.catalog.snapshot_chunks import SnapshotChunks, SnapshotUses, chunks_between
-from dfs_core.model.copies.layout import (
-    LEVEL_RECEIPTS,
-)
+from dfs_core.model.copies.layout import LEVEL_RECEIPTS
 from dfs_core.model.ids import NodeId, split_addresses
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.snapshot_note import SnapshotNote

@@ -20,9 +20,7 @@ from dfs_core.catalog.query.version_rows import (
     read_version,
 )
 from dfs_core.catalog.recent_sizes import recent_sizes
-from dfs_core.catalog.schema import (
-    SELECT_WITH_HEAD,
-)
+from dfs_core.catalog.schema import SELECT_WITH_HEAD
 from dfs_core.db.connection import SqliteConnection, batched_in_clauses
 from dfs_core.model.history.file_version import Version
 from dfs_core.model.space.quotas import RecentSizes

@@ -169,6 +169,7 @@ class AccessApi:
         if not matches:
             raise KeyNotFound(request.access_key_id, ADVICE, noun="access key")
         (key,) = matches
+        # The request says which restrictions its gateway enforces.
         ignores_limits = bool(key.can or key.prefix) and not request.limits
         ignores_rules = key.can == RULES and not request.rules
         if ignores_limits or ignores_rules:

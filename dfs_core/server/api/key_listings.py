@@ -125,7 +125,8 @@ class KeyListings:
         # Listings of removed keys or of the past also scan versions that they do not return.
         is_quick = request.limit <= _INLINE_LIMIT and not (request.removed or request.at_ms)
         run = self._inline.run if is_quick else asyncio.to_thread
-        page = await self._prepared.take(request) or await run(self._list_with_delimiter, request)
+        read_ahead = await self._prepared.take(request)
+        page = read_ahead or await run(self._list_with_delimiter, request)
         await exchange.respond(msgspec.structs.replace(page, stale=stale))
         if following := next_request(request, page):
             await exchange.finish()

@@ -210,6 +210,7 @@ class KeysApi(KeyListings):
             raise InvalidInput("nothing to move: source and target are the same key")
         version_id = VersionId(request.id or self._token(VersionId.size))
         opened = await self._lookup.find_for_change(request.source, request.version)
+        # The lookup may have found the key's other Unicode form, which a retried move must not take away.
         if request.move and opened.version.key != await self._key_to_remove(request.source):
             raise KeyNotFound(request.source)
         if target == request.source:

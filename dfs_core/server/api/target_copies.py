@@ -87,7 +87,7 @@ class FolderCopiesApi:
             if request.dry_run:
                 await catch_up_or_fail(self._context.consensus)
                 await self._levels.check(LEVEL_FOLDER_COPIES)
-                return
+                return  # the response is then `Done`
             await self._levels.raise_if_supported(LEVEL_QUORUM_AFTER_PURGE)
             await self._levels.require(LEVEL_FOLDER_COPIES)
             command = SetCopies(self._context.token(ID_BYTES), path, request.copies)

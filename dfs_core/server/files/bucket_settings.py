@@ -1,7 +1,8 @@
 """The owner of the settings of S3 buckets on a node (`model/s3/bucket_settings.py`).
 
-Settings change in only four ways, and each needs the right `manage`, because a gateway carries them out with full
-permissions:
+A bucket is a top-level folder. Its settings are attributes of its *folder entry*, the key that holds the metadata of
+the folder itself. They change in only four ways, and each needs the right `manage`, because a gateway carries them out
+with full permissions:
 
 - A client stores the bucket's folder entry with other settings. The gateways of all releases do that.
 - A bucket is renamed: the new name gets the settings before the first file arrives.
@@ -144,7 +145,8 @@ class BucketSettings:
         if not bucket:
             return
         settings = await asyncio.to_thread(self._settings_of, bucket)
-        if settings.entry == number and not await self.removable([key]):
+        holds_settings = settings.entry == number
+        if holds_settings and not await self.removable([key]):
             raise Refused("settings", f"version {number} holds the settings of the S3 bucket {bucket!r}")
 
     async def check_unlocked(self, folder: str, *, new_name: str = "") -> None:
@@ -214,9 +216,9 @@ class BucketSettings:
         if isinstance(request, StoreFileWith):
             return self._stores_settings(request.key, request.attributes)
         if isinstance(request, ComposeFile):
-            return self._stores_settings(request.key, request.attributes) or has_configuration(
-                self._settings_to_restore(request.key)
-            )
+            if self._stores_settings(request.key, request.attributes):
+                return True
+            return has_configuration(self._settings_to_restore(request.key))  # a composition may be a restore
         if isinstance(request, CopyKey) and not request.move:
             return has_configuration(self._settings_to_restore(request.target))
         # All other requests remove `keys` or move them away.

@@ -106,15 +106,15 @@ class EarlierVersionSearch:
         replacements = Replacements()
         with closing(CatalogReader(self._catalog)) as reader:
             for key in keys:
-                version = intact.get(key)
-                if version is None:
+                earlier = intact.get(key)
+                if earlier is None:
                     continue
                 history = reader.file_history(key, _WHOLE_HISTORY)
-                later_rows = (row for row in history if row.number > version.number)
-                replacements.earlier.append(EarlierVersion(key, version.number, version.stored_ms, history[0].number))
+                later_rows = (row for row in history if row.number > earlier.number)
+                replacements.earlier.append(EarlierVersion(key, earlier.number, earlier.stored_ms, history[0].number))
                 replacements.missing.update((row.key, row.number) for row in later_rows if not row.removed)
-                if version.copy:
-                    replacements.copies.append(version.copy)
+                if earlier.copy:
+                    replacements.copies.append(earlier.copy)
         return replacements
 
     async def _search(self, catalog: Path, keys: Sequence[str], intact: dict[str, _Intact]) -> list[str]:
@@ -136,15 +136,15 @@ class EarlierVersionSearch:
                         open_keys.append(key)
         return open_keys
 
-    def _plan_restore(self, reader: CatalogReader, file: _File, intact: Version) -> _Intact:
-        """Return how the version `intact`, from the catalog of `reader`, becomes the current version of `file`."""
+    def _plan_restore(self, reader: CatalogReader, file: _File, earlier: Version) -> _Intact:
+        """Return how the version `earlier`, from the catalog of `reader`, becomes the current version of `file`."""
         current = file.history[0]
-        rows_since = [row for row in reader.history(current.key, _WHOLE_HISTORY) if row.number >= intact.number]
-        is_in_same_history = current in rows_since and intact in rows_since and intact in file.history
+        rows_since = [row for row in reader.history(current.key, _WHOLE_HISTORY) if row.number >= earlier.number]
+        is_in_same_history = current in rows_since and earlier in rows_since and earlier in file.history
         has_tombstone = any(row.removed for row in rows_since)
         if is_in_same_history and not has_tombstone:  # deleting the later versions is enough
-            return _Intact(intact.number, intact.stored_ms, copy=None)
-        return _Intact(intact.number, intact.stored_ms, self._copy_command(reader, intact, current))
+            return _Intact(earlier.number, earlier.stored_ms, copy=None)
+        return _Intact(earlier.number, earlier.stored_ms, self._copy_command(reader, earlier, current))
 
     def _copy_command(self, reader: CatalogReader, earlier: Version, missing: Version) -> Commit:
         """Return the command that gives the key of `missing` a new version with the content of `earlier`."""

@@ -4,7 +4,8 @@ The list itself is computed from the catalogs after each start. `Progress` is sa
 again: a file stays counted while the node with its chunks is off, and stays settled after it was purged.
 
 A lost file is *counted* if it can be recovered, *gone* if it cannot, and *settled* once it needs no more attention.
-With `recovery lift`, the owner gives up the files that were shown until then.
+With `recovery lift`, the owner gives up the files that were shown until then: counted ones become settled, and gone
+ones become *named*, which means reported before. A named file is counted again if its chunks turn up.
 """
 
 from __future__ import annotations
