@@ -1220,3 +1220,21 @@ async def test_a_file_keeps_its_content_if_a_restore_has_taken_an_earlier_versio
         assert await cluster.full.retrieve("k/a") == b"old"
         await sync()
         assert set(on_disk(folder).values()) == ({b"old", newest} if is_chosen else {newest})
+
+
+async def test_a_download_refills_an_emptied_file_without_a_conflict_copy(world, folder):
+    await put(world, "letter", b"text")
+    await synchronise(world, folder, DOWN)
+    write(folder / "letter", "")
+    await synchronise(world, folder, DOWN)
+    assert on_disk(folder) == {"letter": b"text"}
+
+
+async def test_new_permissions_of_one_hard_link_do_not_reach_the_other(world, folder):
+    first = write(folder / "first", "text")
+    first.chmod(0o644)
+    os.link(first, folder / "second")
+    await synchronise(world, folder, BOTH)
+    await put(world, "first", b"text", mode=0o100600, mtime_ns=first.stat().st_mtime_ns)
+    await synchronise(world, folder, BOTH)
+    assert [(folder / name).stat().st_mode & 0o777 for name in ("first", "second")] == [0o600, 0o644]

@@ -14,7 +14,7 @@ from dfs_core.errors import Unconfirmed
 from tests.support.programs import found
 
 from .conftest import Watcher, fill, on_disk, write
-from .test_folder_sync import BOTH, in_store, put
+from .test_folder_sync import BOTH, in_store, put, synchronise
 
 PAGES = [f"page{number:02}" for number in range(12)]
 OTHERS = [f"other{number}" for number in range(7)]
@@ -149,6 +149,19 @@ async def test_deleted_and_emptied_files_add_up(world, folder, sync):
         os.truncate(folder / name, 0)
     assert (await asks(sync, "6 files .* became empty.* remove 12 missing files")).count == 18
     assert await in_store(world) == before
+
+
+async def test_the_question_about_emptied_files_names_the_deletions_on_both_sides(world, folder, sync):
+    fill(folder, *PAGES, *OTHERS)
+    await sync()
+    for name in PAGES:
+        os.truncate(folder / name, 0)
+    for name in OTHERS[:2]:
+        (folder / name).unlink()
+    await world.client.remove([world.key(f"k/{name}") for name in OTHERS[2:]])
+    effects = "store 12 files .* and remove 2 missing files .* and delete 5 files that the cluster no longer has"
+    with pytest.raises(Unconfirmed, match=effects):
+        await synchronise(world, folder, BOTH, delete=True, max_delete=1)
 
 
 @pytest.mark.parametrize("answer", ["accept", "undo", "the symlink is deleted"])

@@ -4,6 +4,7 @@ import pytest
 
 from dfs_core.client import repeated_requests
 from dfs_core.client.operations.execution import Outcome
+from dfs_core.client.operations.folder_transfer import unfinished_move
 from dfs_core.client.operations.removal import plan_removal
 from dfs_core.client.operations.transfer import Pair, plan_transfer
 from dfs_core.encoding.control_messages import KeysRemoved
@@ -74,3 +75,15 @@ async def test_a_folder_is_purged_through_a_node_that_cannot_plan(world):
     outcome = await execute(world, plan)
     assert sorted(effect.key for effect in outcome.effects) == list(plan.entries)
     assert (await world.client.page_keys(world.key("folder/"), removed=True)).entries == []
+
+
+async def test_a_move_that_was_interrupted_after_its_last_file_is_ended_by_repeating_it(world):
+    await world.put("old/file")
+    source, target = world.key("old"), world.key("new")
+    await world.client.prepare_folder_copy(source, target, move=True, record=True)
+    await world.client.move(f"{source}/file", f"{target}/file")
+    assert await unfinished_move(world.client, source, target) is not None
+    plan = await plan_transfer(world.client, [Pair(source, target, recursive=True)], move=True)
+    outcome = await execute(world, plan)
+    assert outcome.completed == {source}
+    assert await unfinished_move(world.client, source, target) is None

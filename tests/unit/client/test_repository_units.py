@@ -397,3 +397,17 @@ async def test_a_loose_ref_that_an_earlier_release_left_and_downloaded_is_delete
     await run("sync down", b)
     assert tips(b) == [NEW]
     assert not (b / ".git" / MAIN).exists()
+
+
+@pytest.mark.parametrize("is_pruned_first", [False, True])
+@pytest.mark.parametrize(("new_state", "is_needed"), [("refs/heads/topic", True), ("index", False)])
+async def test_a_pruned_object_stays_if_the_other_side_may_need_it(run, a, b, is_pruned_first, new_state, is_needed):
+    unreferenced = f".git/{loose_object(OTHER)}"
+    write(a / unreferenced, OTHER)
+    await run("sync both", a, b)
+    (a / unreferenced).unlink()
+    write(b / ".git" / new_state, f"{OTHER}\n")
+    first, second = (a, b) if is_pruned_first else (b, a)
+    await run("sync both", first, second, first)
+    assert on_disk(a) == on_disk(b)
+    assert (a / unreferenced).exists() == is_needed
