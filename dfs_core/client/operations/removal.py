@@ -121,7 +121,8 @@ class RemovalPlan:
 
         async def obstacle_to(client: Client, key: str) -> DfsError | None:
             entry = self.entries[key]
-            version = entry.version or max(entry.versions.get(key, [0]))  # a purged key may be removed already
+            # A purge also covers keys that were removed earlier. They have no current version, so their newest counts.
+            version = entry.version or max(entry.versions.get(key, [0]))
             return await removal_obstacle(client, key, version, purge=self.purge)
 
         obstacles = await call(lambda client: gather_each(keys, partial(obstacle_to, client)))
@@ -237,7 +238,11 @@ async def plan_removal(
 def _rename_warnings(
     earlier_keys: Sequence[Sequence[str]], kept: Sequence[dict[str, str]], purged: dict[str, PlannedRemoval]
 ) -> list[OperationWarning]:
-    """Return the warnings about renamed files, from the fields `earlier_keys` and `kept` of several replies."""
+    """Return the warnings of a purge about renamed files. The first two arguments have one item for each reply.
+
+    `earlier_keys` are former names of purged files. `kept` maps the key of each file that survives, because it was
+    renamed, to its purged former name.
+    """
     warnings: list[OperationWarning] = []
     distinct_keys = dict.fromkeys(chain.from_iterable(earlier_keys))
     earlier_names = [key for key in distinct_keys if key not in purged and not is_folder_key(key)]

@@ -183,7 +183,7 @@ class TransferPlan:
             return KeyEffect(step.target, await send(expects=_ANY_VERSION), replaces)
         if is_resumed:
             return KeyEffect(step.target, await move_unless_newer(client, key, step.target, replaces), replaces)
-        while True:
+        while True:  # each attempt names the version that it replaces, so that the effect can report it
             try:
                 return KeyEffect(step.target, await send(expects=replaces), replaces)
             except VersionChanged as error:

@@ -111,7 +111,7 @@ async def has_surviving_folders(execution: Execution, steps: Sequence[Step]) -> 
 
     That happens if one machine writes into a directory while another one removes it. No event follows, so the caller
     must compare again. A directory that exists only for the files of another machine gets no entry: that machine has
-    created it again, so the permissions here stay on this machine.
+    created it again, so the permissions here stay on this machine. This function records them in the sync base.
     """
     deletions = [step for step in steps if step.action is SyncAction.DELETE and step.is_folder]
     if not deletions or not execution.seen.is_two_way:

@@ -152,7 +152,8 @@ class DatabaseUnits:
                     continue
                 has_side_steps = group.keys() != {_MAIN}
                 if not has_side_steps and not has_journals(key.rpartition("/")[0]):
-                    continue  # even a database is then an ordinary file; one listing saves a lookup for each key
+                    # Without journals, a database needs no unit. One listing saves a lookup for each key.
+                    continue
                 with contextlib.suppress(InvalidInput, OSError):
                     path = seen.path(key, replaces_link=True)
                     if _may_be_database(path, has_side_steps=has_side_steps):
@@ -325,7 +326,8 @@ def _is_changed_in_cluster(unit: Database) -> bool:
     journals_now = {suffix: journal.version for suffix, journal in unit.stored_journals.items()}
     journals_before = {}
     for suffix, version in _synced_journals(unit).items():
-        # A journal that was left over counts only for a machine that has applied it, whose version says so.
+        # A journal is *left over* if it is still stored, but the database is newer and no longer needs it. That is no
+        # change, except for a machine that has applied the journal. Its `combined_version` shows that below.
         is_still_stored = suffix in unit.stored and unit.stored[suffix].version == version
         is_left_over = is_still_stored and suffix not in journals_now
         if not is_left_over:

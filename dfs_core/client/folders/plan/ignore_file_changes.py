@@ -52,8 +52,11 @@ _DOWNLOADS = (SyncAction.RETRIEVE, SyncAction.CONFLICT)
 async def hold_exposed(seen: Observation, plan: Plan, restored: Collection[str]) -> None:
     """Hold the uploads that only the restore of an older ignore file allows, and plan to keep their files excluded.
 
-    `restored` are the keys of the ignore files that count as restored, whatever their mtimes are. A backup makes no
-    kept copy: it leaves the newer version in the cluster, and needs the mtime to recognise the restore on every run.
+    Such a file is *exposed*: the stored, newer ignore file excludes it. `restored` are the keys of the ignore files
+    that count as restored, whatever their mtimes are.
+
+    A backup (a sync that only uploads) makes no kept copy: it leaves the newer version in the cluster, and needs the
+    mtime to recognise the restore on every run.
     """
     if seen.is_backup:
         restored = ()

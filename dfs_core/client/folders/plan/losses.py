@@ -40,7 +40,7 @@ class Loss(IntEnum):
 
     @property
     def is_deletion(self) -> bool:
-        return self >= Loss.BEHIND_SYMLINK
+        return self in (Loss.BEHIND_SYMLINK, Loss.MISSING_HERE, Loss.MISSING_THERE)
 
 
 def net_deletions(steps: Sequence[Step]) -> list[Step]:
@@ -172,7 +172,10 @@ class SpoiledFiles:
 
 
 async def _without_touched(steps: Sequence[Step]) -> list[Step]:
-    """Return `steps` without the small files that still have their synced content, if those are many."""
+    """Return `steps` without the small files that were only touched, and still have their synced content.
+
+    This saves lookups in the history, so nothing is read or left out if there are only a few small files.
+    """
     same_size = (step for step in steps if step.base and step.base.size == step.size)
     small_files = [step.pair.found for step in same_size if step.pair.found and step.size <= _CHEAP_BYTES]
     if len(small_files) <= _FEW_LOOKUPS:
@@ -218,7 +221,10 @@ async def _earlier_hashes(seen: Observation, step: Step) -> set[str]:
 
 
 async def without_moved_contents(spoiled: Sequence[Step], uploads: Sequence[Step]) -> list[Step]:
-    """Return the `spoiled` steps whose replaced content no other upload has, as it would after a renumbering."""
+    """Return the `spoiled` steps whose replaced content no other upload has.
+
+    A content that moves to another name is not lost, as when a log is rotated or pages are renumbered.
+    """
     replaced_sizes = {step.base.size for step in spoiled if step.base is not None}
     candidates = [
         step.pair.found for step in uploads if step.pair.found and step.size in replaced_sizes and not step.is_folder

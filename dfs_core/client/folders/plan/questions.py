@@ -39,7 +39,7 @@ async def question_about(
     if any(loss in by_loss for loss in _SPOILED):
         return _spoiled_question(seen, by_loss, remarks)
     is_empty = not await asyncio.to_thread(has_files, seen.real_folder)
-    are_all_foreign = foreign.removed_files >= losses.keys()
+    are_all_foreign = all(key in foreign.removed_files for key in losses)
     if are_all_foreign and max_delete is None and not is_empty:
         return _foreign_question(seen, foreign, remarks)
 
@@ -175,7 +175,10 @@ def excluded_question(seen: Observation, keys: list[str]) -> Unconfirmed:
 def deletion_question(
     seen: Observation, path: Path, reason: str, gone: Mapping[str, SyncAction], option: str, removed_at: str = ""
 ) -> Unconfirmed:
-    """Build a question that explains what confirming the actions in `gone` would do, and how to get the files back."""
+    """Build a question that explains what confirming would do, and how to get the files back.
+
+    `gone` has the planned action for each key that one side lacks. `option` is the command line option that confirms.
+    """
     root = seen.root.key
     consequences: list[str] = []  # each continues "With --yes, sync …"
     alternatives: list[str] = []

@@ -35,23 +35,24 @@ _Hashed = tuple[Step, str]  # a step, and the hash of its file
 
 async def plan_renames(seen: Observation, plan: Plan) -> None:
     """Give the steps of new files their sources, and join them with the removals of those sources."""
-    matched = {step.pair.key: step for step in await _from_keys(seen, plan.steps)}
+    matched = {step.pair.key: step for step in await _match_uploads(seen, plan.steps)}
     new_prefixes = renamed_folders(matched.values())
     if new_prefixes:
-        matched |= {step.pair.key: step for step in _from_empty_keys(plan.steps, new_prefixes)}
+        matched |= {step.pair.key: step for step in _match_empty_uploads(plan.steps, new_prefixes)}
         new_folders = _new_folders(plan.steps)
         plan.directory_entries = await asyncio.to_thread(seen.directory_modes.follow_renames, new_prefixes, new_folders)
-    matched |= {step.pair.key: step for step in await _from_files(seen, plan.steps)}
+    matched |= {step.pair.key: step for step in await _match_downloads(seen, plan.steps)}
     if not matched:
         return
-    # A rename includes the removal of its source, and a directory that is only recorded needs no upload.
+    # A rename includes the removal of its source.
     old_names = {step.source.step.pair.key for step in matched.values() if step.source and step.action in RENAMES}
+    # A renamed directory whose permissions stay on this machine is recorded in the sync base, and not uploaded.
     only_recorded = plan.directory_entries.keys() - matched.keys()
     dropped_keys = old_names | only_recorded
     plan.steps = [matched.get(step.pair.key, step) for step in plan.steps if step.pair.key not in dropped_keys]
 
 
-async def _from_keys(seen: Observation, steps: list[Step]) -> list[Step]:
+async def _match_uploads(seen: Observation, steps: list[Step]) -> list[Step]:
     """Return the steps for the new local files whose content the cluster has under a key that has no local file."""
     only_stored = [step for step in steps if step.pair.found is None and step.pair.key not in seen.unreadable_keys]
     uploads = []
@@ -130,7 +131,7 @@ def renamed_folders(steps: Iterable[Step]) -> dict[str, str]:
     return folders
 
 
-def _from_empty_keys(steps: Sequence[Step], new_prefixes: Mapping[str, str]) -> list[Step]:
+def _match_empty_uploads(steps: Sequence[Step], new_prefixes: Mapping[str, str]) -> list[Step]:
     """Return the renames of the empty files and folder entries of renamed directories, which no content identifies."""
     empty_uploads = {
         step.pair.key: step
@@ -158,7 +159,7 @@ def _key_after_rename(key: str, new_prefixes: Mapping[str, str]) -> str:
     return ""
 
 
-async def _from_files(seen: Observation, steps: list[Step]) -> list[Step]:
+async def _match_downloads(seen: Observation, steps: list[Step]) -> list[Step]:
     """Return the steps for the new stored files whose content a local file without a key has."""
     downloads = [step for step in steps if step.action is SyncAction.RETRIEVE and step.pair.found is None]
     only_local = []

@@ -2,7 +2,9 @@
 
 The *state* of a repository is its HEAD, refs, index and the like, as opposed to its objects. It is valid only as a
 whole, so if both sides have the repository, one side is the *winner*, and the *loser* gets the winner's state. A
-*leftover* is a stored file that git had deleted, and that an earlier release did not remove (`units.git.leftovers`).
+*rescue* first saves the loser's own work, as further refs or as a whole copy of the repository. A *leftover* is a
+stored file that git had deleted, and that an earlier release did not remove (`units.git.leftovers`). A *backup* is a
+sync that only uploads.
 
 - The state that the winner lacks goes on the other side too, even if the sync deletes nothing else.
 - So does a deleted object in a two-way sync, unless the side that still has it may need it, or it was evidently
@@ -160,6 +162,7 @@ class _Unit:
         return names
 
     def _change(self, name: str, action: SyncAction, *, is_obsolete: bool = False) -> None:
+        """Give the step of `name` another action, unless it is held."""
         if self._steps[name].hold is None:
             self._steps[name] = self._steps[name]._replace(action=action, is_obsolete=is_obsolete)
 
@@ -302,7 +305,7 @@ class _Unit:
         return await work_of(side, other, base, written, is_restaged=is_restaged)
 
     async def _keep_needed_objects(self, winner: State, loser: State, base: Base, differing: list[str]) -> None:
-        """Undo the loser's deletions of objects, if the state that it gets may need them."""
+        """Keep the objects that the loser has deleted and the winner still has, if the winner's state may need them."""
         deleted = self._names([_deletion_on(winner)], GitFileRole.OBJECT)
         if not deleted or not self._changes(on_disk=winner.is_local):
             return

@@ -4,7 +4,9 @@ The cluster keeps replaced and removed versions in its history, but a local disk
 overwritten or deleted only if it still has the content of the last sync, or else a content that is in the history of
 its key. Otherwise, a file that was to be deleted stays where it is, and a file that was to be overwritten is first
 renamed to a "conflict copy" (see `execute.conflict_copies`). For git's own files, `repository_units` decides instead.
-A file whose synced version was lost, or lost and then given up, counts as one whose content is not in the history.
+
+A file whose synced version the cluster has lost counts as one whose content is not in the history. That also holds
+if the version was *given up* (deleted as lost). Only a *note* (`api.version_notes`) tells that from a removal.
 
 The decision holds only for the file as it is now, so its `lstat` result becomes the precondition of the step.
 """
@@ -134,7 +136,7 @@ async def _overwrite(seen: Observation, step: Step) -> Step:
     _, local_file, entry = fresh_pair
     assert local_file is not None and entry is not None
     download = with_download_mode(seen, step._replace(action=SyncAction.RETRIEVE, expects=file_stat))
-    content = recorded_hash(fresh_pair, step.base)
+    content = recorded_hash(fresh_pair, step.base)  # the hash of the local file, or "" while that is not known
     is_same_type = stat.S_ISLNK(local_file.facts.st_mode) == stat.S_ISLNK(entry.mode)
     if is_same_type and local_file.facts.st_size == entry.size:
         content = content or await local_hash(local_file)
@@ -145,7 +147,7 @@ async def _overwrite(seen: Observation, step: Step) -> Step:
             if has_hard_links and not attributes_match(local_file, wanted):
                 return download  # a TOUCH would give the attributes to the file's other names too
             return download._replace(pair=fresh_pair._replace(entry=entry), action=SyncAction.TOUCH)
-    if step.is_obsolete:
+    if step.is_obsolete:  # `repository_units` has decided that the file may go
         return await _unless_changed(download)
     is_stored_unchanged = step.base is not None and step.base.has_content_of(entry)
     if is_stored_unchanged:
