@@ -10,9 +10,9 @@ The cluster can only append a version, delete one, and change a lock. To change 
 version and all newer ones are appended again, sharing the chunks of their earlier copies. These *superseded* copies are
 then deleted.
 
-Something is the cluster's *own* if no import of this source has put it there. A version *hides* older ones if it was
-stored without versioning: S3 then shows only the newest, and deleting it deletes them too. `description.py` has the
-types that describe both sides.
+Something is the cluster's *own* if no import of this source has put it there. Of the versions that were stored without
+versioning, the newest *hides* the others: S3 shows only that one, and deleting it deletes them too. `description.py`
+has the types that describe both sides.
 """
 
 from __future__ import annotations
