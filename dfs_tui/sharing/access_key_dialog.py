@@ -91,10 +91,11 @@ class AccessKeyDialog(FormDialog[Permission, CreatedKey]):
         lines = [cell("endpoint (region us-east-1)", "dim"), *unbroken(self._endpoint, width)]
         lines += [cell("access key id", "dim"), *unbroken(key.access_key_id, width), cell("secret access key", "dim")]
         notes = [cell("Save the secret now: it will not be shown again.", "warn"), cell(self._copied, "dim")]
-        if grants := created.grants:  # only one, so that the secret stays on a small screen
-            more = f" The log of your actions ({KEY_OF['view_activity']}) has {len(grants) - 1} more." * (
-                len(grants) > 1
-            )
-            notes.insert(1, cell(f"Note: {grants[0]}.{more}", "warn"))
+        if created.warnings:
+            first, *others = created.warnings  # only one is shown, so that the secret stays on a small screen
+            note = f"Note: {first}."
+            if others:
+                note += f" The log of your actions ({KEY_OF['view_activity']}) has {len(others)} more."
+            notes.insert(1, cell(note, "warn"))
         buttons = self.buttons([("i", "Copy the id"), ("c", "Copy the secret"), TEXT_KEY, ("esc", "Close")])
         self._text.set_lines([*lines, *secret, (), *self.paragraphs(notes, width), buttons])

@@ -7,8 +7,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus, Refused
+from dfs_core.client.texts.change_preview_text import wide_prefix_warning
 from dfs_core.client.texts.key_replacement import limits_of
 from dfs_core.client.texts.link_preview import resume_preview
+from dfs_core.model.s3.access_rules import parse_bucket
 from dfs_core.util.format import shell_line
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import AccessListed
@@ -236,9 +238,18 @@ async def create_access(bridge: Bridge, new: NewAccessKey) -> CreatedKey | str:
             failure = str(error)
             raise
         grants = await _grants(bridge, lambda client: inherited_grants(client, new.name))
-        _report(action, f"Created the access key {new.name}", grants)
-        return CreatedKey(key, grants)
+        warnings = (*_wide_prefix_warnings(new), *grants)
+        _report(action, f"Created the access key {new.name}", warnings)
+        return CreatedKey(key, warnings)
     return failure
+
+
+def _wide_prefix_warnings(new: NewAccessKey) -> list[str]:
+    warnings = []
+    for bucket in new.buckets:
+        if warning := wide_prefix_warning(parse_bucket(bucket), f"{bucket}/"):
+            warnings.append(printable(warning))
+    return warnings
 
 
 async def revoke_access(bridge: Bridge, key: AccessEntry) -> None:
@@ -260,9 +271,9 @@ async def _grants(bridge: Bridge, find: Callable[[Client], Awaitable[list[Standi
     return tuple(map(printable, texts))
 
 
-def _report(action: RunningAction, done: str, grants: tuple[str, ...]) -> None:
-    action.message = "; ".join((done, *grants))
-    if grants:
+def _report(action: RunningAction, done: str, warnings: tuple[str, ...]) -> None:
+    action.message = "; ".join((done, *warnings))
+    if warnings:
         action.level = Level.WARNING
 
 

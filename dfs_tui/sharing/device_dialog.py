@@ -269,7 +269,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         styles.width = content_width + _BORDER + 2 * _GAP
 
     def _login_lines(self, login: DeviceLogin, width: int) -> list[Cell]:
-        notes = [cell(f"Note: {grant}.", "warn") for grant in login.created.grants[:1]]
+        notes = [cell(f"Note: {warning}.", "warn") for warning in login.created.warnings[:1]]
         if login.drive.fingerprint:
             notes.append(cell("A new device first needs the certificate: press tab.", "warn"))
         if reach_of(login.drive.url) is Reach.THIS_MACHINE:

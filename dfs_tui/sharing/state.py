@@ -114,10 +114,10 @@ class Permission(StrEnum):
 
 
 class CreatedKey(msgspec.Struct, frozen=True):
-    """A new access key, and a sentence for each bucket policy that already names it."""
+    """A new access key, and a sentence for each way in which it may reach more than the user meant."""
 
     key: AccessKey
-    grants: tuple[str, ...]
+    warnings: tuple[str, ...]
 
 
 class NewAccessKey(msgspec.Struct, frozen=True):

@@ -20,7 +20,7 @@ from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.secret_input import read_secret
 from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client.connections.read_scope import confirmed_reads
-from dfs_core.client.texts.change_preview_text import describe_access
+from dfs_core.client.texts.change_preview_text import describe_access, wide_prefix_warning
 from dfs_core.client.texts.key_replacement import replacement_advice
 from dfs_core.client.texts.link_preview import resume_preview
 from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound, Refused
@@ -79,12 +79,9 @@ async def _warn_about(client: Client, scope: BucketScope, *, restricted: bool, a
         if (restricted or prefix) and not await is_folder(client, bucket):
             advice = suggest(command_line(["mkdir"], bucket), "creates it")
             say(f"the bucket {bucket} does not exist, and this access key cannot create it; {advice}")
-    if prefix and not prefix.endswith("/"):
-        option = _scope_option(bucket, f"{prefix}/", as_option=as_option)
-        say(
-            f"this access key covers every name that begins with {prefix!r}, such as '{bucket}/{prefix}-private';"
-            f" to allow only one folder, revoke it and use {option}"
-        )
+    one_folder = _scope_option(bucket, f"{prefix}/", as_option=as_option)
+    if warning := wide_prefix_warning(scope, one_folder):
+        say(warning)
 
 
 @click.group()

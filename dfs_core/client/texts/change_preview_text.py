@@ -157,6 +157,20 @@ def describe_access(key: AccessEntry) -> tuple[str, str]:
     return limited_rights.get(key.can, "read, write"), scope
 
 
+def wide_prefix_warning(scope: BucketScope, one_folder: str) -> str:
+    """Return a warning if the prefix of a new access key covers more than one folder, or else "".
+
+    `one_folder` is what the user would have typed to allow only the folder of that name.
+    """
+    if not scope.prefix or scope.prefix.endswith("/"):
+        return ""
+    example = f"{scope.bucket}/{scope.prefix}-private"
+    return (
+        f"this access key covers every name that begins with {scope.prefix!r}, such as '{example}';"
+        f" to allow only one folder, revoke it and use {one_folder}"
+    )
+
+
 def _scope(policies: Sequence[KeyPolicy]) -> str:
     """Describe the resources that all of `policies` allow. A policy that is wider than another one is left out."""
     narrowest: list[list[str]] = []  # the resource patterns of each policy that is not wider than another

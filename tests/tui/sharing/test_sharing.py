@@ -306,6 +306,20 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
         assert (listed.can, list(map(str, listed.buckets))) == ("write-only", ["scans", "backups/new/"])
 
 
+async def test_a_new_access_key_warns_if_its_folder_lacks_the_slash(own_world):
+    async with on(own_world, (80, 24)) as (drive, events):
+        await drive.press("7")
+        await drive.sees("There are no access keys")
+        await drive.press("A")
+        await drive.type("phone")
+        await drive.press("tab")
+        await drive.enter("family/, home/one")
+        await drive.sees("it will not be shown again")
+        assert "covers every name that begins with 'one'" in drive.text
+        assert "Copy the secret" in drive.text
+        assert "revoke it and use home/one/" in repr(events)
+
+
 @pytest.mark.parametrize(
     ("route", "said", "unsaid"),
     [
