@@ -187,7 +187,7 @@ async def assert_clients_go_on(device: Device, page: FilePage, directory: Path, 
         await asyncio.to_thread(failure)
         await document.aclose()  # the address may still be on its way
     print(f"\n{failure.__name__}:", ", ".join(f"{name} {pause:.1f} s" for name, pause in device.pauses.items()))
-    await page.browser.call("Page.reload")
+    await page.load(await page.value("location.href"))  # unlike a reload, this waits for the new document
     await page.shows("letter")  # without signing in again
     await page.load(link)
     await page.shows("hello")
