@@ -253,6 +253,7 @@ def restore_in_two_sessions(machine: Machine, vault: Machine, sheet: str) -> Das
     dashboard.sudo()
     restore(dashboard)
     dashboard.terminal.child.close(force=True)
+    machine.attempt("pkill -HUP -f '[d]fs_core recovery restore'")  # sudo does not always pass a hangup on
     machine.soon("! pgrep -f '[r]ecovery restore'")  # until it has ended, it holds the data directory
     dashboard = Dashboard(machine)
     dashboard.at("▸ Restore from a vault", ENTER)
