@@ -510,8 +510,9 @@ async def test_a_removed_directory_with_a_new_local_file_gets_its_permissions_st
 
 async def test_a_directory_that_loses_its_folder_entry_does_not_upload_the_mode_of_the_umask(world, folder):
     await put(world, "shared/file", b"file")
-    await put(world, f"shared/{FOLDER_PART}", b"")  # without a mode
     with umask(0o027):
+        await both(world, folder)
+        await put(world, f"shared/{FOLDER_PART}", b"", mode=0o755)  # as a gateway stores it
         await both(world, folder)
         await world.client.remove(world.key(f"k/shared/{FOLDER_PART}"))
         await both(world, folder, folder)
