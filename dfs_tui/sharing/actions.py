@@ -10,7 +10,6 @@ from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus, Refused
 from dfs_core.client.texts.change_preview_text import wide_prefix_warning
 from dfs_core.client.texts.key_replacement import limits_of
 from dfs_core.client.texts.link_preview import resume_preview
-from dfs_core.model.s3.access_rules import parse_bucket
 from dfs_core.util.format import shell_line
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import AccessListed
@@ -247,7 +246,7 @@ async def create_access(bridge: Bridge, new: NewAccessKey) -> CreatedKey | str:
 def _wide_prefix_warnings(new: NewAccessKey) -> list[str]:
     warnings = []
     for bucket in new.buckets:
-        if warning := wide_prefix_warning(parse_bucket(bucket), f"{bucket}/"):
+        if warning := wide_prefix_warning(bucket, f"{bucket}/"):
             warnings.append(printable(warning))
     return warnings
 

@@ -80,7 +80,7 @@ async def _warn_about(client: Client, scope: BucketScope, *, restricted: bool, a
             advice = suggest(command_line(["mkdir"], bucket), "creates it")
             say(f"the bucket {bucket} does not exist, and this access key cannot create it; {advice}")
     one_folder = _scope_option(bucket, f"{prefix}/", as_option=as_option)
-    if warning := wide_prefix_warning(scope, one_folder):
+    if warning := wide_prefix_warning(f"{bucket}/{prefix}", one_folder):
         say(warning)
 
 

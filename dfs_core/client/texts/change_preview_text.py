@@ -8,7 +8,16 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
-from dfs_core.model.s3.access_rules import ADD, OBJECTS, POLICY, WRITE_ONLY, BucketScope, KeyPolicy, has_expired
+from dfs_core.model.s3.access_rules import (
+    ADD,
+    OBJECTS,
+    POLICY,
+    WRITE_ONLY,
+    BucketScope,
+    KeyPolicy,
+    has_expired,
+    parse_bucket,
+)
 from dfs_core.problems.advice import FREE_SPACE, explained, with_advice
 from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import counted, escaped, format_size, short_id
@@ -157,11 +166,12 @@ def describe_access(key: AccessEntry) -> tuple[str, str]:
     return limited_rights.get(key.can, "read, write"), scope
 
 
-def wide_prefix_warning(scope: BucketScope, one_folder: str) -> str:
-    """Return a warning if the prefix of a new access key covers more than one folder, or else "".
+def wide_prefix_warning(path: str, one_folder: str) -> str:
+    """Return a warning if a new access key's `path`, BUCKET or BUCKET/PREFIX, covers several folders, or else "".
 
     `one_folder` is what the user would have typed to allow only the folder of that name.
     """
+    scope = parse_bucket(path)
     if not scope.prefix or scope.prefix.endswith("/"):
         return ""
     example = f"{scope.bucket}/{scope.prefix}-private"
