@@ -2,6 +2,7 @@
 
 import asyncio
 import io
+import itertools
 import json
 import os
 import random
@@ -34,6 +35,7 @@ AWKWARD_NAMES = (
     "javascript:alert(1).txt",
     "Übung 日本語 🙂.txt",
 )
+KEY_NUMBERS = itertools.count()  # no name is used twice, since the drive caches a revoked key for half a second
 FOCUS = "document.activeElement.ariaLabel"
 PICTURE_WIDTH = "document.querySelector('.stage img')?.naturalWidth"
 GO_BACK_SLOWLY_ONCE = """history.back = () => {
@@ -59,7 +61,7 @@ async def shared_page(world_of_file):
 async def key(world):
     world.folder = world.folder.replace(" ", "-")  # the name of a bucket
     await world.client.store(world.key(FOLDER_PART), b"")
-    return await world.client.create_access(f"key-{len(await world.client.list_access())}", bucket=world.folder)
+    return await world.client.create_access(f"key-{next(KEY_NUMBERS)}", bucket=world.folder)
 
 
 @pytest_asyncio.fixture(loop_scope="module")

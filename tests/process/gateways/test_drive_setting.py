@@ -93,9 +93,9 @@ async def test_a_drive_runs_without_s3_and_keeps_the_authority_that_the_command_
     with socket.create_server(("127.0.0.1", port)):
         await cluster.start("n1")
         await eventually(doctor, lambda text: "the drive is not running: the setting drive: cannot listen" in text)
-    text = await eventually(doctor, lambda text: f"ok drive {ready['url']} on n1" in text)
+    # The drive registers with the node and reports to its supervisor separately, so either may be shown first.
+    text = await eventually(doctor, lambda text: f"ok drive {ready['url']} on n1" in text and "not running" not in text)
     assert ready["fingerprint"] in text
-    assert "not running" not in text
     assert await status_of(ready["url"], ssl=ssl.create_default_context(cadata=authority)) == 200
 
 

@@ -19,6 +19,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.real_time]
 
 SMALL = "picture=320"
 LARGE = "picture=1600"
+NEVER_ANSWERS = [sys.executable, "-c", "input()"]
 # From `iphone_photo` in tests/support/pictures.py, which would take 15 s of CPU time to encode them.
 PHOTOS = Path(__file__).with_name("photos")
 
@@ -136,6 +137,8 @@ async def test_a_decoder_that_exceeds_a_limit_is_replaced_and_the_picture_is_not
     decoder.suspend()
     with monkeypatch.context() as patch:
         patch.setattr(thumbnail_process, limit, 0)
+        # A real replacement could answer before its memory is first measured.
+        patch.setattr(thumbnail_process, "python_command", lambda _: NEVER_ANSWERS)
         assert await dav.status("GET", f"{box}/a.jpg", query=SMALL) == 503
     assert reason in caplog.text and not decoder.is_running()
     assert await dav.status("GET", f"{box}/a.jpg", query=SMALL) == 200
