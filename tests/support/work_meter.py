@@ -24,7 +24,8 @@ class Item(NamedTuple):
 class WorkMeter:
     """Counts SQLite's steps, the pages that it reads from a cache or a disk, and the bytes read from chunks on disks.
 
-    The pages show work that takes a single step, such as `count(*)` of a table.
+    The pages show work that takes a single step, such as `count(*)` of a table. Those of a plain INSERT are left
+    out: it cannot scan, and with a random key it is a matter of chance whether it has to split pages.
     """
 
     def __init__(self) -> None:
@@ -76,7 +77,12 @@ class WorkMeter:
         if self._counts is not None:
             function = _calling_function()
             self._add(Item(STEPS, function), event["stmt_status"]["SQLITE_STMTSTATUS_VM_STEP"])
-            self._add(Item(PAGES, function), hits + misses)
+            if not _is_plain_insert(event["sql"]):
+                self._add(Item(PAGES, function), hits + misses)
+
+
+def _is_plain_insert(sql: str) -> bool:
+    return sql.startswith("INSERT") and "SELECT" not in sql
 
 
 def _calling_function() -> str:
