@@ -7,7 +7,7 @@ from tests.cluster.problems import cluster_rows, follow_up_rows, health_rows, ta
 from tests.cluster.problems.cluster_setup import add_node, force_quorum, join_voters
 from tests.cluster.problems.machine_setup import succeed
 from tests.cluster.problems.table import Caused, row, row_after
-from tests.support.virtual_time import advance
+from tests.support.virtual_time import advance, advance_until
 
 
 async def report_folder(world, result):
@@ -49,7 +49,12 @@ async def laptop_replaced(world, caused):
 @row_after(cluster_rows.snapshot_for_a_full_vault)
 async def vault_for_the_snapshot(world, caused):
     await add_node(world, "--role", "vault")
+    # The full vault keeps a share of the chunks. Beside one of 1 GiB, that would sometimes include the snapshot's.
+    (new_vault,) = world.node.context.members.layout.vaults - {caused.about.node_id}
+    await succeed(world, "layout", "set", new_vault, "--capacity", "100T")
     world.resume()
+    # The new member leads to a second snapshot, which the full vault lacks for a moment too.
+    await advance_until(caused.seen_on.status, lambda status: status.vaults.snapshot == 2, pause_s=0.25)
 
 
 @row_after(cluster_rows.backup_that_has_stopped)
