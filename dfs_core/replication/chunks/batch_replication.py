@@ -15,7 +15,7 @@ Each chunk has a `ChunkTransfer`, in which a holder passes through three stages:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -25,7 +25,7 @@ from dfs_core.model.copies.placement import holders
 from dfs_core.model.copies.write_quorum import WriteQuorum
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.chunks.chunk_requests import ReconnectWait, message_batches
-from dfs_core.replication.chunks.chunk_sender import ChainStep, ChunkSender
+from dfs_core.replication.chunks.chunk_sender import ChainStep, ChunkSender, MayCopy
 from dfs_core.replication.chunks.lagging_holders import SAMPLE_S, Urgency
 from dfs_core.replication.chunks.outgoing_chunks import ChunkTransfer, OutgoingChunk
 from dfs_core.replication.chunks.slow_holders import Sends, SlowHolders
@@ -33,9 +33,6 @@ from dfs_core.util.shield import finish_future
 
 if TYPE_CHECKING:
     from dfs_core.replication.chunks.chunk_manager import ChunkManager
-
-
-_MayCopy = Callable[[NodeId, NodeId], bool]  # `BatchReplication._may_copy`, cached
 
 
 def _may_receive(quorum: WriteQuorum, node: NodeId) -> bool:
@@ -60,7 +57,7 @@ class _ChainPosition(NamedTuple):
     open_bytes: int  # among holders that have not been measured, the least busy comes first
 
 
-def _step_for(node: NodeId, transfer: ChunkTransfer, may_copy: _MayCopy) -> ChainStep:
+def _step_for(node: NodeId, transfer: ChunkTransfer, may_copy: MayCopy) -> ChainStep:
     """Return how `node`, whose turn it is, gets the chunk."""
     # The source is the holder that stored the chunk last, so that each holder serves only the next one.
     possible_sources = (holder for holder in reversed(transfer.stored_in_s) if may_copy(holder, node))
@@ -99,12 +96,7 @@ class BatchReplication:
         # `SlowHolders` keeps both containers, and so sees what is added to them later.
         self._slow_holders = SlowHolders(manager, self._size_bytes, self._transfers, self._sends)
         self._sender = ChunkSender(
-            manager,
-            as_of=as_of,
-            copies=copies,
-            chunk_count=len(outgoing),
-            contiguous=contiguous,
-            may_copy=self._may_copy,
+            manager, as_of=as_of, copies=copies, chunk_count=len(outgoing), contiguous=contiguous
         )
 
         # Now and then a slow holder is treated like the others, to measure its speed again.
@@ -257,7 +249,7 @@ class BatchReplication:
                     transfer.queued.append(node)
             nodes = transfer.quorum.take()  # the replacements, if there are any
 
-    def _take_steps(self, transfer: ChunkTransfer, may_copy: _MayCopy) -> list[ChainStep]:
+    def _take_steps(self, transfer: ChunkTransfer, may_copy: MayCopy) -> list[ChainStep]:
         """Take the holders whose turn it is out of the chunk's queue, and return how each gets the chunk."""
         now = asyncio.get_running_loop().time()
         due_nodes = []
@@ -274,7 +266,7 @@ class BatchReplication:
             transfer.forwarder = self._last_that_can_forward(due_nodes)
         return [_step_for(node, transfer, may_copy) for node in due_nodes]
 
-    def _awaits_source(self, node: NodeId, transfer: ChunkTransfer, may_copy: _MayCopy, now: float) -> bool:
+    def _awaits_source(self, node: NodeId, transfer: ChunkTransfer, may_copy: MayCopy, now: float) -> bool:
         """Return whether a holder from which `node` could copy the chunk is still getting it, and is not late."""
         for source, since in transfer.receiving_since.items():
             if may_copy(source, node) and not self._manager.lagging.is_late(source, now - since):
@@ -295,9 +287,8 @@ class BatchReplication:
                 return Urgency.EXTRA
             return max(transfer.urgency() for transfer in transfers)
 
-        task = asyncio.create_task(
-            self._manager.patience.request(step.node, partial(self._sender.put, step, transfers))
-        )
+        put = partial(self._sender.put, step, transfers, self._may_copy)
+        task = asyncio.create_task(self._manager.patience.request(step.node, put))
         self._sends[task] = step.node, transfers
         if self._is_chained:
             self._manager.speeds.track(step.node, task, sum(len(transfer.data) for transfer in transfers))

@@ -20,6 +20,8 @@ from dfs_core.store.base import Buffer
 if TYPE_CHECKING:
     from dfs_core.replication.chunks.chunk_manager import ChunkManager
 
+MayCopy = Callable[[NodeId, NodeId], bool]  # whether the second node may copy chunks from the first, a holder
+
 
 class ChainStep(NamedTuple):
     """How one node gets a chunk. Chunks with equal steps share a request."""
@@ -30,8 +32,19 @@ class ChainStep(NamedTuple):
     pass_on: bool  # `node` is the forwarder
 
 
+def _source_of_all(node: NodeId, transfers: Sequence[ChunkTransfer], may_copy: MayCopy) -> NodeId | None:
+    """Return a holder that has stored all these chunks and from which `node` may copy them, or None."""
+    for source in transfers[0].stored_in_s:
+        if may_copy(source, node) and all(source in transfer.stored_in_s for transfer in transfers):
+            return source
+    return None
+
+
 class ChunkSender:
-    """Carries out the steps of one batch of chunks."""
+    """Carries out the steps of one batch of chunks.
+
+    It must not refer back to its batch. The chunks would then stay in memory until the garbage collector runs.
+    """
 
     def __init__(
         self,
@@ -41,20 +54,15 @@ class ChunkSender:
         copies: int,
         chunk_count: int,
         contiguous: memoryview | None,
-        may_copy: Callable[[NodeId, NodeId], bool],
     ) -> None:
-        """`as_of`, `copies` and `contiguous` are as for `ChunkManager.replicate`. The batch has `chunk_count` chunks.
-
-        `may_copy(source, node)` returns whether `node` may copy chunks from the holder `source`.
-        """
+        """The batch has `chunk_count` chunks. The other arguments are as for `ChunkManager.replicate`."""
         self._manager = manager
         self._as_of = as_of
         self._requested_copies = copies
         self._chunk_count = chunk_count
         self._contiguous = contiguous
-        self._may_copy = may_copy
 
-    async def put(self, step: ChainStep, transfers: Sequence[ChunkTransfer]) -> None:
+    async def put(self, step: ChainStep, transfers: Sequence[ChunkTransfer], may_copy: MayCopy) -> None:
         """Store chunks durably on the node of `step`.
 
         Raises PeerError if the node cannot be reached, and StoreError if it cannot write the chunks.
@@ -66,7 +74,7 @@ class ChunkSender:
         if source is None:
             async with self._send_slot(step, transfers):
                 # Another holder may have stored the chunks while this send waited for its slot.
-                source = self._source_of_all(step.node, transfers)
+                source = _source_of_all(step.node, transfers, may_copy)
                 if source is None:
                     await self._send_directly(step, transfers)
                     return
@@ -82,13 +90,6 @@ class ChunkSender:
             return nullcontext()
         size_bytes = sum(len(transfer.data) for transfer in transfers)
         return self._manager.routes.first_step(step.node, size_bytes)
-
-    def _source_of_all(self, node: NodeId, transfers: Sequence[ChunkTransfer]) -> NodeId | None:
-        """Return a holder that has stored all these chunks and from which `node` may copy them, or None."""
-        for source in transfers[0].stored_in_s:
-            if self._may_copy(source, node) and all(source in transfer.stored_in_s for transfer in transfers):
-                return source
-        return None
 
     async def _put_here(self, transfers: Sequence[ChunkTransfer]) -> None:
         await self._manager.fence.wait_for(self._as_of)

@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import os
+import weakref
 from dataclasses import replace
 from unittest.mock import AsyncMock
 
@@ -73,6 +74,20 @@ async def test_an_unreachable_holder_is_replaced_and_gets_its_copy_later():
     await spread(world)
     assert await holding(world) == (set(order[:3]) - {lost}) | {order[3] if order[3] != lost else order[4]}
     assert world.missed == [(ADDRESS, lost)]
+
+
+async def test_a_sent_chunk_is_freed_without_the_garbage_collector(world):
+    """The collector counts objects, not bytes, so it would let many chunks of a large file pile up."""
+    data = memoryview(TEA)
+    still_in_memory = weakref.ref(data)
+    gc.disable()
+    try:
+        await world.chunks.replicate_one(ADDRESS, data, 3, 0)
+        del data
+        await settle()
+        assert still_in_memory() is None
+    finally:
+        gc.enable()
 
 
 async def test_too_few_holders_raise_an_error_that_names_each_node_and_reason(world):
