@@ -95,6 +95,7 @@ class NodeLink:
         self._resolve_names = resolve_names
         self._retry_requested = asyncio.Event()
         self._retries_stopped = asyncio.Event()
+        self._has_answered = False  # on the current connection; a locked node accepts one, but sends no event
         self._has_history = False  # the first watch also fetches the events from before the dashboard started
         self._dropped_noted_at = float("-inf")
         self._dial = dial or (lambda: Client.connect(self.control, timeout_s=DIAL_S))
@@ -105,11 +106,11 @@ class NodeLink:
         try:
             while True:
                 reason = why = "the node closed the connection"
-                was_up = denied = is_system_node = advised = locked = False
+                self._has_answered = False
+                denied = is_system_node = advised = locked = False
                 try:
                     async with await self._dial() as client:
                         self.client = client
-                        was_up = True
                         self._emit(LinkOpened(self.name))
                         self._nodes_changed()
                         backoff_s = BACKOFF_FIRST_S
@@ -130,7 +131,7 @@ class NodeLink:
                     self.name, reason, self._clock.now() + backoff_s, denied, is_system_node, advised, locked
                 )
                 self._emit(lost)
-                if was_up and not locked:
+                if self._has_answered:
                     self._emit(Noted(Level.WARNING, f"does not answer any more: {why}", self.name, news=""))
                 self._nodes_changed()
                 await self._wait_for_retry(backoff_s)
@@ -202,6 +203,7 @@ class NodeLink:
                     event = await anext(events, None)
                 if event is None:
                     return
+                self._has_answered = True
                 self._handle_event(event)
                 if missed or isinstance(event, EventsDropped):
                     await self._fetch_workers(client)
