@@ -40,7 +40,7 @@ class LocalNodesListed(msgspec.Struct, frozen=True):
 
 
 class LinkOpened(msgspec.Struct, frozen=True):
-    """A control connection to a node was opened. A status report from the node follows."""
+    """A node has answered on a new control connection. Its status report follows."""
 
     link: str
 

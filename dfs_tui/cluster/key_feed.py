@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
-from dfs_core.client import Client, KeyPage, NodeLocked, NotAllowed
+from dfs_core.client import Client, KeyPage
 from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.connections.read_scope import track_reads
 from dfs_tui.cluster import events
@@ -68,8 +68,7 @@ class KeyFeed:
                     await self._list(link.name)
                 self._stale = reads.stale
             except SourceError as error:
-                # A lost connection and a locked node are reported already. A vault refuses, and the lists say so.
-                if self._followed() is not None and not isinstance(error.__cause__, NodeLocked | NotAllowed):
+                if self._followed() is not None:  # a lost link is reported already
                     self._emit(events.Noted(Level.WARNING, f"The files could not be listed: {error}"))
                 await self._clock.sleep(RETRY_S)
                 self.list_again()

@@ -64,7 +64,10 @@ DENIED = (NotAdmitted, NotAllowed, ConfigError)  # the operator certificate is m
 
 
 class NodeLink:
-    """Watches one node and reconnects with backoff. `client` is set while the connection is open."""
+    """Watches one node and reconnects with backoff. `client` is set while the link is open.
+
+    The link opens with the node's first event, and not with the connection: a locked node accepts connections too.
+    """
 
     def __init__(
         self,
@@ -95,7 +98,6 @@ class NodeLink:
         self._resolve_names = resolve_names
         self._retry_requested = asyncio.Event()
         self._retries_stopped = asyncio.Event()
-        self._has_answered = False  # on the current connection; a locked node accepts one, but sends no event
         self._has_history = False  # the first watch also fetches the events from before the dashboard started
         self._dropped_noted_at = float("-inf")
         self._dial = dial or (lambda: Client.connect(self.control, timeout_s=DIAL_S))
@@ -106,15 +108,10 @@ class NodeLink:
         try:
             while True:
                 reason = why = "the node closed the connection"
-                self._has_answered = False
                 denied = is_system_node = advised = locked = False
                 try:
                     async with await self._dial() as client:
-                        self.client = client
-                        self._emit(LinkOpened(self.name))
-                        self._nodes_changed()
                         backoff_s = BACKOFF_FIRST_S
-                        self._retries_stopped.clear()
                         await self._watch(client)
                 except NodeLocked as error:
                     reason, locked = error.problem, True
@@ -126,12 +123,13 @@ class NodeLink:
                 except TimeoutError:
                     reason = why = f"nothing received for {SILENCE_S:.0f} s"
                 finally:
+                    was_open = self.client is not None
                     self.client = None
                 lost = LinkLost(
                     self.name, reason, self._clock.now() + backoff_s, denied, is_system_node, advised, locked
                 )
                 self._emit(lost)
-                if self._has_answered:
+                if was_open:
                     self._emit(Noted(Level.WARNING, f"does not answer any more: {why}", self.name, news=""))
                 self._nodes_changed()
                 await self._wait_for_retry(backoff_s)
@@ -195,7 +193,6 @@ class NodeLink:
 
     async def _watch(self, client: Client) -> None:
         events = client.watch(WATCH_S, QUIET_S, recorded=not self._has_history, jobs=True)
-        self._has_history = True
         missed = True  # worker changes may have been missed before the first event, or when events were dropped
         try:
             while True:
@@ -203,7 +200,8 @@ class NodeLink:
                     event = await anext(events, None)
                 if event is None:
                     return
-                self._has_answered = True
+                if self.client is None:
+                    self._open(client)
                 self._handle_event(event)
                 if missed or isinstance(event, EventsDropped):
                     await self._fetch_workers(client)
@@ -211,6 +209,13 @@ class NodeLink:
                     missed = False
         finally:
             await events.aclose()
+
+    def _open(self, client: Client) -> None:
+        self.client = client
+        self._has_history = True
+        self._retries_stopped.clear()
+        self._emit(LinkOpened(self.name))
+        self._nodes_changed()
 
     def _note_dropped(self) -> None:
         if self._clock.now() - self._dropped_noted_at >= DROPPED_NOTE_S:

@@ -20,6 +20,7 @@ from dfs_core.encoding.control_messages import (
     StoreFile,
     StoreFiles,
     StoreFileWith,
+    Watch,
 )
 from dfs_core.encoding.folder_move_messages import CopyKeys
 from dfs_core.limits import MIB
@@ -64,6 +65,18 @@ async def test_all_keys_are_listed_when_the_link_comes_up(world):
         found = [entry.key for event in heard.of(events.KeysListed) for entry in event.entries]
         assert [key for key in found if key.startswith(world.key())] == wanted
         assert heard[0] == events.SourceOpened(str(world.control), can_run_nodes=False, attached=str(world.control))
+
+
+async def test_a_node_that_has_not_answered_is_asked_for_nothing_else_and_causes_no_warning(world):
+    """A locked node accepts connections too, and closes them when it is unlocked."""
+    world.hold(Watch)
+    async with hearing(source_of(SystemClock(), world.control).watch) as heard:
+        await advance_until(lambda: world.asked(Watch))
+        await settle()
+        world.link.drop("the node is stopping")
+        await heard.has(events.LinkLost)
+        assert [type(request) for request in world.requests] == [Watch]
+        assert [type(event) for event in heard] == [events.SourceOpened, events.LinkLost]
 
 
 async def test_the_keys_are_listed_again_after_lost_events(world):

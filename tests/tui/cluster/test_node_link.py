@@ -99,16 +99,6 @@ async def test_a_lost_node_is_reported_with_the_next_attempt_and_reconnected(tmp
         assert "does not answer any more" in said.text
 
 
-async def test_a_node_that_has_never_answered_is_not_said_to_have_stopped_answering(world):
-    """A locked node closes its connections when it is unlocked, perhaps before it has refused a request."""
-    world.hold(told.Watch)
-    async with linked(world.control) as (_, heard, _, _):
-        await advance_until(lambda: world.asked(told.Watch))
-        world.link.drop("the node is stopping")
-        await heard.has(events.LinkLost)
-        assert not heard.of(events.Noted)
-
-
 async def test_the_pauses_between_attempts_grow_up_to_a_limit(tmp_path):
     async with linked(tmp_path / "s") as (_, heard, clock, _):
         pauses: list[float] = []
