@@ -71,7 +71,7 @@ from dfs_core.problems.advice import (
     it,
 )
 from dfs_core.problems.name_lists import some_names
-from dfs_core.problems.released_texts import STALE_MARK, decode_error
+from dfs_core.problems.released_texts import STALE_MARK
 
 
 class DfsError(Exception):
@@ -650,8 +650,7 @@ def from_wire(code: str, text: str, facts: Mapping[str, Any], *, node: str = "th
         separator, public = text[length : len(text) - len(advice)], str(facts.get("public_problem", ""))
         explanation = Explanation(text[:length], advice, separator, public, summary=str(facts.get("summary", "")))
     else:
-        explanation, decoded = decode_error(code, text)
-        facts = {**decoded, **facts}
+        explanation = Explanation(text)
     if str(explanation) != text:
         explanation = Explanation(text)
     if kind is FileDamaged:

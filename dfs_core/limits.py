@@ -59,7 +59,6 @@ AUDITED_CHUNKS_MAX = 65_536  # chunks of each kind that the leader knows by addr
 LIST_PREFIXES_MAX = 4096  # parts of a restore point's list of chunks in one AskListSums or ReplaceListed
 CONFIRM_CHUNKS_MAX = 64  # addresses in one ConfirmChunks: each is re-read from disk before the response
 REPAIRS_LISTED_MAX = 4096  # addresses in one RepairsListed
-OWE_CHUNKS_MAX = 1024  # addresses in one OweChunks or ReleaseChunks
 PARTITION_PAGE_MAX = 4096  # chunks in one BucketListed (144 KiB): a whole partition on a node with 16 million
 
 # -- a node's memory for its clients (`replication/files/client_memory.py`)

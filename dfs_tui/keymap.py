@@ -323,15 +323,6 @@ ACTIONS: tuple[Action, ...] = (
     ),
 )
 
-# Actions of earlier releases. They exist only for users whose settings bind them.
-RETIRED_ACTIONS = _group(
-    "Transfers",
-    ReadAction("sooner", "", "Sooner", "explain how to let a transfer go first", _TRANSFERS),
-    ReadAction("later", "", "Later", "explain how to let a transfer wait", _TRANSFERS),
-    ReadAction("tab_before", "", "Previous state", "filter the transfers by the previous state", _TRANSFERS),
-    ReadAction("tab_after", "", "Next state", "filter the transfers by the next state", _TRANSFERS),
-)
-
 # Keys that the tables handle themselves; listed for the help and the docs.
 MOVES: tuple[tuple[str, str], ...] = (
     ("j k", "move down or up, as the arrows do"),

@@ -100,7 +100,7 @@ _FOLDER_REMOVALS = ("rmdir", "rmdirs", "rb", "purge")
 _NUMBERED = re.compile(r"(.+)@v?(\d+)")  # a key and a version
 _SIMILAR = 0.7  # the share of equal characters from which a word counts as a typo of a command
 _DESTRUCTIVE = frozenset(  # commands that delete or replace data, or take a node out
-    ("collect", "downgrade", "drain", "free", "gc", "held", "lost", "mv", "remove", "rename", "rm", "rotate")
+    ("collect", "drain", "free", "gc", "held", "lost", "mv", "remove", "rename", "rm", "rotate")
 )
 _NODE_OPTIONS = ("--data-dir", "--control", "--connect", "--operator-dir")
 

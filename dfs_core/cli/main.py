@@ -114,9 +114,6 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "disk": CommandEntry("commands.disks", "disk", "List, add or remove the disks of this machine's node."),
         "autolock": CommandEntry("commands.autolock", "autolock", "Protect a full node against theft."),
         "unlock": CommandEntry("commands.unlock", "unlock", "Unlock a node that has autolock."),
-        "downgrade": CommandEntry(
-            "commands.node", "downgrade_command", "Convert a node's data back for dfs 0.2.0 or 0.1.0."
-        ),
         "local": CommandEntry("commands.local", "local", "Run a cluster of several nodes on this machine."),
         "completion": CommandEntry("completion", "completion", "Print a shell completion script."),
         "serve": CommandEntry("commands.serve", "serve", "Run the drive (browsers, WebDAV) or the S3 gateway."),

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client.exclusions.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
 from dfs_core.client.local_files import confined_disk as disk
-from dfs_core.client.local_files.found_files import Found, PackedStat, has_mtime, mtime_of  # noqa: F401 - released here
+from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.own_mounts import is_own_mount
 from dfs_core.client.local_files.symlink_following import STORED_LINK, is_from_cluster, is_stored_link, stat_followed
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput

@@ -37,7 +37,6 @@ class FoldersSummed(Message, frozen=True, tag="folders_summed"):
     totals: list[FolderTotal]
     after: str
     stale: bool
-    protocol = 3
 
 
 class SumFolders(ClientRequest, frozen=True, tag="sum_folders"):
@@ -52,7 +51,6 @@ class SumFolders(ClientRequest, frozen=True, tag="sum_folders"):
     at_ms: int = 0
     reply = FoldersSummed
     right = "read"
-    protocol = 3
 
 
 class KeyChange(msgspec.Struct, frozen=True):
@@ -75,7 +73,6 @@ class ChangesListed(Message, frozen=True, tag="changes_listed"):
     changes: list[KeyChange]
     after: str
     stale: bool
-    protocol = 3
 
 
 class ListChanges(ClientRequest, frozen=True, tag="list_changes"):
@@ -92,7 +89,6 @@ class ListChanges(ClientRequest, frozen=True, tag="list_changes"):
     limit: int = 1000
     reply = ChangesListed
     right = "read"
-    protocol = 3
 
 
 # -- health
@@ -241,7 +237,6 @@ class FileMended(Message, frozen=True, tag="file_mended"):
     chunks: int
     mended: int
     missing: int
-    protocol = 2
 
 
 class MendFile(ClientRequest, frozen=True, tag="mend_file"):
@@ -251,7 +246,6 @@ class MendFile(ClientRequest, frozen=True, tag="mend_file"):
     version: int = 0  # 0 for the current version
     reply = FileMended
     right = "store"
-    protocol = 2
 
 
 class ChunksNeeded(Message, frozen=True, tag="chunks_needed"):
@@ -259,7 +253,6 @@ class ChunksNeeded(Message, frozen=True, tag="chunks_needed"):
 
     needed: list[bool]
     referenced: list[bool]
-    protocol = 11
 
 
 class FindNeededChunks(ClientRequest, frozen=True, tag="find_needed_chunks"):
@@ -268,7 +261,6 @@ class FindNeededChunks(ClientRequest, frozen=True, tag="find_needed_chunks"):
     addresses: bytes
     reply = ChunksNeeded
     idempotent = True
-    protocol = 11
 
 
 class ImportChunks(ClientRequest, frozen=True, tag="import_chunks"):
@@ -276,7 +268,6 @@ class ImportChunks(ClientRequest, frozen=True, tag="import_chunks"):
 
     sizes: list[int]
     reply = Done
-    protocol = 11
 
 
 class VersionsGivenUp(Message, frozen=True, tag="versions_given_up"):
@@ -284,7 +275,6 @@ class VersionsGivenUp(Message, frozen=True, tag="versions_given_up"):
 
     key: str
     versions: list[int]
-    protocol = 2
 
 
 class GiveUpVersions(ClientRequest, frozen=True, tag="give_up_versions"):
@@ -297,7 +287,6 @@ class GiveUpVersions(ClientRequest, frozen=True, tag="give_up_versions"):
     versions: list[int]
     is_noted: bool = False
     reply = VersionsGivenUp
-    protocol = 2
 
 
 # -- workers
@@ -560,7 +549,6 @@ class PreviewLayout(ClientRequest, frozen=True, tag="preview_layout"):
     copies: int = 0
     placement_groups: bool = False  # also switch to placement groups
     reply = LayoutPreviewed
-    field_protocols = {"placement_groups": 16}
     right = "read"
 
 
@@ -576,7 +564,6 @@ class ChangeLayout(ClientRequest, frozen=True, tag="change_layout"):
     placement_groups: bool = False  # also switch to placement groups, which cannot be undone
     dry_run: bool = False  # only refuse it if it would be refused
     reply = Done
-    field_protocols = {"placement_groups": 16, "dry_run": 18}
 
 
 # -- connections
@@ -605,7 +592,6 @@ class ClusterExamined(Message, frozen=True, tag="cluster_examined"):
     """The response to ExamineCluster: a connectivity check for each other node."""
 
     members: list[MemberExamined]
-    protocol = 3
 
 
 class ExamineCluster(ClientRequest, frozen=True, tag="examine_cluster"):
@@ -613,7 +599,6 @@ class ExamineCluster(ClientRequest, frozen=True, tag="examine_cluster"):
 
     reply = ClusterExamined
     right = "read"
-    protocol = 3
 
 
 class RenameNode(ClientRequest, frozen=True, tag="rename_node"):
@@ -625,14 +610,12 @@ class RenameNode(ClientRequest, frozen=True, tag="rename_node"):
     node: str
     name: str
     reply = Done
-    protocol = 3
 
 
 class DriveSet(Message, frozen=True, tag="drive_set"):
     """The response to SetDrive. `drive` is empty if the drive was stopped."""
 
     drive: RunningDrive
-    protocol = 14
 
 
 class SetDrive(ClientRequest, frozen=True, tag="set_drive"):
@@ -640,7 +623,6 @@ class SetDrive(ClientRequest, frozen=True, tag="set_drive"):
 
     listen: str
     reply = DriveSet
-    protocol = 14
 
 
 class DisconnectPeer(ClientRequest, frozen=True, tag="disconnect_peer"):
@@ -657,7 +639,6 @@ class BanPeer(ClientRequest, frozen=True, tag="ban_peer"):
     for_s: float = BAN_S_DEFAULT
     dry_run: bool = False  # only refuse it if it would be refused
     reply = Done
-    field_protocols = {"dry_run": 18}
 
 
 class AllowPeer(ClientRequest, frozen=True, tag="allow_peer"):
@@ -768,7 +749,6 @@ class RecordDrill(Message, frozen=True, tag="record_drill"):
     drilled: Drilled
     reply = Done
     senders = CLIENTS | FULL
-    protocol = 13
 
 
 class LiftForcedHold(Message, frozen=True, tag="lift_forced_hold"):
@@ -805,7 +785,6 @@ class MissingFilesFound(Message, frozen=True, tag="missing_files_found"):
     arrived_ms: int = 0
     vaults: list[str] = []
     after: str = ""
-    protocol = 19
 
 
 class FindMissingFiles(ClientRequest, frozen=True, tag="find_missing_files"):
@@ -815,7 +794,6 @@ class FindMissingFiles(ClientRequest, frozen=True, tag="find_missing_files"):
     after: str = ""
     reply = MissingFilesFound
     idempotent = True
-    protocol = 19
 
 
 # -- open invitations
@@ -833,7 +811,6 @@ class InvitationsListed(Message, frozen=True, tag="invitations_listed"):
     """The response to ListInvitations."""
 
     nodes: list[NodeInvitations]
-    protocol = 19
 
 
 class ListInvitations(Message, frozen=True, tag="list_invitations"):
@@ -842,7 +819,6 @@ class ListInvitations(Message, frozen=True, tag="list_invitations"):
     reply = InvitationsListed
     senders = CLIENTS | FULL
     idempotent = True
-    protocol = 19
 
 
 # -- a vault's deletion hold
@@ -873,7 +849,6 @@ class HeldFound(Message, frozen=True, tag="held_found"):
     bytes: int
     days: list[HeldDay]
     kept_chunks: int = 0  # of `chunks`, those that stay until a newer restore point no longer needs them
-    protocol = 5
 
 
 class FindHeld(Message, frozen=True, tag="find_held"):
@@ -888,7 +863,6 @@ class FindHeld(Message, frozen=True, tag="find_held"):
     release: bool = False
     reply = HeldFound
     senders = LOCAL
-    protocol = 5
 
 
 # -- S3 access keys and object lock
@@ -931,7 +905,6 @@ class AccessListed(Message, frozen=True, tag="access_listed"):
 
     keys: list[AccessEntry]
     stale: bool
-    protocol = 2
 
 
 class ListAccess(ClientRequest, frozen=True, tag="list_access"):
@@ -939,7 +912,6 @@ class ListAccess(ClientRequest, frozen=True, tag="list_access"):
 
     reply = AccessListed
     right = "read"
-    protocol = 2
 
 
 class AccessKey(Message, frozen=True, tag="access_key"):
@@ -954,7 +926,6 @@ class AccessKey(Message, frozen=True, tag="access_key"):
     prefix: str = ""
     buckets: tuple[BucketScope, ...] = ()
     policies: tuple[KeyPolicy, ...] = ()
-    protocol = 2
 
     def __repr__(self) -> str:  # keeps the secret out of logs
         return f"AccessKey({self.name!r}, {self.access_key_id})"
@@ -986,18 +957,6 @@ class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
     policies: tuple[KeyPolicy, ...] = ()
     objects_only: bool = False
     reply = AccessKey
-    protocol = 2
-    field_protocols = {
-        "can": 5,
-        "prefix": 5,
-        "public": 6,
-        "access_key_id": 9,
-        "secret_access_key": 9,
-        "buckets": 13,
-        "write_only": 13,
-        "policies": 13,
-        "objects_only": 14,
-    }
 
     def __repr__(self) -> str:  # keeps the secret out of logs
         return f"CreateAccess({self.name!r})"
@@ -1012,7 +971,6 @@ class DeleteAccess(ClientRequest, frozen=True, tag="delete_access"):
     key: str
     by_id: bool = False
     reply = Done
-    protocol = 2
 
 
 class FindAccess(Message, frozen=True, tag="find_access"):
@@ -1028,7 +986,6 @@ class FindAccess(Message, frozen=True, tag="find_access"):
     reply = AccessKey
     idempotent = True
     senders = LOCAL
-    protocol = 2
 
 
 class MarkKeyRemoved(ClientRequest, frozen=True, tag="mark_key_removed"):
@@ -1041,7 +998,6 @@ class MarkKeyRemoved(ClientRequest, frozen=True, tag="mark_key_removed"):
     expects: int = -1
     reply = Done
     right = "store"
-    protocol = 6
 
 
 class LockFound(Message, frozen=True, tag="lock_found"):
@@ -1054,7 +1010,6 @@ class LockFound(Message, frozen=True, tag="lock_found"):
     mode: str
     until_ms: int
     hold: bool
-    protocol = 6
 
 
 class FindLock(ClientRequest, frozen=True, tag="find_lock"):
@@ -1063,7 +1018,6 @@ class FindLock(ClientRequest, frozen=True, tag="find_lock"):
     version: int
     reply = LockFound
     right = "read"
-    protocol = 6
 
 
 class LockKeyVersion(ClientRequest, frozen=True, tag="lock_key_version"):
@@ -1080,7 +1034,6 @@ class LockKeyVersion(ClientRequest, frozen=True, tag="lock_key_version"):
     hold: int = -1
     bypass: bool = False
     reply = Done
-    protocol = 6
 
 
 class ForgetVersion(ClientRequest, frozen=True, tag="forget_version"):
@@ -1094,5 +1047,3 @@ class ForgetVersion(ClientRequest, frozen=True, tag="forget_version"):
     bypass: bool = False
     in_bucket: bool = False
     reply = Done
-    protocol = 2
-    field_protocols = {"bypass": 6, "in_bucket": 14}

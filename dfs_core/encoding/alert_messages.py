@@ -24,7 +24,6 @@ class Receiver(Message, frozen=True, tag="alert_receiver"):
     node: bytes = b""
     changed: int = 0
     removed: bool = False
-    protocol = 6
 
 
 class Known(msgspec.Struct, frozen=True):
@@ -61,7 +60,6 @@ class AlertMute(Message, frozen=True, tag="alert_mute"):
 
     kind: str
     until_ms: int
-    protocol = 18
 
 
 class AlertBook(Message, frozen=True, tag="alert_book"):
@@ -72,7 +70,6 @@ class AlertBook(Message, frozen=True, tag="alert_book"):
 
     receivers: list[Receiver] = msgspec.field(default_factory=list)
     sent: list[AlertSent] = msgspec.field(default_factory=list)
-    protocol = 6
 
 
 class MergeAlerts(Message, frozen=True, tag="merge_alerts"):
@@ -84,7 +81,6 @@ class MergeAlerts(Message, frozen=True, tag="merge_alerts"):
     book: AlertBook
     reply = AlertBook
     senders = FULL
-    protocol = 6
 
 
 class AlertsListed(Message, frozen=True, tag="alerts_listed"):
@@ -97,7 +93,6 @@ class AlertsListed(Message, frozen=True, tag="alerts_listed"):
     sent: list[AlertSent]
     muted: list[AlertMute] = msgspec.field(default_factory=list)
     delivered_to: list[list[str]] = msgspec.field(default_factory=list)
-    protocol = 6
 
 
 class ListAlerts(Message, frozen=True, tag="list_alerts"):
@@ -106,7 +101,6 @@ class ListAlerts(Message, frozen=True, tag="list_alerts"):
     reply = AlertsListed
     senders = CLIENTS
     right = "read"
-    protocol = 6
 
 
 class AddAlert(Message, frozen=True, tag="add_alert"):
@@ -116,7 +110,6 @@ class AddAlert(Message, frozen=True, tag="add_alert"):
     address: str
     reply = Receiver
     senders = LOCAL
-    protocol = 6
 
 
 class RemoveAlert(Message, frozen=True, tag="remove_alert"):
@@ -125,7 +118,6 @@ class RemoveAlert(Message, frozen=True, tag="remove_alert"):
     id: str
     reply = Done
     senders = LOCAL
-    protocol = 6
 
 
 class AlertTried(msgspec.Struct, frozen=True):
@@ -145,7 +137,6 @@ class AlertsTried(Message, frozen=True, tag="alerts_tried"):
     """The response to TryAlerts: the result for each receiver."""
 
     tried: list[AlertTried]
-    protocol = 6
 
 
 class TryAlerts(Message, frozen=True, tag="try_alerts"):
@@ -154,14 +145,12 @@ class TryAlerts(Message, frozen=True, tag="try_alerts"):
     id: str = ""
     reply = AlertsTried
     senders = LOCAL
-    protocol = 6
 
 
 class DeliveryEnded(Message, frozen=True, tag="delivery_ended"):
     """The response to DeliverAlert. `error` is empty if the receiver has accepted the alert."""
 
     error: str = ""
-    protocol = 18
 
 
 class DeliverAlert(Message, frozen=True, tag="deliver_alert"):
@@ -172,7 +161,6 @@ class DeliverAlert(Message, frozen=True, tag="deliver_alert"):
     is_good: bool
     reply = DeliveryEnded
     senders = FULL
-    protocol = 18
 
 
 class MuteAlerts(ClientRequest, frozen=True, tag="mute_alerts"):
@@ -181,7 +169,6 @@ class MuteAlerts(ClientRequest, frozen=True, tag="mute_alerts"):
     kind: str
     for_ms: int
     reply = AlertMute
-    protocol = 18
 
 
 class UnmuteAlerts(ClientRequest, frozen=True, tag="unmute_alerts"):
@@ -189,4 +176,3 @@ class UnmuteAlerts(ClientRequest, frozen=True, tag="unmute_alerts"):
 
     kind: str
     reply = Done
-    protocol = 18

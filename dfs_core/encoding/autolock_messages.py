@@ -17,14 +17,12 @@ class Unlock(Message, frozen=True, tag="unlock"):
     key_file: bytes = b""
     reply = Done
     senders = LOCAL
-    protocol = 16
 
 
 class UnlockAllowed(Message, frozen=True, tag="unlock_allowed"):
     """The names of the running keepers that will give a locked node its key."""
 
     keepers: list[str]
-    protocol = 16
 
 
 class AllowUnlock(ClientRequest, frozen=True, tag="allow_unlock"):
@@ -32,7 +30,6 @@ class AllowUnlock(ClientRequest, frozen=True, tag="allow_unlock"):
 
     node: str
     reply = UnlockAllowed
-    protocol = 16
 
 
 class WaiveUnlockRules(Message, frozen=True, tag="waive_unlock_rules"):
@@ -41,7 +38,6 @@ class WaiveUnlockRules(Message, frozen=True, tag="waive_unlock_rules"):
     node: bytes
     reply = Done
     senders = FULL
-    protocol = 16
 
 
 class UnlockRules(msgspec.Struct, frozen=True):
@@ -60,7 +56,6 @@ class UnlockKeyOffered(Message, frozen=True, tag="unlock_key_offered"):
 
     held: bytes
     machine: bytes
-    protocol = 16
 
 
 class OfferUnlockKey(Message, frozen=True, tag="offer_unlock_key"):
@@ -71,7 +66,6 @@ class OfferUnlockKey(Message, frozen=True, tag="offer_unlock_key"):
     rules: UnlockRules
     reply = UnlockKeyOffered
     senders = FULL
-    protocol = 16
 
 
 class DropUnlockKey(Message, frozen=True, tag="drop_unlock_key"):
@@ -79,14 +73,12 @@ class DropUnlockKey(Message, frozen=True, tag="drop_unlock_key"):
 
     reply = Done
     senders = FULL
-    protocol = 16
 
 
 class UnlockKeyTold(Message, frozen=True, tag="unlock_key_told"):
     """The response to AskUnlockKey."""
 
     key: bytes
-    protocol = 16
 
 
 class AskUnlockKey(Message, frozen=True, tag="ask_unlock_key"):
@@ -95,4 +87,3 @@ class AskUnlockKey(Message, frozen=True, tag="ask_unlock_key"):
     ticket: bytes
     reply = UnlockKeyTold
     senders = JOINER
-    protocol = 16

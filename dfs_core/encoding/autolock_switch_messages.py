@@ -15,7 +15,6 @@ class AutolockPreview(Message, frozen=True, tag="autolock_preview"):
     has_key_file: bool
     other_full_nodes: int
     vaults: int
-    protocol = 16
 
 
 class PreviewAutolock(Message, frozen=True, tag="preview_autolock"):
@@ -24,14 +23,12 @@ class PreviewAutolock(Message, frozen=True, tag="preview_autolock"):
     sheet: str = ""
     reply = AutolockPreview
     senders = LOCAL
-    protocol = 16
 
 
 class AutolockSwitched(Message, frozen=True, tag="autolock_switched"):
     """The response to SwitchAutolock. Unless `is_done`, the node now stops, converts its files and starts again."""
 
     is_done: bool
-    protocol = 16
 
 
 class SwitchAutolock(Message, frozen=True, tag="switch_autolock"):
@@ -47,4 +44,3 @@ class SwitchAutolock(Message, frozen=True, tag="switch_autolock"):
     key_file: str = ""
     reply = AutolockSwitched
     senders = LOCAL
-    protocol = 16

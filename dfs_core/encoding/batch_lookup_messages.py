@@ -25,7 +25,6 @@ class FilesFound(Message, frozen=True, tag="files_found"):
 
     files: list[FoundFile]
     stale: bool
-    protocol = 8
 
 
 class FindFiles(ClientRequest, frozen=True, tag="find_files"):
@@ -39,4 +38,3 @@ class FindFiles(ClientRequest, frozen=True, tag="find_files"):
     size_max: int = 0
     reply = FilesFound
     right = "read"
-    protocol = 8

@@ -21,22 +21,6 @@ class Choice(msgspec.Struct, frozen=True, order=True):
     since_ms: int = 0  # the wall time from which `every_ms` counts while the key does not exist
 
 
-class ChoicesMerged(Message, frozen=True, tag="choices_merged"):
-    """The response to MergeChoices: all records of the responding node."""
-
-    choices: list[Choice]
-    protocol = 17
-
-
-class MergeChoices(Message, frozen=True, tag="merge_choices"):
-    """A request to merge the sender's records into those of the receiving full node."""
-
-    choices: list[Choice]
-    reply = ChoicesMerged
-    senders = FULL
-    protocol = 17
-
-
 class Record(msgspec.Struct, frozen=True, order=True):
     """A named value that the full nodes share. Of two records with one `id`, the greater one wins.
 
@@ -55,16 +39,14 @@ class Records(Message, frozen=True, tag="records"):
 
     choices: list[Choice] = msgspec.field(default_factory=list)
     records: list[Record] = msgspec.field(default_factory=list)
-    protocol = 18
 
 
 class MergeRecords(Message, frozen=True, tag="merge_records"):
-    """A request to merge `records` into those of the receiving full node. An older node gets MergeChoices instead."""
+    """A request to merge `records` into those of the receiving full node."""
 
     records: Records
     reply = Records
     senders = FULL
-    protocol = 18
 
 
 class DismissSuggestions(ClientRequest, frozen=True, tag="dismiss_suggestions"):
@@ -73,14 +55,12 @@ class DismissSuggestions(ClientRequest, frozen=True, tag="dismiss_suggestions"):
     kinds: list[str]
     undo: bool = False
     reply = Done
-    protocol = 17
 
 
 class DismissedListed(Message, frozen=True, tag="dismissed_listed"):
     """The dismissed kinds of suggestion, sorted."""
 
     kinds: list[str]
-    protocol = 17
 
 
 class ListDismissed(ClientRequest, frozen=True, tag="list_dismissed"):
@@ -88,7 +68,6 @@ class ListDismissed(ClientRequest, frozen=True, tag="list_dismissed"):
 
     reply = DismissedListed
     right = "read"
-    protocol = 17
 
 
 class ExpectedBackup(Message, frozen=True, tag="expected_backup"):
@@ -102,7 +81,6 @@ class ExpectedBackup(Message, frozen=True, tag="expected_backup"):
     stored_ms: int
     due_ms: int
     overdue: bool
-    protocol = 17
 
 
 class ExpectBackup(ClientRequest, frozen=True, tag="expect_backup"):
@@ -111,7 +89,6 @@ class ExpectBackup(ClientRequest, frozen=True, tag="expect_backup"):
     key: str
     every_ms: int
     reply = ExpectedBackup
-    protocol = 17
 
 
 class RemoveExpectedBackup(ClientRequest, frozen=True, tag="remove_expected_backup"):
@@ -119,14 +96,12 @@ class RemoveExpectedBackup(ClientRequest, frozen=True, tag="remove_expected_back
 
     key: str
     reply = Done
-    protocol = 17
 
 
 class ExpectedBackupsListed(Message, frozen=True, tag="expected_backups_listed"):
     """The expected backups, sorted by key."""
 
     backups: list[ExpectedBackup]
-    protocol = 17
 
 
 class ListExpectedBackups(ClientRequest, frozen=True, tag="list_expected_backups"):
@@ -134,4 +109,3 @@ class ListExpectedBackups(ClientRequest, frozen=True, tag="list_expected_backups
 
     reply = ExpectedBackupsListed
     right = "read"
-    protocol = 17

@@ -82,10 +82,6 @@ class StoreFile(ClientRequest, frozen=True, tag="store_file"):
     lent: bytes = b""
     reply = FileStored
     right = "store"
-    field_protocols = {"lent": 2}
-
-
-NODE_LOCKS_PROTOCOL = 14  # from this version on, the node alone locks new versions, and a gateway only names the lock
 
 
 class VersionLock(msgspec.Struct, frozen=True):
@@ -109,7 +105,6 @@ class StoreFileWith(StoreFile, frozen=True, tag="store_file_with"):
     expects: int = -1
     attributes: dict[str, str] = msgspec.field(default_factory=dict)
     lock: VersionLock | None = None
-    protocol = 2
 
 
 class DescribeStore(ClientRequest, frozen=True, tag="describe_store"):
@@ -123,7 +118,6 @@ class DescribeStore(ClientRequest, frozen=True, tag="describe_store"):
     attributes: dict[str, str]
     reply = Done
     right = "store"
-    protocol = 2
 
 
 class FileMoved(Message, frozen=True, tag="file_moved"):
@@ -135,7 +129,6 @@ class FileMoved(Message, frozen=True, tag="file_moved"):
 
     done: int
     hash: str = ""
-    protocol = 2
 
 
 class SmallFile(msgspec.Struct, frozen=True):
@@ -152,7 +145,6 @@ class SmallFile(msgspec.Struct, frozen=True):
     content: bytes
     expects: int = -1
     attributes: dict[str, str] = {}
-    field_protocols = {"attributes": 6}
 
 
 class SmallFileOutcome(msgspec.Struct, frozen=True):
@@ -180,7 +172,6 @@ class FilesStored(Message, frozen=True, tag="files_stored"):
 
     outcomes: list[SmallFileOutcome]
     copies: int
-    protocol = 2
 
 
 class StoreFiles(ClientRequest, frozen=True, tag="store_files"):
@@ -195,8 +186,6 @@ class StoreFiles(ClientRequest, frozen=True, tag="store_files"):
     sizes: list[int] = msgspec.field(default_factory=list)
     reply = FilesStored
     right = "store"
-    protocol = 2
-    field_protocols = {"sizes": 5}
 
 
 class StoreSettled(Message, frozen=True, tag="store_settled"):
@@ -262,7 +251,6 @@ class RetrieveFile(ClientRequest, frozen=True, tag="retrieve_file"):
     hashes: bool = False
     reply = FileFollows
     right = "read"
-    field_protocols = {"lends": 2, "at_once": 6, "delta": 13, "base_size": 13}
 
 
 class FileVersion(msgspec.Struct, frozen=True):
@@ -302,7 +290,6 @@ class ComposeFile(ClientRequest, frozen=True, tag="compose_file"):
     lock: VersionLock | None = None
     reply = FileStored
     right = "store"
-    protocol = 2
 
 
 class FilesRetrieved(Message, frozen=True, tag="files_retrieved"):
@@ -310,7 +297,6 @@ class FilesRetrieved(Message, frozen=True, tag="files_retrieved"):
 
     contents: list[SmallContent]
     sizes: list[int] = msgspec.field(default_factory=list)
-    protocol = 2
 
 
 class RetrieveFiles(ClientRequest, frozen=True, tag="retrieve_files"):
@@ -326,8 +312,6 @@ class RetrieveFiles(ClientRequest, frozen=True, tag="retrieve_files"):
     delta: bool = False
     reply = FilesRetrieved
     right = "read"
-    protocol = 2
-    field_protocols = {"size_max": 5, "delta": 13}
 
 
 class KeyPage(Message, frozen=True, tag="key_page"):
@@ -365,7 +349,6 @@ class ListKeys(ClientRequest, frozen=True, tag="list_keys"):
     senders = CLIENTS | RECOVERY
     reply = KeyPage
     right = "read"
-    field_protocols = {"at_ms": 3}
 
 
 class LevelPage(Message, frozen=True, tag="level_page"):
@@ -380,7 +363,6 @@ class LevelPage(Message, frozen=True, tag="level_page"):
     after: str
     stale: bool
     above: list[KeyEntry] | None = None
-    protocol = 2
 
 
 class ListLevel(ClientRequest, frozen=True, tag="list_level"):
@@ -403,8 +385,6 @@ class ListLevel(ClientRequest, frozen=True, tag="list_level"):
     until: str = ""
     reply = LevelPage
     right = "read"
-    protocol = 2
-    field_protocols = {"at_ms": 3}
 
 
 class FindKeys(ClientRequest, frozen=True, tag="find_keys"):
@@ -420,7 +400,6 @@ class FindKeys(ClientRequest, frozen=True, tag="find_keys"):
     at_ms: int = 0
     reply = KeyPage
     right = "read"
-    field_protocols = {"at_ms": 3}
 
 
 class ChunkHolders(msgspec.Struct, frozen=True):
@@ -524,7 +503,6 @@ class RemoveKeys(ClientRequest, frozen=True, tag="remove_keys"):
     up_to: int = 0
     reply = KeysRemoved
     right = "store"
-    field_protocols = {"up_to": 14}
 
 
 class CopyKey(ClientRequest, frozen=True, tag="copy_key"):
@@ -875,7 +853,6 @@ class Invite(Message, frozen=True, tag="invite"):
     can: str = ""  # an operator's permission: read, store or manage; empty means manage
     reply = Invited
     senders = CLIENTS | RECOVERY
-    field_protocols = {"can": 5}
 
 
 class RemoveMember(ClientRequest, frozen=True, tag="remove_member"):
@@ -895,7 +872,6 @@ class ReportTheft(ClientRequest, frozen=True, tag="report_theft"):
     node: str = ""
     force: bool = False
     reply = Done
-    protocol = 18
 
 
 class ConfirmRecovery(Message, frozen=True, tag="confirm_recovery"):
@@ -941,7 +917,6 @@ class ChangeSetting(ClientRequest, frozen=True, tag="change_setting"):
     value: int
     dry_run: bool = False  # only refuse it if it would be refused
     reply = Done
-    field_protocols = {"dry_run": 18}
 
 
 class CollectReported(Message, frozen=True, tag="collect_reported"):
@@ -994,7 +969,6 @@ class Watch(ClientRequest, frozen=True, tag="watch"):
     drive: RunningDrive = RunningDrive()
     reply = WatchStarted
     right = "read"
-    field_protocols = {"since": 6}
 
 
 class StatusReported(Message, frozen=True, tag="status_reported"):

@@ -38,7 +38,6 @@ class BasesFound(Message, frozen=True, tag="bases_found"):
     """The response to FindBases: one base per file, in request order."""
 
     bases: list[BaseVersion]
-    protocol = 13
 
 
 class FindBases(ClientRequest, frozen=True, tag="find_bases"):
@@ -47,7 +46,6 @@ class FindBases(ClientRequest, frozen=True, tag="find_bases"):
     files: list[BaseQuery]
     reply = BasesFound
     right = "store"
-    protocol = 13
 
 
 class SignVersions(ClientRequest, frozen=True, tag="sign_versions"):
@@ -56,7 +54,6 @@ class SignVersions(ClientRequest, frozen=True, tag="sign_versions"):
     files: list[FileVersion]
     reply = Done
     right = "store"
-    protocol = 13
 
 
 class StoreDelta(StoreFileWith, frozen=True, tag="store_delta"):
@@ -69,8 +66,6 @@ class StoreDelta(StoreFileWith, frozen=True, tag="store_delta"):
 
     base: FileVersion | None = None
     receipts: bool = False
-    protocol = 13
-    field_protocols = {"receipts": 14}
 
 
 class SectionStored(Message, frozen=True, tag="section_stored"):
@@ -83,7 +78,6 @@ class SectionStored(Message, frozen=True, tag="section_stored"):
     length: int
     hash: bytes
     receipt: bytes
-    protocol = 14
 
 
 class StoreFilesDelta(StoreFiles, frozen=True, tag="store_files_delta"):
@@ -94,5 +88,3 @@ class StoreFilesDelta(StoreFiles, frozen=True, tag="store_files_delta"):
 
     bases: list[FileVersion] = msgspec.field(default_factory=list)
     hash: bytes = b""
-    protocol = 13
-    field_protocols = {}

@@ -10,7 +10,6 @@ class DisksListed(Message, frozen=True, tag="disks_listed"):
     """The response to ListDisks."""
 
     disks: list[DiskReport]
-    protocol = 14
 
 
 class ListDisks(ClientRequest, frozen=True, tag="list_disks"):
@@ -18,7 +17,6 @@ class ListDisks(ClientRequest, frozen=True, tag="list_disks"):
 
     reply = DisksListed
     right = "read"
-    protocol = 14
 
 
 class DiskChanged(Message, frozen=True, tag="disk_changed"):
@@ -30,7 +28,6 @@ class DiskChanged(Message, frozen=True, tag="disk_changed"):
     disk: DiskReport
     capacity: int
     beside: list[str] = []
-    protocol = 14
 
 
 class AddDisk(Message, frozen=True, tag="add_disk"):
@@ -40,7 +37,6 @@ class AddDisk(Message, frozen=True, tag="add_disk"):
     capacity: int | None = None
     reply = DiskChanged
     senders = LOCAL
-    protocol = 14
 
 
 class RemoveDisk(Message, frozen=True, tag="remove_disk"):
@@ -49,4 +45,3 @@ class RemoveDisk(Message, frozen=True, tag="remove_disk"):
     path: str
     reply = DiskChanged
     senders = LOCAL
-    protocol = 14

@@ -25,8 +25,6 @@ class PrepareFolderCopy(ClientRequest, frozen=True, tag="prepare_folder_copy"):
     reply = Done
     idempotent = True
     right = "store"
-    protocol = 11
-    field_protocols = {"check_only": 14}
 
 
 class AnnounceFolderMove(ClientRequest, frozen=True, tag="announce_folder_move"):
@@ -36,7 +34,6 @@ class AnnounceFolderMove(ClientRequest, frozen=True, tag="announce_folder_move")
     target: str
     reply = WatchStarted
     right = "store"
-    protocol = 11
 
 
 class EndFolderMove(ClientRequest, frozen=True, tag="end_folder_move"):
@@ -51,14 +48,12 @@ class EndFolderMove(ClientRequest, frozen=True, tag="end_folder_move"):
     reply = Done
     idempotent = True
     right = "store"
-    protocol = 11
 
 
 class KeysCopied(Message, frozen=True, tag="keys_copied"):
     """The response to CopyKeys, in request order. None means that nothing was changed: send that request alone."""
 
     stored: list[FileStored | None]
-    protocol = 18
 
 
 class CopyKeys(ClientRequest, frozen=True, tag="copy_keys"):
@@ -71,4 +66,3 @@ class CopyKeys(ClientRequest, frozen=True, tag="copy_keys"):
     copies: list[CopyKey]
     reply = KeysCopied
     right = "store"
-    protocol = 18

@@ -18,7 +18,6 @@ class S3Setting(Message, frozen=True, tag="s3_setting"):
     listen: str = ""
     url: str = ""
     fingerprint: str = ""
-    protocol = 17
 
 
 class GetS3(ClientRequest, frozen=True, tag="get_s3"):
@@ -26,7 +25,6 @@ class GetS3(ClientRequest, frozen=True, tag="get_s3"):
 
     reply = S3Setting
     idempotent = True
-    protocol = 17
 
 
 class SetS3(ClientRequest, frozen=True, tag="set_s3"):
@@ -34,7 +32,6 @@ class SetS3(ClientRequest, frozen=True, tag="set_s3"):
 
     listen: str
     reply = S3Setting
-    protocol = 17
 
 
 class SetDriveUrl(ClientRequest, frozen=True, tag="set_drive_url"):
@@ -42,7 +39,6 @@ class SetDriveUrl(ClientRequest, frozen=True, tag="set_drive_url"):
 
     url: str
     reply = DriveSet
-    protocol = 17
 
 
 class TaskOutcome(msgspec.Struct, frozen=True):
@@ -69,4 +65,3 @@ class ReportGateway(Message, frozen=True, tag="report_gateway"):
     is_refused: bool = False  # devices at the shared address refuse its certificate because of the dates
     reply = Done
     senders = LOCAL
-    protocol = 18

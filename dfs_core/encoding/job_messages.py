@@ -69,7 +69,6 @@ class JobsNoted(Message, frozen=True, tag="jobs_noted"):
     """The response to ReportJobs. `watched` says whether a client of any node shows jobs."""
 
     watched: bool
-    protocol = 14
 
 
 class ReportJobs(ClientRequest, frozen=True, tag="report_jobs"):
@@ -83,14 +82,12 @@ class ReportJobs(ClientRequest, frozen=True, tag="report_jobs"):
     jobs: list[Job]
     reply = JobsNoted
     right = "read"
-    protocol = 14
 
 
 class JobReported(Message, frozen=True, tag="job_reported"):
     """An event: a job has started, made progress or ended."""
 
     job: Job
-    protocol = 14
 
 
 class PurgedNames:

@@ -34,7 +34,6 @@ class LinkFound(Message, frozen=True, tag="link_found"):
     secret: str
     stale: bool | None = None
     since: int = 0
-    protocol = 16
 
     def __repr__(self) -> str:  # keeps the secret out of logs
         return f"LinkFound({self.link.id})"
@@ -48,7 +47,6 @@ class CreateLink(Message, frozen=True, tag="create_link"):
     valid_s: int
     reply = LinkFound
     senders = LOCAL
-    protocol = 16
 
 
 class SharePath(ClientRequest, frozen=True, tag="share_path"):
@@ -57,7 +55,6 @@ class SharePath(ClientRequest, frozen=True, tag="share_path"):
     path: str
     valid_s: int
     reply = LinkFound
-    protocol = 17
 
 
 class FindLink(Message, frozen=True, tag="find_link"):
@@ -67,7 +64,6 @@ class FindLink(Message, frozen=True, tag="find_link"):
     reply = LinkFound
     idempotent = True
     senders = LOCAL
-    protocol = 16
 
 
 class LinksFound(Message, frozen=True, tag="links_found"):
@@ -76,7 +72,6 @@ class LinksFound(Message, frozen=True, tag="links_found"):
     links: list[LinkEntry]
     secrets: list[str]
     stale: bool
-    protocol = 17
 
     def __repr__(self) -> str:  # keeps the secrets out of logs
         return f"LinksFound({len(self.links)} links)"
@@ -89,7 +84,6 @@ class FindLinks(Message, frozen=True, tag="find_links"):
     reply = LinksFound
     idempotent = True
     senders = LOCAL
-    protocol = 17
 
 
 class LinksListed(Message, frozen=True, tag="links_listed"):
@@ -97,7 +91,6 @@ class LinksListed(Message, frozen=True, tag="links_listed"):
 
     links: list[LinkEntry]
     stale: bool
-    protocol = 16
 
 
 class ListLinks(ClientRequest, frozen=True, tag="list_links"):
@@ -106,14 +99,12 @@ class ListLinks(ClientRequest, frozen=True, tag="list_links"):
     issuer_id: str = ""
     reply = LinksListed
     idempotent = True
-    protocol = 16
 
 
 class PausedLinksListed(Message, frozen=True, tag="paused_links_listed"):
     """The response to ListPausedLinks, with the newest link first."""
 
     links: list[LinkEntry]
-    protocol = 19
 
 
 class ListPausedLinks(ClientRequest, frozen=True, tag="list_paused_links"):
@@ -122,7 +113,6 @@ class ListPausedLinks(ClientRequest, frozen=True, tag="list_paused_links"):
     reply = PausedLinksListed
     idempotent = True
     right = "store"
-    protocol = 19
 
 
 class EndLink(ClientRequest, frozen=True, tag="end_link"):
@@ -130,7 +120,6 @@ class EndLink(ClientRequest, frozen=True, tag="end_link"):
 
     id: str
     reply = Done
-    protocol = 16
 
 
 class PauseLinks(ClientRequest, frozen=True, tag="pause_links"):
@@ -140,7 +129,6 @@ class PauseLinks(ClientRequest, frozen=True, tag="pause_links"):
     reply = Done
     idempotent = True
     right = "store"
-    protocol = 18
 
 
 class ResumeLink(ClientRequest, frozen=True, tag="resume_link"):
@@ -148,4 +136,3 @@ class ResumeLink(ClientRequest, frozen=True, tag="resume_link"):
 
     id: str
     reply = Done
-    protocol = 18

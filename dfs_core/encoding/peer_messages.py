@@ -59,7 +59,6 @@ class StoreChunk(Message, frozen=True, tag="store_chunk"):
     keep: bool = False
     reply = Stored
     senders = NODES
-    field_protocols = {"pass_on": 6}
 
 
 class StoreChunks(Message, frozen=True, tag="store_chunks"):
@@ -79,15 +78,12 @@ class StoreChunks(Message, frozen=True, tag="store_chunks"):
     keep: bool = False
     reply = Done
     senders = NODES
-    protocol = 5
-    field_protocols = {"pass_on": 6}
 
 
 class ChunksCopied(Message, frozen=True, tag="chunks_copied"):
     """The response to CopyChunks: all chunks are verified and `durable`, or else the source did not deliver them."""
 
     durable: bool
-    protocol = 15
 
 
 class CopyChunks(Message, frozen=True, tag="copy_chunks"):
@@ -108,7 +104,6 @@ class CopyChunks(Message, frozen=True, tag="copy_chunks"):
     keep: bool = False
     reply = ChunksCopied
     senders = FULL
-    protocol = 15
 
 
 class ChunkFollows(Message, frozen=True, tag="chunk_follows"):
@@ -134,7 +129,6 @@ class ChunksFollow(Message, frozen=True, tag="chunks_follow"):
 
     sizes: list[int]
     size: int
-    protocol = 5
 
 
 class FetchChunks(Message, frozen=True, tag="fetch_chunks"):
@@ -148,7 +142,6 @@ class FetchChunks(Message, frozen=True, tag="fetch_chunks"):
     kept: bool = False
     reply = ChunksFollow
     senders = NODES
-    protocol = 5
 
 
 class ChunksHeld(Message, frozen=True, tag="chunks_held"):
@@ -172,14 +165,12 @@ class AskChunks(Message, frozen=True, tag="ask_chunks"):
     with_held: bool = False
     reply = ChunksHeld
     senders = NODES | RECOVERY
-    field_protocols = {"verify": 14, "with_held": 19}
 
 
 class OfferAnswered(Message, frozen=True, tag="offer_answered"):
     """The response to OfferChunks: one byte per address, in order, which is WANTED, HELD or ARRIVING."""
 
     states: bytes
-    protocol = 13
 
 
 WANTED, HELD, ARRIVING = 0, 1, 2
@@ -195,7 +186,6 @@ class OfferChunks(Message, frozen=True, tag="offer_chunks"):
     as_of: int = 0
     reply = OfferAnswered
     senders = NODES
-    protocol = 13
 
 
 class ChunkChecked(Message, frozen=True, tag="chunk_checked"):
@@ -262,7 +252,6 @@ class LaneOffered(Message, frozen=True, tag="lane_offered"):
     token: bytes
     secret: bytes
     chacha: bool = False
-    protocol = 2
 
     def __repr__(self) -> str:
         return "LaneOffered()"
@@ -279,7 +268,6 @@ class AskLane(Message, frozen=True, tag="ask_lane"):
     prefers_chacha: bool = False
     reply = LaneOffered
     senders = NODES
-    protocol = 2
 
 
 class Relay(Message, frozen=True, tag="relay"):
@@ -292,7 +280,6 @@ class Relay(Message, frozen=True, tag="relay"):
     node: bytes
     reply = Done
     senders = NODES
-    protocol = 6
 
 
 # -- the log
@@ -335,7 +322,6 @@ class LogPlace(Message, frozen=True, tag="log_place"):
     learners: list[RawId] = msgspec.field(default_factory=list)
     configuration_index: int = 0
     leader_index: int = 0
-    protocol = 6
 
 
 class AskLogPlace(Message, frozen=True, tag="ask_log_place"):
@@ -343,14 +329,12 @@ class AskLogPlace(Message, frozen=True, tag="ask_log_place"):
 
     reply = LogPlace
     senders = NODES
-    protocol = 6
 
 
 class TermTold(Message, frozen=True, tag="term_told"):
     """The response to AskTerm: the node's current Raft term, or 0 if it does not vote or has lost log state."""
 
     term: int
-    protocol = 10
 
 
 class AskTerm(Message, frozen=True, tag="ask_term"):
@@ -361,7 +345,6 @@ class AskTerm(Message, frozen=True, tag="ask_term"):
 
     reply = TermTold
     senders = FULL
-    protocol = 10
 
 
 class ReadIndex(Message, frozen=True, tag="read_index"):
@@ -373,7 +356,6 @@ class ReadIndex(Message, frozen=True, tag="read_index"):
     term: int = 0
     reply = CommitIndex
     senders = FULL
-    field_protocols = {"term": 10}
 
 
 class SnapshotPage(Message, frozen=True, tag="snapshot_page"):
@@ -476,14 +458,12 @@ class TakeName(Message, frozen=True, tag="take_name"):
     name: str
     reply = Done
     senders = FULL
-    protocol = 3
 
 
 class NameChecked(Message, frozen=True, tag="name_checked"):
     """The response to AskName."""
 
     in_use: bool
-    protocol = 18
 
 
 class AskName(Message, frozen=True, tag="ask_name"):
@@ -493,7 +473,6 @@ class AskName(Message, frozen=True, tag="ask_name"):
     name: str
     reply = NameChecked
     senders = JOINER
-    protocol = 18
 
 
 class Redeem(Message, frozen=True, tag="redeem"):
@@ -528,7 +507,6 @@ class Visited(Message, frozen=True, tag="visited"):
     wall_ms: int
     error: str = ""
     address: str = ""  # always empty before 0.7.0
-    protocol = 3
 
 
 class AskVisit(Message, frozen=True, tag="ask_visit"):
@@ -539,7 +517,6 @@ class AskVisit(Message, frozen=True, tag="ask_visit"):
 
     reply = Visited
     senders = NODES
-    protocol = 3
 
 
 class ClockRead(Message, frozen=True, tag="clock_read"):
@@ -547,7 +524,6 @@ class ClockRead(Message, frozen=True, tag="clock_read"):
 
     wall_ms: int
     is_synchronized: bool = False
-    protocol = 19
 
 
 class ReadClock(Message, frozen=True, tag="read_clock"):
@@ -556,7 +532,6 @@ class ReadClock(Message, frozen=True, tag="read_clock"):
     has_changed: bool = False
     reply = ClockRead
     senders = NODES
-    protocol = 19
 
 
 class ShareAddresses(Message, frozen=True, tag="share_addresses"):
@@ -683,15 +658,8 @@ class NodeReport(msgspec.Struct, frozen=True):
     follows_log: bool = True  # `AddressCheck.is_fit`; if False, no machine yields the shared address to it
 
 
-class ReportNode(Message, frozen=True, tag="report_node"):
-    """A one-way message with the sender's current state."""
-
-    report: NodeReport
-    senders = NODES
-
-
 class ReportDelta(Message, frozen=True, tag="report_delta"):
-    """A one-way message that replaces ReportNode: the NodeReport as a MessagePack map, compressed with zlib.
+    """A one-way message: the NodeReport as a MessagePack map, compressed with zlib.
 
     Unless `whole` is true, the dictionary is the uncompressed content of the previous ReportDelta on this link.
     """
@@ -699,14 +667,12 @@ class ReportDelta(Message, frozen=True, tag="report_delta"):
     packed: bytes
     whole: bool = False
     senders = NODES
-    protocol = 13
 
 
 class ResendReport(Message, frozen=True, tag="resend_report"):
     """A one-way message from a node that lacks the dictionary of a ReportDelta. The next one must be `whole`."""
 
     senders = NODES
-    protocol = 13
 
 
 class PassEntries(Message, frozen=True, tag="pass_entries"):
@@ -721,7 +687,6 @@ class PassEntries(Message, frozen=True, tag="pass_entries"):
     then: list[bytes]
     packed: bytes
     senders = FULL
-    protocol = 7
 
 
 # -- inventories
@@ -798,7 +763,6 @@ class RepairsDue(Message, frozen=True, tag="repairs_due"):
     backlog: list[PriorityCount]
     reply = Done
     senders = FULL
-    protocol = 14
 
 
 class RepairsListed(Message, frozen=True, tag="repairs_listed"):
@@ -812,7 +776,6 @@ class RepairsListed(Message, frozen=True, tag="repairs_listed"):
     copies: bytes
     as_of: int
     again_s: float
-    protocol = 14
 
 
 class AskRepairs(Message, frozen=True, tag="ask_repairs"):
@@ -829,39 +792,6 @@ class AskRepairs(Message, frozen=True, tag="ask_repairs"):
     again: bool = False
     reply = RepairsListed
     senders = NODES
-    protocol = 14
-
-
-class OweChunks(Message, frozen=True, tag="owe_chunks"):
-    """A request that the receiver fetch these chunks, which it should hold under layout `revision` but does not.
-
-    `addresses` are 32 bytes each, at most OWE_CHUNKS_MAX of them. `copies` has one byte per chunk: the number of copies
-    that exist elsewhere. It is sent only by and to nodes that do not know AskRepairs.
-    """
-
-    addresses: bytes
-    copies: bytes
-    revision: int = 0
-    reply = Done
-    senders = FULL
-
-
-class ReleaseChunks(Message, frozen=True, tag="release_chunks"):
-    """A hint that the receiver may delete its copies of these chunks, because layout `revision` places them elsewhere.
-
-    The sender believes that the nodes that should hold the chunks have them. The receiver still gets a confirmation
-    from each of those nodes before it deletes a copy. `as_of` is the log index of the newest deletion that the sender
-    has applied. The limits are as for OweChunks. `copies` has one byte per chunk: its target number of copies, or 0 for
-    the cluster's setting. It is empty if no folder has its own number. Like OweChunks, it is sent only by and to nodes
-    that do not know AskRepairs.
-    """
-
-    addresses: bytes
-    revision: int
-    as_of: int = 0
-    copies: bytes = b""
-    reply = Done
-    senders = FULL
 
 
 class VerdictTold(Message, frozen=True, tag="verdict_told"):
@@ -1017,7 +947,6 @@ class ListSumsTold(Message, frozen=True, tag="list_sums_told"):
     """The response to AskListSums: sixteen checksums per prefix, concatenated (`model/audit/address_prefixes.py`)."""
 
     sums: bytes
-    protocol = 14
 
 
 class AskListSums(Message, frozen=True, tag="ask_list_sums"):
@@ -1029,7 +958,6 @@ class AskListSums(Message, frozen=True, tag="ask_list_sums"):
     prefixes: list[str]
     reply = ListSumsTold
     senders = FULL
-    protocol = 14
 
 
 class ReplaceListed(Message, frozen=True, tag="replace_listed"):
@@ -1039,7 +967,6 @@ class ReplaceListed(Message, frozen=True, tag="replace_listed"):
     addresses: bytes
     reply = Done
     senders = FULL
-    protocol = 14
 
 
 class OfferRestorePoint(Message, frozen=True, tag="offer_restore_point"):
@@ -1052,7 +979,6 @@ class OfferRestorePoint(Message, frozen=True, tag="offer_restore_point"):
     list_hash: bytes
     reply = Done
     senders = FULL
-    protocol = 14
 
 
 class SupersedeRestorePoints(Message, frozen=True, tag="supersede_restore_points"):
@@ -1069,7 +995,6 @@ class SupersedeRestorePoints(Message, frozen=True, tag="supersede_restore_points
     snapshot_chunks: bytes = b""
     reply = Done
     senders = FULL
-    protocol = 14
 
 
 class Introduce(Message, frozen=True, tag="introduce"):

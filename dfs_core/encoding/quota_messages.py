@@ -19,7 +19,6 @@ class QuotasListed(Message, frozen=True, tag="quotas_listed"):
     """All quotas, sorted by folder."""
 
     quotas: list[FolderQuota]
-    protocol = 17
 
 
 class ListQuotas(ClientRequest, frozen=True, tag="list_quotas"):
@@ -27,7 +26,6 @@ class ListQuotas(ClientRequest, frozen=True, tag="list_quotas"):
 
     reply = QuotasListed
     right = "read"
-    protocol = 17
 
 
 class ChooseQuota(ClientRequest, frozen=True, tag="choose_quota"):
@@ -36,14 +34,12 @@ class ChooseQuota(ClientRequest, frozen=True, tag="choose_quota"):
     path: str
     quota_bytes: int
     reply = Done
-    protocol = 17
 
 
 class QuotaChecked(Message, frozen=True, tag="quota_checked"):
     """The response to CheckQuota if the file fits. `has_quotas` is whether any folder of the cluster has a quota."""
 
     has_quotas: bool
-    protocol = 17
 
 
 class CheckQuota(ClientRequest, frozen=True, tag="check_quota"):
@@ -58,4 +54,3 @@ class CheckQuota(ClientRequest, frozen=True, tag="check_quota"):
     reply = QuotaChecked
     idempotent = True
     right = "store"
-    protocol = 17

@@ -12,7 +12,6 @@ class SharedAddressFound(Message, frozen=True, tag="shared_address_found"):
     """The shared address as it is now."""
 
     shared: SharedAddress
-    protocol = 18
 
 
 class GetSharedAddress(ClientRequest, frozen=True, tag="get_shared_address"):
@@ -20,7 +19,6 @@ class GetSharedAddress(ClientRequest, frozen=True, tag="get_shared_address"):
 
     reply = SharedAddressFound
     right = "read"
-    protocol = 18
 
 
 class ChooseSharedAddress(ClientRequest, frozen=True, tag="choose_shared_address"):
@@ -29,14 +27,12 @@ class ChooseSharedAddress(ClientRequest, frozen=True, tag="choose_shared_address
     address: str
     name: str = ""
     reply = SharedAddressFound
-    protocol = 18
 
 
 class ReplaceSharedAuthority(ClientRequest, frozen=True, tag="replace_shared_authority"):
     """A request to drop the cluster's certificate authorities, and to create one for the current shared address."""
 
     reply = SharedAddressFound
-    protocol = 18
 
 
 class HostCertificates(msgspec.Struct, frozen=True):
@@ -58,7 +54,6 @@ class SharedCertificates(Message, frozen=True, tag="shared_certificates"):
     checksum: str = ""
     shared: SharedAddress = SharedAddress()
     certificates: list[HostCertificates] = []
-    protocol = 18
 
 
 class GetSharedCertificates(Message, frozen=True, tag="get_shared_certificates"):
@@ -69,14 +64,12 @@ class GetSharedCertificates(Message, frozen=True, tag="get_shared_certificates")
     reply = SharedCertificates
     idempotent = True
     senders = LOCAL
-    protocol = 18
 
 
 class HostsCertified(Message, frozen=True, tag="hosts_certified"):
     """The response to CertifyHosts: one entry for each authority. It lacks the hosts that have none."""
 
     certificates: list[HostCertificates]
-    protocol = 18
 
 
 class CertifyHosts(Message, frozen=True, tag="certify_hosts"):
@@ -85,4 +78,3 @@ class CertifyHosts(Message, frozen=True, tag="certify_hosts"):
     hosts: list[str]
     reply = HostsCertified
     senders = FULL
-    protocol = 18

@@ -44,7 +44,6 @@ class FoldersMeasured(Message, frozen=True, tag="folders_measured"):
     """The response to MeasureFolders: physical sizes by folder. Of very many subfolders, the smallest are left out."""
 
     sizes: dict[str, int]
-    protocol = 13
 
 
 class MeasureFolders(ClientRequest, frozen=True, tag="measure_folders"):
@@ -54,7 +53,6 @@ class MeasureFolders(ClientRequest, frozen=True, tag="measure_folders"):
     at_ms: int = 0
     reply = FoldersMeasured
     right = "read"
-    protocol = 13
 
 
 class Reservation(msgspec.Struct, frozen=True):
@@ -76,7 +74,6 @@ class RoomPromised(Message, frozen=True, tag="room_promised"):
     """The response to PromiseRoom: space is reserved for `size` bytes of a file."""
 
     size: int
-    protocol = 9
 
 
 class PromiseRoom(Message, frozen=True, tag="promise_room"):
@@ -93,14 +90,12 @@ class PromiseRoom(Message, frozen=True, tag="promise_room"):
     key: str = ""
     reply = RoomPromised
     senders = FULL
-    protocol = 9
 
 
 class ReliedTold(Message, frozen=True, tag="relied_told"):
     """The response to AskRelied: one byte per chunk, in order, which is 1 if the node allows the deletion."""
 
     free: bytes
-    protocol = 9
 
 
 class AskRelied(Message, frozen=True, tag="ask_relied"):
@@ -114,7 +109,6 @@ class AskRelied(Message, frozen=True, tag="ask_relied"):
     copies: bytes = b""
     reply = ReliedTold
     senders = NODES
-    protocol = 9
 
 
 class MakeRoom(Message, frozen=True, tag="make_room"):
@@ -122,7 +116,6 @@ class MakeRoom(Message, frozen=True, tag="make_room"):
 
     reply = Done
     senders = FULL
-    protocol = 9
 
 
 class CompactPacks(Message, frozen=True, tag="compact_packs"):
@@ -134,7 +127,6 @@ class CompactPacks(Message, frozen=True, tag="compact_packs"):
     as_of: int
     reply = Done
     senders = FULL
-    protocol = 12
 
 
 class ErasureKnown(Message, frozen=True, tag="erasure_known"):
@@ -146,7 +138,6 @@ class ErasureKnown(Message, frozen=True, tag="erasure_known"):
         default_factory=list
     )  # old databases in its data directory, which only users delete
     is_advancing: bool = False  # the requested erasure has made progress during this request
-    protocol = 16
 
 
 class ErasePurged(Message, frozen=True, tag="erase_purged"):
@@ -159,14 +150,12 @@ class ErasePurged(Message, frozen=True, tag="erase_purged"):
     is_repeated: bool = False  # only wait for the erasure that was requested, and add no later purges to it
     reply = ErasureKnown
     senders = FULL
-    protocol = 16
 
 
 class RunningUploads(Message, frozen=True, tag="running_uploads"):
     """The response to ListRunningUploads: the version ids of the uploads."""
 
     uploads: list[bytes]
-    protocol = 12
 
 
 class ListRunningUploads(Message, frozen=True, tag="list_running_uploads"):
@@ -174,7 +163,6 @@ class ListRunningUploads(Message, frozen=True, tag="list_running_uploads"):
 
     reply = RunningUploads
     senders = FULL
-    protocol = 12
 
 
 class Freeable(msgspec.Struct, frozen=True):
@@ -222,14 +210,12 @@ class FreeableFound(Message, frozen=True, tag="freeable_found"):
     folder: str = ""  # if set, `kinds` and `folders` cover only this folder
     folders: list[FreeableFolder] = msgspec.field(default_factory=list)  # the largest first; empty before 0.14.0
     moved_in: int = 0  # files in `folder` that keep the versions from their time in another folder
-    protocol = 9
 
 
 class WorkProgressed(Message, frozen=True, tag="work_progressed"):
     """A progress message during MeasureSpace or FreeSpace. `text` says how far the work has come."""
 
     text: str
-    protocol = 14
 
 
 class MeasureSpace(Message, frozen=True, tag="measure_space"):
@@ -243,8 +229,6 @@ class MeasureSpace(Message, frozen=True, tag="measure_space"):
     reply = FreeableFound
     senders = CLIENTS | FULL
     right = "read"
-    protocol = 12
-    field_protocols = {"folder": 17}
 
 
 class NodeSpaceKnown(Message, frozen=True, tag="node_space_known"):
@@ -253,7 +237,6 @@ class NodeSpaceKnown(Message, frozen=True, tag="node_space_known"):
     account: SpaceAccount
     holds_deleted: bool  # it has a deletion hold, so deleting its chunks frees no space yet
     releasable: int = 0  # the bytes of its unused database pages that it can free without a restart
-    protocol = 12
 
 
 class AskNodeSpace(Message, frozen=True, tag="ask_node_space"):
@@ -261,14 +244,12 @@ class AskNodeSpace(Message, frozen=True, tag="ask_node_space"):
 
     reply = NodeSpaceKnown
     senders = FULL
-    protocol = 12
 
 
 class PinnedKnown(Message, frozen=True, tag="pinned_known"):
     """The response to AskPinned: one byte per chunk, in order, which is 1 if an upload has pinned the chunk."""
 
     pinned: bytes
-    protocol = 12
 
 
 class AskPinned(Message, frozen=True, tag="ask_pinned"):
@@ -280,7 +261,6 @@ class AskPinned(Message, frozen=True, tag="ask_pinned"):
     addresses: bytes
     reply = PinnedKnown
     senders = FULL
-    protocol = 12
 
 
 class FreeSpace(Message, frozen=True, tag="free_space"):
@@ -297,8 +277,6 @@ class FreeSpace(Message, frozen=True, tag="free_space"):
     folder: str = ""
     reply = FreeableFound
     senders = CLIENTS | FULL
-    protocol = 9
-    field_protocols = {"folder": 17}  # an older node would free all folders
 
 
 class FolderCopies(msgspec.Struct, frozen=True):
@@ -333,7 +311,6 @@ class CopiesListed(Message, frozen=True, tag="copies_listed"):
     surplus_wait: str = ""  # as in `HealthReport`
     uncounted: list[str] = msgspec.field(default_factory=list)  # names of the nodes that `actual_bytes` leaves out
     space_wait: list[str] = msgspec.field(default_factory=list)  # the nodes that `blocked_bytes` wait for, with advice
-    protocol = 10
 
 
 class ListCopies(ClientRequest, frozen=True, tag="list_copies"):
@@ -347,7 +324,6 @@ class ListCopies(ClientRequest, frozen=True, tag="list_copies"):
     sizes: bool = True
     reply = CopiesListed
     right = "read"
-    protocol = 10
 
 
 class ChooseCopies(ClientRequest, frozen=True, tag="choose_copies"):
@@ -357,8 +333,6 @@ class ChooseCopies(ClientRequest, frozen=True, tag="choose_copies"):
     copies: int
     dry_run: bool = False  # only refuse it if it would be refused
     reply = Done
-    protocol = 10
-    field_protocols = {"dry_run": 18}
 
 
 class AnswerForClient(Message, frozen=True, tag="answer_for_client"):
@@ -369,4 +343,3 @@ class AnswerForClient(Message, frozen=True, tag="answer_for_client"):
 
     request: bytes
     senders = FULL
-    protocol = 14

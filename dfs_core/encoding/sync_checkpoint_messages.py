@@ -11,7 +11,6 @@ class SyncCheckpointFound(Message, frozen=True, tag="sync_checkpoint_found"):
     """The cluster's last version number when the checkpoint was last advanced, or 0 if there is none."""
 
     version: int
-    protocol = 11
 
 
 class GetSyncCheckpoint(ClientRequest, frozen=True, tag="get_sync_checkpoint"):
@@ -24,4 +23,3 @@ class GetSyncCheckpoint(ClientRequest, frozen=True, tag="get_sync_checkpoint"):
     advance: bool = False
     reply = SyncCheckpointFound
     right = "read"
-    protocol = 11

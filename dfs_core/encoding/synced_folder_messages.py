@@ -25,7 +25,6 @@ class ReportFolder(ClientRequest, frozen=True, tag="report_folder"):
     error: str = ""
     reply = Done
     right = "read"
-    protocol = 18
 
 
 class ReportFolderRemoved(ClientRequest, frozen=True, tag="report_folder_removed"):
@@ -34,7 +33,6 @@ class ReportFolderRemoved(ClientRequest, frozen=True, tag="report_folder_removed
     id: str
     reply = Done
     right = "read"
-    protocol = 18
 
 
 class RememberedFolder(Message, frozen=True, tag="remembered_folder"):
@@ -53,14 +51,12 @@ class RememberedFolder(Message, frozen=True, tag="remembered_folder"):
     success_ms: int
     error: str
     error_ms: int
-    protocol = 18
 
 
 class RememberedFoldersListed(Message, frozen=True, tag="remembered_folders_listed"):
     """Remembered folders, sorted by machine and path."""
 
     folders: list[RememberedFolder]
-    protocol = 18
 
 
 class ListRememberedFolders(ClientRequest, frozen=True, tag="list_remembered_folders"):
@@ -68,7 +64,6 @@ class ListRememberedFolders(ClientRequest, frozen=True, tag="list_remembered_fol
 
     reply = RememberedFoldersListed
     right = "read"
-    protocol = 18
 
 
 class ForgetFolders(ClientRequest, frozen=True, tag="forget_folders"):
@@ -77,4 +72,3 @@ class ForgetFolders(ClientRequest, frozen=True, tag="forget_folders"):
     machine: str
     folder: str = ""
     reply = RememberedFoldersListed
-    protocol = 18

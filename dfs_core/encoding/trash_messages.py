@@ -27,7 +27,6 @@ class DeletedPage(Message, frozen=True, tag="deleted_page"):
     entries: list[DeletedEntry]
     before: int
     stale: bool
-    protocol = 11
 
 
 class ListDeleted(ClientRequest, frozen=True, tag="list_deleted"):
@@ -45,7 +44,6 @@ class ListDeleted(ClientRequest, frozen=True, tag="list_deleted"):
     by_subfolder: bool = False
     reply = DeletedPage
     right = "read"
-    protocol = 11
 
 
 class PlannedRemoval(msgspec.Struct, frozen=True):
@@ -72,7 +70,6 @@ class RemovalPage(Message, frozen=True, tag="removal_page"):
     missing: list[str]
     kept: dict[str, str]
     up_to: int
-    protocol = 14
 
 
 class PlanRemoval(ClientRequest, frozen=True, tag="plan_removal"):
@@ -84,4 +81,3 @@ class PlanRemoval(ClientRequest, frozen=True, tag="plan_removal"):
     after: str = ""
     reply = RemovalPage
     right = "read"
-    protocol = 14

@@ -13,19 +13,14 @@ from dfs_core.client import (
     KeyNotFound,
     LinkFound,
     PeerStatus,
-    Refused,
     RunningDrive,
     confirmed_reads,
 )
 from dfs_core.client.filename_key_mapping import to_nfc
-from dfs_core.client.texts.release_numbers import release_of
 from dfs_core.gateway.http.urls import Reach, reach_of
 from dfs_core.gateway.s3.key_mapping import can_be_bucket
-from dfs_core.gateway.share_links import running_peers, served_path, signing_key, unheld_warning
+from dfs_core.gateway.share_links import running_peers, served_path, unheld_warning
 from dfs_core.model.shared_links import check_validity as check_validity
-
-_LINKS_RELEASE = (0, 13)
-_TOP_LEVEL_RELEASE = (0, 14)  # the first release whose drives serve links to files that are in no folder
 
 
 def url_of_link(drive_url: str, found: LinkFound) -> str:
@@ -71,21 +66,10 @@ def choose_drive(peers: Iterable[PeerStatus], path: str, unheld: Sequence[str] =
         raise InvalidInput(
             "no drive is running: start one with 'dfs-core serve drive', or give its URL with --endpoint"
         )
-    peer, drive = min(running, key=lambda each: preference(each[1], unheld))
-    if why := why_too_old(peer.name, peer.version, path):
-        raise InvalidInput(why)
+    _, drive = min(running, key=lambda each: preference(each[1], unheld))
     if reach_of(address_of(drive)) is Reach.UNKNOWN:
         raise InvalidInput("the drive listens on all addresses of its machine: give its URL with --endpoint")
     return drive
-
-
-def why_too_old(node: str, version: str, path: str) -> str:
-    """Return why the drive of a node with this version cannot serve a link to `path`, or "" if it can."""
-    if release_of(version) < _LINKS_RELEASE:
-        return f"{node} runs dfs {version}, whose drive has no links: upgrade it"
-    if "/" not in path and release_of(version) < _TOP_LEVEL_RELEASE:
-        return f"{node} runs dfs {version}, whose drive serves only files in folders: move the file, or upgrade {node}"
-    return ""
 
 
 def link_warnings(path: str, *, has_own_authority: bool) -> list[str]:
@@ -138,11 +122,5 @@ async def shareable_path(client: Client, key: str) -> str:
 async def drive_link(client: Client, path: str, for_s: float, drive_url: str) -> str:
     """Create a link to a result of `shareable_path`, and return its URL at the drive `drive_url`."""
     valid_s = int(check_validity(for_s))
-    try:
-        found = await client.share_path(path, valid_s)
-    except Refused as error:
-        if error.reason != "version":
-            raise
-        # A node of 0.13 needs to be given the issuer, and serves only programs on its machine.
-        found = await client.create_link((await signing_key(client)).access_key_id, path, valid_s)
+    found = await client.share_path(path, valid_s)
     return url_of_link(drive_url, found)

@@ -13,16 +13,11 @@ from typing import Any
 
 from dfs_core.client import Client, RunningDrive
 from dfs_core.client.api.gateway_reports import GatewayReporter
-from dfs_core.gateway.http.certificates import CERTIFICATE_POLL_S, tls_context, watch_certificate
-from dfs_core.gateway.http.endpoint import AUTHORITY_PATH, Endpoint, read_address
+from dfs_core.gateway.http.endpoint import AUTHORITY_PATH, Endpoint
 from dfs_core.gateway.http.listener import Listener, listening, running
 from dfs_core.gateway.http.plain_http import plain_url
 from dfs_core.gateway.s3.notifications import EventNotifier
 from dfs_core.gateway.s3.server import S3Gateway, connection_to
-
-# Releases up to 0.10.0 have the first four names in this module.
-__all__ = ["CERTIFICATE_POLL_S", "read_address", "tls_context", "watch_certificate"]
-__all__ += ["serve", "serve_drive", "serve_s3", "until_signal"]
 
 log = logging.getLogger("dfs.s3")
 

@@ -17,14 +17,12 @@ from dfs_core.client import (
     confirmed_reads,
 )
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.texts.release_numbers import release_of
 from dfs_core.gateway.http.urls import Reach, reach_of, with_host
 from dfs_core.gateway.s3.key_mapping import SIGNER, TOP_LEVEL, can_be_bucket, dfs_key, object_key
 from dfs_core.gateway.s3.signing import EXPIRES_MAX_S, presigned
 from dfs_core.problems.cluster_kinds import ADDRESS_UNHELD
 from dfs_core.util.host_names import is_loopback
 
-TOP_LEVEL_RELEASE = (0, 10)  # the first release whose gateways serve files that are in no folder
 _DEFAULT_PORT = {"http": ":80", "https": ":443"}
 _NO_SHARED_ADDRESS = SharedAddress()
 
@@ -74,8 +72,7 @@ def running_peers(peers: Iterable[PeerStatus]) -> list[PeerStatus]:
 
 def gateways_for(peers: Iterable[PeerStatus], key: str, shared: SharedAddress = _NO_SHARED_ADDRESS) -> list[str]:
     """Return the URLs of the running gateways that can serve the file `key`, the most widely reachable first."""
-    able = (peer for peer in running_peers(peers) if "/" in key or release_of(peer.version) >= TOP_LEVEL_RELEASE)
-    urls = (url for peer in able for url in peer.gateways)
+    urls = (url for peer in running_peers(peers) for url in peer.gateways)
     return sorted(urls, key=lambda url: (reach_of(url), not shared.is_in(url), not url.startswith("https:")))
 
 

@@ -34,26 +34,6 @@ def decode_message(text: str) -> Explanation:
     return Explanation(problem, advice, public_problem=public if public != problem else "")
 
 
-def decode_error(code: str, text: str) -> tuple[Explanation, dict[str, object]]:
-    """Return the explanation of a released node's error, and the fields that only its text contains."""
-    if code in ("not_found", "key_not_found", "version_not_found", "chunk_not_found"):
-        found = re.fullmatch(rf"(.*); ({STALE_MARK}.*)", text, re.DOTALL)
-        stale, found = bool(found), found or re.fullmatch(r"(.*); ('dfs-core .*)", text, re.DOTALL)
-        return Explanation(found[1], found[2], "; ") if found else Explanation(text), {"stale": stale}
-    if code == "invalid" and (found := re.fullmatch(r"(not a key: (.*); a key.*?)(?:; (did you mean .*))?", text)):
-        import ast  # imported late: most commands never get here
-
-        try:
-            return Explanation(found[1], found[3] or "", "; "), {"invalid_key": str(ast.literal_eval(found[2]))}
-        except (ValueError, SyntaxError):
-            return Explanation(text), {}
-    if code == "file":
-        return decode_message(text), {"reason": text.partition(": ")[2]}
-    if code == "not_allowed":
-        return decode_message(text), {"is_removed": "was removed from the cluster" in text}
-    return decode_message(text), {}
-
-
 _SYNC_ADVICE = {
     "move_folder": r"(.*)(\. )(If you have moved it, run 'dfs-core folder move .*)",
     "other_cluster": r"(.*)(: )(to sync it with the new cluster, remove it .*)",
@@ -69,39 +49,6 @@ def decode_sync_text(text: str) -> Explanation:
         if found := re.fullmatch(pattern, text, re.DOTALL):
             return Explanation(found[1], found[3], found[2], kind=kind)
     return Explanation(text)
-
-
-def decode_health_reason(text: str) -> tuple[Explanation, str, list[str]]:
-    """Return the explanation of a released node's health reason, its kind, and the short ids of its nodes."""
-    explanation = decode_message(text)
-    nodes = re.findall(r"\b[0-9a-f]{12}\b", explanation.problem)
-    if re.match(r"the storage of \S+ has failed: ", text):
-        return explanation, "storage_failed", nodes[:1]
-    if re.match(r"[\d,]+ chunks? ha(s|ve) (no copy anywhere|no reachable copy|\d+ of \d+ copies)", text):
-        return explanation, "copies", nodes
-    if text.startswith(("copies are being counted: ", "the leader has no list of stored chunks")):
-        return explanation, "counting", nodes
-    if text.startswith("each chunk should have "):
-        return explanation, "few_nodes", nodes
-    if text.startswith("as last counted, "):
-        return explanation, "earlier", nodes
-    return explanation, "unreachable" if "check the network" in explanation.advice else "", nodes
-
-
-def decode_full_nodes(text: str) -> str:
-    """Return the names in a released leader's finding about full nodes, which has no kind, or "" for any other."""
-    found = re.fullmatch(r"no room for another chunk on (.+?)(?: \(a chunk needs .*)?", text)
-    return found[1] if found else ""
-
-
-def decode_vault_summary(text: str) -> str:
-    """Return the `VaultCover.summary` that a released leader's `VaultCover.text` contains."""
-    return text.partition("; ")[0].removeprefix("yes, ").removeprefix("no: ")
-
-
-def decode_removal_refusal(text: str) -> str:
-    """Return "majority" if a released node refuses to remove a member for that reason, and otherwise ""."""
-    return "majority" if "the cluster would lose its majority" in text else ""
 
 
 def without_subject(text: str, subject: str) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from dfs_core.catalog.query import KeptSnapshot
@@ -18,9 +18,8 @@ from dfs_core.replication.vault_receipts import VaultReceipts
 class VaultBackup:
     """Chooses the receipt to quote, and counts the changes since its restore point."""
 
-    def __init__(self, context: FullContext, receipts: VaultReceipts, known: Callable[[NodeId], int]) -> None:
-        """`known(node)` returns the number of the newest snapshot that `node` has a pointer to."""
-        self._context, self._catalog, self._receipts, self._known = context, context.catalog, receipts, known
+    def __init__(self, context: FullContext, receipts: VaultReceipts) -> None:
+        self._context, self._catalog, self._receipts = context, context.catalog, receipts
         self._chunks = SnapshotChunks(context.catalog)
         self._stored = (0, 0), 0
         self._estimated_ms: dict[int, int] = {}  # by snapshot number, for snapshots without a note
@@ -30,15 +29,13 @@ class VaultBackup:
         """Update `latest`. Does nothing unless this node is the leader."""
         context = self._context
         if context.consensus.leads:
-            older = [node for node in context.members.layout.vaults if not self._receipts.issues_receipts(node)]
-            known = max(map(self._known, older), default=0)
-            latest = await asyncio.to_thread(self._describe, context.usable_nodes(), context.failed_nodes(), known)
+            latest = await asyncio.to_thread(self._describe, context.usable_nodes(), context.failed_nodes())
             if latest != self.latest:
                 self.latest = latest
                 context.changes.notify()
 
-    def _describe(self, usable: frozenset[NodeId], failed: Collection[NodeId], known: int) -> LatestSnapshot:
-        """`known` is the newest snapshot that a vault of an older release knows of. Runs in a thread."""
+    def _describe(self, usable: frozenset[NodeId], failed: Collection[NodeId]) -> LatestSnapshot:
+        """Runs in a thread."""
         catalog, vaults = self._catalog, self._context.members.layout.vaults
         kept = catalog.snapshots()
         receipts = {node: each for node, each in self._receipts.current(kept).items() if node in vaults}
@@ -50,24 +47,18 @@ class VaultBackup:
             complete_on={
                 node: numbers.get(receipts[node].root, 0) if node in receipts and receipts[node].is_intact else 0
                 for node in sorted(vaults & usable)
-                if self._receipts.issues_receipts(node)
             },
             chunks=self._chunks.of(kept),
             receipts=receipts,
         )
-        # An older vault has the snapshot that it knows of, provided that the audit finds no chunk missing.
-        of_older = next((each for each in reversed(kept) if each.number <= known), None)
-        if receipts:
-            issuer = max(sorted(receipts), key=lambda node: (*_state(node, receipts, usable), receipts[node].taken_at))
-            quoted, (is_intact, is_reachable) = receipts[issuer], _state(issuer, receipts, usable)
-            if (is_intact and is_reachable) or of_older is None:
-                issuers = tuple(map(NodeId, quoted.vaults)) or (issuer,)
-                found = replace(found, issuers=issuers, is_intact=is_intact, is_reachable=is_reachable)
-                snapshot = next((each for each in kept if each.root == quoted.root), None)
-                return self._since(replace(found, taken_ms=quoted.taken_ms), quoted.taken_at, snapshot)
-        if of_older is not None:
-            return self._since(replace(found, taken_ms=self.taken_ms(of_older)), of_older.taken_at, of_older)
-        return found
+        if not receipts:
+            return found
+        issuer = max(sorted(receipts), key=lambda node: (*_state(node, receipts, usable), receipts[node].taken_at))
+        quoted, (is_intact, is_reachable) = receipts[issuer], _state(issuer, receipts, usable)
+        issuers = tuple(map(NodeId, quoted.vaults)) or (issuer,)
+        found = replace(found, issuers=issuers, is_intact=is_intact, is_reachable=is_reachable)
+        snapshot = next((each for each in kept if each.root == quoted.root), None)
+        return self._since(replace(found, taken_ms=quoted.taken_ms), quoted.taken_at, snapshot)
 
     def _since(self, found: LatestSnapshot, taken_at: int, snapshot: KeptSnapshot | None) -> LatestSnapshot:
         deleted = self._catalog.deleted_since(snapshot) if snapshot else 0

@@ -14,12 +14,11 @@ from dfs_core.catalog.query import KeptSnapshot
 from dfs_core.encoding.commands import RecordReceipt
 from dfs_core.encoding.peer_messages import AskReceipts, ReceiptsTold, SupersedeRestorePoints
 from dfs_core.errors import DfsError
-from dfs_core.model.copies.layout import LEVEL_RECEIPTS, Layout, members_below
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
 from dfs_core.model.receipt import Receipt, has_partners
 from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.log.changes import LogChanges
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.restore_point_offer import TIMEOUT_S, RestorePointOffers, SnapshotOutdated
 from dfs_core.util.task_record import TaskRecord
@@ -50,23 +49,15 @@ def _new_vault(node: NodeId) -> _Vault:
 class VaultReceipts:
     """Offers restore points and collects the receipts. Does nothing unless this node is the leader."""
 
-    def __init__(
-        self, context: FullContext, offers: RestorePointOffers, levels: FeatureLevels, changes: LogChanges
-    ) -> None:
+    def __init__(self, context: FullContext, offers: RestorePointOffers, changes: LogChanges) -> None:
         self._context = context
         self._catalog = context.catalog
         self._peers = context.peers
         self._offers = offers
-        self._levels = levels
         self._changes = changes
         self._vaults: dict[NodeId, _Vault] = {}
         self.outdated = b""  # the root of a snapshot that can no longer be offered
         context.tasks.add_source(self._tasks)
-
-    def issues_receipts(self, vault: NodeId) -> bool:
-        """Return False if `vault` is known to run a release without restore points."""
-        report = self._context.reports.get(vault)
-        return report is None or report.level >= LEVEL_RECEIPTS
 
     def _tasks(self) -> list[TaskRecord]:
         """Return the record for each vault, unless its failed storage explains its errors."""
@@ -81,7 +72,7 @@ class VaultReceipts:
             layout = self._context.members.layout
             self._vaults = {node: self._vaults.get(node) or _new_vault(node) for node in self._vaults_to_serve(layout)}
             await asyncio.gather(*(self._serve(node, vault, layout) for node, vault in self._vaults.items()))
-            if any(vault.asked_in_state is None and self.issues_receipts(node) for node, vault in self._vaults.items()):
+            if any(vault.asked_in_state is None for vault in self._vaults.values()):
                 watch.check_soon()
 
     def _vaults_to_serve(self, layout: Layout) -> list[NodeId]:
@@ -92,7 +83,7 @@ class VaultReceipts:
 
     async def _serve(self, node: NodeId, vault: _Vault, layout: Layout) -> None:
         clock = self._context.clock
-        if clock.now() < vault.retry_at or not self._peers.supports(node, AskReceipts):
+        if clock.now() < vault.retry_at or not self._peers.is_linked(node):
             return
         try:
             snapshots = await asyncio.to_thread(self._catalog.snapshots)
@@ -137,7 +128,7 @@ class VaultReceipts:
         receipt = await asyncio.to_thread(self._receipt_of, node, vault, recorded.get(node), snapshots)
         if receipt is None:
             return
-        if receipt != recorded.get(node) and await self._can_record():
+        if receipt != recorded.get(node):
             await self._context.consensus.propose(RecordReceipt(self._context.token(16), node.digest, receipt))
         is_newest = bool(snapshots) and receipt.root == snapshots[-1].root
         is_current = is_newest and not await asyncio.to_thread(self._changes.exist_after, receipt.taken_at)
@@ -155,14 +146,6 @@ class VaultReceipts:
             if snapshot.root == receipt.root:
                 return b"".join(page.addresses for page in self._catalog.pages(snapshot.snapshot_id))
         return b""
-
-    async def _can_record(self) -> bool:
-        """Raise the feature level if all nodes support it, and return whether the log can record receipts."""
-        layout, level = await self._levels.read()
-        if level < LEVEL_RECEIPTS and not members_below(layout, LEVEL_RECEIPTS, self._levels.member_levels()):
-            await self._levels.require(LEVEL_RECEIPTS)
-            return True
-        return level >= LEVEL_RECEIPTS
 
     def current(self, snapshots: Sequence[KeptSnapshot]) -> dict[NodeId, Receipt]:
         """Return each vault's receipt: the recorded one, unless the vault has sent another. Does blocking I/O."""

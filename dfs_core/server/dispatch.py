@@ -30,12 +30,11 @@ from dfs_core.encoding.peer_messages import (
     ReadIndex,
 )
 from dfs_core.encoding.space_messages import AnswerForClient
-from dfs_core.errors import DfsError, FileDamaged, NotAllowed, NotEnoughCopies, StaleLayout
+from dfs_core.errors import DfsError, FileDamaged, NotAllowed, StaleLayout
 from dfs_core.server.forwarding import Forwarding, unpacked
 from dfs_core.transport.exchange import Exchange, Handler
 
 REPAIR_ADVICE = ". This node is repairing itself: try again in a moment, or use another full node"
-HIDES_KEYS_PROTOCOL = 12  # the gateway of an older release passes the whole text of an error on to S3 clients
 CATCH_UP_TIMEOUT_S = 2.0
 CATCH_UP_POLL_S = 0.02
 ALLOWED_BEHIND: tuple[type[msgspec.Struct], ...] = (
@@ -135,8 +134,6 @@ class Dispatcher:
             if self._forwarding is None or not await self._forwarding.forward(exchange):
                 await handler(exchange)
         except DfsError as error:
-            if isinstance(error, NotEnoughCopies) and exchange.link.hello.protocol_max < HIDES_KEYS_PROTOCOL:
-                error.reword(error.explanation.public)
             if exchange.link.role in CLIENTS:
                 advice = REPAIR_ADVICE if isinstance(error, FileDamaged) else ""
                 error.reword(error.explanation.map(self._with_names).within(after=advice))

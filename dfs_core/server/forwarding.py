@@ -26,7 +26,7 @@ from dfs_core.encoding.folder_move_messages import CopyKeys, KeysCopied
 from dfs_core.encoding.message_base import Message, RequestFor
 from dfs_core.encoding.space_messages import AnswerForClient, FreeSpace, MeasureSpace
 from dfs_core.encoding.trash_messages import ListDeleted, PlanRemoval
-from dfs_core.errors import NotAllowed, PeerTooOld
+from dfs_core.errors import NotAllowed
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.transport.exchange import Exchange
 
@@ -62,19 +62,13 @@ class Forwarding:
     async def forward(self, exchange: Exchange) -> bool:
         """Respond with the leader's answer and return True, or return False if this node must handle the request."""
         consensus, peers, request = self._context.consensus, self._context.peers, exchange.request
-        if isinstance(request, CopyKeys) and self._is_stalled():  # the client sends each alone, which any leader knows
+        if isinstance(request, CopyKeys) and self._is_stalled():  # the client sends each alone
             await exchange.respond(KeysCopied([None] * len(request.copies)))
             return True
         if not isinstance(request, FORWARDED) or not self._is_stalled() or not self._may_do_everything(exchange):
             return False
-        if (leader := consensus.leader) is None or consensus.leads or not peers.supports(leader, AnswerForClient):
+        if (leader := consensus.leader) is None or consensus.leads or not peers.is_linked(leader):
             return False
-        if isinstance(request, PlanRemoval) and not peers.supports(leader, PlanRemoval):
-            raise PeerTooOld("the leader")
-        # The link cannot check the fields of a packed request, and an older leader would free all folders.
-        is_for_folder = isinstance(request, FreeSpace | MeasureSpace) and request.folder
-        if is_for_folder and not peers.supports(leader, type(request), "folder"):
-            raise PeerTooOld("the leader")
         # It declares no reply, because it gets that of the request inside it.
         packed = cast("RequestFor[Message]", AnswerForClient(_CODEC.encode(request)))
         await exchange.respond(await peers.call(leader, packed, timeout_s=TIMEOUT_S))

@@ -16,10 +16,12 @@ from typing import Any, Protocol
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.db.wal_check import was_open_at_power_cut
+from dfs_core.encoding.commands import AnyCommand, RaiseLevel
 from dfs_core.encoding.peer_messages import FetchSnapshot, NodeReport
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.chunks.expected_summaries import ExpectedSummaries
 from dfs_core.replication.chunks.expected_summary_file import EXPECTED_NAME
+from dfs_core.replication.log.base_level import BaseLevel
 from dfs_core.replication.log.compaction import LogCompactor
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.node_context import FullContext, NodeContext
@@ -75,7 +77,7 @@ class LogReplica:
         self.keyring, self.catalog_path = keyring, data_dir / "catalog.sqlite"
         self._observers: list[CatalogObserver] = []
         full_nodes = [member.node for member in context.members.layout.members if member.holds_secrets]
-        self.number_skip = NumberSkip(context, state)
+        self.number_skip = NumberSkip(context)
         self.had_power_cut = was_open_at_power_cut(self.catalog_path)
         log, applier = open_log_and_catalog(data_dir, full_nodes, start_counter)
         fetcher = SnapshotFetcher(
@@ -90,7 +92,8 @@ class LogReplica:
         self.admission: LogAdmission = LogAdmission(
             context, reports, lambda: self.consensus.configuration.voters, self.is_stalled
         )
-        consensus = Consensus(
+        self.base_level: BaseLevel = BaseLevel(catalog, lambda command: consensus.propose(command), context.token)  # noqa: PLW0108 - built later
+        consensus: Consensus = Consensus(
             node=context.node,
             log=log,
             applier=applier,
@@ -104,7 +107,7 @@ class LogReplica:
             loss_command=self.number_skip.entry,
             why_voters_wait=partial(why_voters_wait, context),
             why_refused=partial(why_refused, context),
-            admit=self.admission.admit_commands,
+            admit=self._admit,
             log_writes=context.storage.log,
             on_changed=context.changes.notify,
             seals=EntrySealer(
@@ -171,6 +174,11 @@ class LogReplica:
         page, data = await self._source.page(request)
         await exchange.respond(page)
         await exchange.send(data, last=True)
+
+    async def _admit(self, commands: Sequence[AnyCommand]) -> None:
+        await self.admission.admit_commands(commands)
+        if not any(isinstance(each, RaiseLevel) for each in commands):
+            await self.base_level.reach()
 
     def _applied(self, results: Sequence[ApplyResult]) -> None:
         for observer in self._observers:

@@ -430,8 +430,6 @@ class Node:
     def chunk_service(self) -> ChunkService:
         return self._parts.storage.chunk_service
 
-    healing = chunk_service  # its name up to release 0.8.0
-
     @property
     def pointers(self) -> PointerRegistry:
         return self._parts.network.pointers

@@ -39,11 +39,9 @@ from dfs_core.encoding.peer_messages import (
     NameChecked,
     OfferAnswered,
     OfferChunks,
-    OweChunks,
     Propose,
     ReadIndex,
     Redeem,
-    ReleaseChunks,
     RepairsDue,
     StoreChunk,
     StoreChunks,
@@ -51,7 +49,7 @@ from dfs_core.encoding.peer_messages import (
     TermTold,
 )
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, NotAllowed, RemoteProtocolError, StoreError
-from dfs_core.limits import ASK_CHUNKS_MAX, ASSUMED_CHUNK_BYTES, CONFIRM_CHUNKS_MAX, OWE_CHUNKS_MAX, SEALED_BYTES_MAX
+from dfs_core.limits import ASK_CHUNKS_MAX, ASSUMED_CHUNK_BYTES, CONFIRM_CHUNKS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.storage_state import FAILED
@@ -359,27 +357,6 @@ class CopiesApi:
     async def _repairs_due(self, exchange: Exchange, request: RepairsDue) -> None:
         assert exchange.link.peer is not None, "only full nodes send this request"
         self._requests.announced(exchange.link.peer, request)
-
-    @answers(OweChunks)
-    async def _queue_repairs(self, exchange: Exchange, request: OweChunks) -> None:
-        addresses = addresses_in(request.addresses, OWE_CHUNKS_MAX)
-        # Under this node's older layout the chunk may not belong here, so the notice would be dropped later.
-        if request.revision > self._members.revision:
-            check_revision(request.revision, self._members.revision)
-        if len(request.copies) != len(addresses):
-            raise RemoteProtocolError(
-                f"malformed request: {len(addresses)} chunk addresses but {len(request.copies)} copy counts"
-            )
-        self._requests.forget_leader()
-        await self._requests.accept_missing(addresses, request.copies)
-
-    @answers(ReleaseChunks)
-    async def _release_chunks(self, exchange: Exchange, request: ReleaseChunks) -> None:
-        addresses = addresses_in(request.addresses, OWE_CHUNKS_MAX)
-        check_revision(request.revision, self._members.revision)  # under another layout it would be dropped later
-        _check_copies(addresses, request.copies)
-        self._requests.forget_leader()
-        self._requests.accept_surplus(addresses, request.as_of, request.copies)
 
     @answers(ConfirmChunks)
     async def _confirm_chunks(self, exchange: Exchange, request: ConfirmChunks) -> None:

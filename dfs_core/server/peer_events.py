@@ -18,7 +18,6 @@ from dfs_core.encoding.peer_messages import (
     MembersKnown,
     PassEntries,
     ReportDelta,
-    ReportNode,
     ResendReport,
     ShareAddresses,
     ShareRecovery,
@@ -117,7 +116,7 @@ class PeerEvents:
             raft = self._raft()
             if raft is not None and self.context.members.layout.has_role(NodeId(message.leader), "full"):
                 raft.receive_forwarded(message)
-        elif isinstance(message, ReportNode | ReportDelta):
+        elif isinstance(message, ReportDelta):
             if (report := self.report_receiver.receive(link, message)) is not None:
                 had_failed = self.context.storage_of(link.peer).state == FAILED
                 if has_news(report, self.context.reports.get(link.peer)):

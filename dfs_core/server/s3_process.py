@@ -224,8 +224,3 @@ class GatewayProcess:
     def _update_alarm(self) -> None:
         self._failures = {name: self._failures[name] for name in self.services if name in self._failures}
         self._set_alarm("; ".join(f"{TITLES[name]} is not running: {why}" for name, why in self._failures.items()))
-
-
-def s3_gateway(config: NodeConfig, set_alarm: Callable[[str], None]) -> contextlib.AbstractAsyncContextManager[None]:
-    """Return `GatewayProcess.running` for settings that never change. Releases up to 0.10.0 have this name."""
-    return GatewayProcess(config).running(set_alarm)

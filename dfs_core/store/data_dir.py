@@ -480,16 +480,6 @@ def raise_format(data_dir: Path, number: int, disk: Disk) -> None:
                 _set_format(data_dir, marker, number, disk)
 
 
-def mark_unpacked(data_dir: Path, disk: Disk) -> None:
-    """Lower the format version in the marker file, so that older releases accept the data directory again.
-
-    Call this once all packs are gone. Raises StoreError if the marker is damaged, and OSError if it cannot be written.
-    """
-    marker = _read_marker(data_dir)[0]
-    if marker.format == FORMAT_PACKED:
-        _set_format(data_dir, marker, FORMAT_PLAIN, disk)
-
-
 def _set_format(data_dir: Path, marker: Marker, number: int, disk: Disk) -> None:
     for path in (data_dir / _MARKER_COPY, data_dir / MARKER_NAME):
         _write_atomically(data_dir, path, replace(marker, format=number).encode(), disk)

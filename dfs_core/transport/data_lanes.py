@@ -374,7 +374,7 @@ class LanePool:
 
         Returns None if no lane is available, in which case the caller uses the link.
         """
-        if not link.supports(AskLane) or link.ended:
+        if link.ended:
             return None
         lanes = self._lanes_of(link)
         while lanes.free:
@@ -409,7 +409,7 @@ class LanePool:
 
     def prepare(self, link: Link) -> None:
         """Start opening a lane ahead of time if the link has none, since opening takes three round trips."""
-        if link.supports(AskLane) and not link.ended:
+        if not link.ended:
             lanes = self._lanes_of(link)
             if not lanes.count and self._may_dial(lanes):
                 self._begin_dialling(link, lanes)

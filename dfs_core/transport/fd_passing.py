@@ -30,7 +30,6 @@ from typing import TYPE_CHECKING
 
 from dfs_core.clock import awake_timeout
 from dfs_core.disk.direct_io import write_direct
-from dfs_core.encoding.control_messages import StoreFile
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.limits import HELLO_TIMEOUT_S, PASSED_FILES_MAX
 from dfs_core.model.content.chunking import split_zero_blocks
@@ -40,7 +39,6 @@ if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
 MARK = b"dfs-file"  # a link begins with a HELLO frame, whose first byte is 0
-_AREA_MARK = b"dfs-area"  # older clients also offer shared memory; if it is declined, they use the link
 TOKEN_BYTES = 16
 OFFSET_BYTES = 8  # size of the file offset that follows the token
 THE_FILE = "the file"  # placeholder in error messages, since only the client knows the path
@@ -53,8 +51,7 @@ RELEASE_TIMEOUT_S = 2.0  # time for the node to finish a read or write
 
 def can_pass_file(link: Link) -> bool:
     """Return whether the link leads to a node on this machine that accepts file descriptors."""
-    # `StoreFile.lent` is the field that carries the token. Older nodes lack it.
-    return link.role == "local" and link.supports(StoreFile, "lent") and hasattr(os, "preadv")
+    return link.role == "local" and hasattr(os, "preadv")
 
 
 @contextlib.asynccontextmanager
@@ -113,7 +110,7 @@ async def is_passing_file(connection: socket.socket) -> bool:
     try:
         async with awake_timeout(HELLO_TIMEOUT_S):
             await readable(connection)
-        return connection.recv(len(MARK), socket.MSG_PEEK) in (MARK, _AREA_MARK)
+        return connection.recv(len(MARK), socket.MSG_PEEK) == MARK
     except OSError:  # timed out or disconnected: treat it as a link, which reports the error
         return False
 

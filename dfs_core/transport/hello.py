@@ -20,7 +20,7 @@ from dfs_core.limits import (
     STREAM_CREDIT_BYTES,
 )
 
-PROTOCOL_MIN, PROTOCOL_MAX = 1, 19
+PROTOCOL_MIN, PROTOCOL_MAX = 19, 20  # the last release, and this one
 CODECS = ("compact", "msgpack")  # in order of preference
 Purpose = Literal["peer", "control", "join"]
 
@@ -76,10 +76,11 @@ class Hello(msgspec.Struct, frozen=True):
         node: bytes = b"",
         purpose: Purpose = "peer",
         codecs: tuple[str, ...] = CODECS,
+        protocol_min: int = PROTOCOL_MIN,
     ) -> Hello:
         """Build the HELLO that this side sends, with the protocol versions that this release supports."""
         return cls(
-            protocol_min=PROTOCOL_MIN,
+            protocol_min=protocol_min,
             protocol_max=PROTOCOL_MAX,
             cluster=cluster,
             node=node,
@@ -122,6 +123,11 @@ def decode_hello(payload: bytes | memoryview) -> Hello:
         raise RemoteProtocolError(f"not a HELLO: {error}") from error
 
 
+def _too_old(release: str) -> str:
+    older = f"dfs {release[:20]}" if release else "the other side's dfs"
+    return f"{older} is too old to connect to this release: upgrade dfs on that machine, which keeps all its data"
+
+
 def negotiate(dialler: Hello, listener: Hello, *, dialled: bool) -> LinkTerms:
     """Negotiate the terms of a link from both HELLOs. `dialled` is true if this side is the dialler.
 
@@ -131,10 +137,7 @@ def negotiate(dialler: Hello, listener: Hello, *, dialled: bool) -> LinkTerms:
     theirs = listener if dialled else dialler
     protocol = min(dialler.protocol_max, listener.protocol_max)
     if protocol < max(dialler.protocol_min, listener.protocol_min):
-        raise HelloRefused(
-            f"no protocol in common: the two sides support the versions {dialler.protocol_min}…{dialler.protocol_max} "
-            f"and {listener.protocol_min}…{listener.protocol_max}; upgrade the older of the two"
-        )
+        raise HelloRefused(_too_old(min(dialler, listener, key=lambda each: each.protocol_max).version))
     codec = next((name for name in dialler.codecs if name in listener.codecs), None)
     if codec is None:
         raise HelloRefused(

@@ -489,6 +489,9 @@ class Mesh:
 
     # -- requests
 
+    def is_linked(self, node: NodeId) -> bool:
+        return self.link(node) is not None
+
     def supports(self, node: NodeId, kind: type[msgspec.Struct], field: str = "") -> bool:
         """Return whether there is a link to `node` and its release knows this message class (see `Link.supports`)."""
         link = self.link(node)

@@ -31,8 +31,8 @@ _log = logging.getLogger(__name__)
 
 
 def supports_relay(link: Link) -> bool:
-    """Return whether `link` is direct and open, and its peer's protocol version supports relaying."""
-    return link.via is None and not link.ended and link.supports(Relay)
+    """Return whether `link` is direct and open."""
+    return link.via is None and not link.ended
 
 
 async def open_tunnel(link: Link, node: NodeId) -> Exchange:

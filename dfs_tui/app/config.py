@@ -21,7 +21,6 @@ from dfs_tui.files.render import KEY_COLUMNS
 from dfs_tui.keymap import (
     ACTIONS,
     DEFAULT_KEY_TABLE,
-    RETIRED_ACTIONS,
     USER_COMMANDS,
     VIEW_ALIASES,
     VIEW_NAMES,
@@ -49,6 +48,7 @@ LISTS: Mapping[str, Sequence[Column]] = {
     "activity": ACTIVITY_COLUMNS,
 }
 _FORMER_COLUMNS = {"folders": ("share",)}  # settings files of earlier releases name them; they are ignored
+_FORMER_ACTIONS = ("sooner", "later", "tab_before", "tab_after")  # likewise
 _CHOICES = {  # for each setting, its name in error messages and its allowed values
     "view": ("view", ("", *VIEW_NAMES, *VIEW_ALIASES)),
     "pictures": ("image protocol", ("auto", "blocks", "kitty", "iterm2", "sixel")),
@@ -304,13 +304,13 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, UserComman
         Action(name, "", each.name, " ".join(each.run), each.views or ("keys",) * each.needs("key"), USER_COMMANDS)
         for name, each in commands.items()
     ]
-    built_in = (*ACTIONS, *RETIRED_ACTIONS)
-    every = {action.id: action for action in (*built_in, *user_actions)}
+    every = {action.id: action for action in (*ACTIONS, *user_actions)}
     paths: dict[str, TomlPath] = {
         name: ("commands", int(name.removeprefix(USER_ACTION_PREFIX)) - 1, "key") for name in commands
     }
     wanted = [(name, each.key) for name, each in commands.items()]
-    wanted += reader.known_entries(given, ("keys",), tuple(action.id for action in built_in), "action")
+    names = (*(action.id for action in ACTIONS), *_FORMER_ACTIONS)
+    wanted += [each for each in reader.known_entries(given, ("keys",), names, "action") if each[0] in every]
     chosen: dict[str, list[str]] = {}
 
     def conflicting_action(action: Action, key: str) -> str:
@@ -345,7 +345,6 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, UserComman
             bound=" ".join(chosen.get(name, [key for key in action.keys if not is_taken(action, key)])),
         )
         for name, action in every.items()
-        if chosen.get(name) or action not in RETIRED_ACTIONS
     )
 
 

@@ -37,7 +37,6 @@ from dfs_tui.transfers.state import (
     apply_sources,
     new_failure,
     purged_rows,
-    row_of_request,
     stop_lost_transfers,
 )
 from dfs_tui.transfers.tasks import OwnTransfers
@@ -352,9 +351,6 @@ class Bridge(ClusterData):
         return [events.Noted(Level.WARNING, failure_line(failed), node, wall_s)]
 
     def _apply_transfer(self, event: events.TransferEvent, at: float) -> None:
-        if isinstance(event, events.TransferReported) and self.client_traffic.lacks_counters(event.link):
-            has_job = bool(event.transfer.job or row_of_request(self.transfers, event.transfer, at))
-            self.client_traffic.count_request(event.link, event.transfer, at, has_job=has_job)
         self.transfers = apply_event(self.transfers, event, at)
 
     def _apply_cluster(self, event: events.ClusterEvent, at: float) -> None:

@@ -32,7 +32,6 @@ from dfs_core.client import (
     TransferReported,
     WorkerReported,
     WorkerStatus,
-    findings_of,
 )
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.progress.job_progress import JobReported
@@ -270,7 +269,4 @@ def with_names(status: NodeStatus, resolve_names: NameResolver) -> NodeStatus:
     ]
     copies = status.wanted_copies or status.copies
     status = replace(status, copies=copies, peers=peers, transfers=[])
-    if status.problems is not None:
-        return replace(status, problems=[each.map(resolve_names) for each in status.problems])
-    findings = [each.map(resolve_names) for each in findings_of(status)]  # `problems_of` reads these instead
-    return replace(status, reasons=[each.text for each in findings], findings=findings)
+    return replace(status, problems=[each.map(resolve_names) for each in status.problems or ()])

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from dfs_core.client import problems_of
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
-from dfs_core.problems import wordings
 from dfs_core.problems.advice import START, it
 from dfs_core.problems.cluster_kinds import (
     FOLDER_FAILING,
@@ -25,14 +24,13 @@ from dfs_core.problems.cluster_kinds import (
     UPLOADS_REFUSED,
 )
 from dfs_core.problems.dashboard_kinds import LOCAL_NODE_FAILED
-from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY, UNCLASSIFIED
+from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY
 from dfs_core.problems.kinds import NODE_KINDS, gravest_first
 from dfs_core.problems.machine_kinds import FOLDER_NOT_SYNCED
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import NO_FUSE, SHARED_LINK_PAUSED
 from dfs_core.util.format import short_id
-from dfs_tui.cluster.source import with_names
-from dfs_tui.cluster.state import ClusterView, ConnectionState, node_names
+from dfs_tui.cluster.state import ClusterView, ConnectionState
 from dfs_tui.follow_up.plans import with_steps_joined
 from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
 
@@ -76,27 +74,11 @@ def _with_subject(problem: Problem) -> Problem:
 def _with_own_report(problems: list[Problem], view: ClusterView, link: str) -> list[Problem]:
     """Return `problems` with what the node at `link` reports about itself."""
     report = view.reports[link].report
-    if report.problems is None:
-        own = list(_of_older_node(view, link))
-        # Some of them are also among its alarms, which have no kind.
-        remedies = {each.remedy.text for each in own}
-        return [each for each in problems if each.kind != UNCLASSIFIED.name or each.remedy.text not in remedies] + own
 
     def is_own(problem: Problem) -> bool:
         return problem.kind in NODE_KINDS and problem.nodes == [short_id(report.node)]
 
-    return [*(each for each in problems if not is_own(each)), *filter(is_own, report.problems)]
-
-
-def _of_older_node(view: ClusterView, link: str) -> Iterator[Problem]:
-    """Yield the pauses and bans of a node of dfs 0.13.0 or older, which reports them only as states."""
-    report = view.reports[link].report
-    node = short_id(report.node)
-    paused = [wordings.paused_worker(each.name) for each in view.workers.get(link, {}).values() if each.paused]
-    bans = [wordings.banned_peer(short_id(peer.node), peer.banned_s) for peer in report.peers if peer.banned_s > 0]
-    for problem in (*paused, *bans):
-        summary = with_names(f"on {node}: {problem.summary}", node_names(view))
-        yield replace(problem, summary=summary, nodes=[node])
+    return [*(each for each in problems if not is_own(each)), *filter(is_own, problems_of(report))]
 
 
 def _failed_processes(view: ClusterView) -> Iterator[Problem]:

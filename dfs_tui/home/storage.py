@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 from dfs_core.client import NodeStatus
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.client.texts.space_text import saving_text
-from dfs_core.problems.released_texts import decode_vault_summary
 from dfs_core.problems.suggestion_kinds import NO_VAULT
 from dfs_core.problems.wordings import fill_progress
 from dfs_core.util.format import short_id
@@ -71,7 +70,7 @@ def _vault_summary(report: NodeStatus) -> str:
     if not vaults.vaults:
         is_suggested = report.problems is None or any(each.kind == NO_VAULT.name for each in report.problems)
         return "No vault: a fire could destroy all copies." if is_suggested else ""
-    answer = vaults.summary or decode_vault_summary(vaults.text)
+    answer = vaults.summary
     fills = fill_texts(report)
     if vaults.restorable:
         return "; ".join((f"Vaults alone can restore {answer}", *fills))

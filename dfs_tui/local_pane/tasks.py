@@ -34,8 +34,9 @@ from dfs_tui.widgets.shell_commands import path_and_key
 if TYPE_CHECKING:
     from dfs_core.client import Client, Found, Problem, StoreSettled
     from dfs_core.client.folders.check import Mismatch
-    from dfs_core.client.folders.plan import Step, SyncOptions
+    from dfs_core.client.folders.plan.steps import Step
     from dfs_core.client.folders.sync import Synchroniser, Unconfirmed
+    from dfs_core.client.folders.sync_options import SyncOptions
     from dfs_core.client.folders.sync_reports import SyncOutcome
     from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.files.preview import FilePreview, PieceMissing
@@ -294,8 +295,8 @@ def _synchroniser(
     answer: Answering | None = None,
 ) -> Synchroniser:
     from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-    from dfs_core.client.folders.plan import SyncOptions
     from dfs_core.client.folders.sync import Synchroniser
+    from dfs_core.client.folders.sync_options import SyncOptions
 
     options = SyncOptions(
         sync_policy(Direction(request.direction), delete=request.removes),

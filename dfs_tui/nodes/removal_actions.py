@@ -15,8 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import LayoutPreviewed, MemberChange
-from dfs_core.client.texts.lasting_invitations import lasting_after_theft
-from dfs_core.client.texts.removal_preview import STEPS_NOT_REMEMBERED, RemovalPreview, preview_removal, remove_stolen
+from dfs_core.client.texts.removal_preview import RemovalPreview, preview_removal
 from dfs_core.problems.released_texts import decode_message
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand
@@ -313,16 +312,8 @@ async def remove_node(bridge: Bridge, row: NodeRow, preview: RemovalPreview, *, 
             await bridge.source.manage(lambda nodes: nodes.remove(row.id, force=force))
         elif stolen:
             link = _link_besides(bridge.view, row)
-            has_saved_steps = await bridge.source.call(
-                lambda client: remove_stolen(client, row.node, force), link, wait_s=None
-            )
-            if has_saved_steps:
-                action.message += f". {KEY_OF['to_do']} shows the next step"
-            else:
-                action.message += f"; {STEPS_NOT_REMEMBERED}"
-            report = bridge.view.reference
-            remaining = [peer for peer in report.peers if peer.node != row.node] if report else []
-            action.message = ". ".join((action.message, *lasting_after_theft(remaining)))
+            await bridge.source.call(lambda client: client.report_theft(row.node, force), link, wait_s=None)
+            action.message += f". {KEY_OF['to_do']} shows the next step"
             action.level = Level.WARNING
         else:
             link = _link_besides(bridge.view, row)

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus, Refused
+from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus
 from dfs_core.client.texts.change_preview_text import wide_prefix_warning
 from dfs_core.client.texts.key_replacement import limits_of
 from dfs_core.client.texts.link_preview import resume_preview
@@ -285,9 +285,4 @@ async def list_access(bridge: Bridge) -> None:
 
 async def _keys_and_links(client: Client) -> AccessListed:
     keys = tuple(await client.list_access())
-    try:
-        return AccessListed(keys, tuple(await client.list_links()))
-    except Refused as error:
-        if error.reason != "version":
-            raise
-        return AccessListed(keys)  # a cluster with such an old node has no links
+    return AccessListed(keys, tuple(await client.list_links()))

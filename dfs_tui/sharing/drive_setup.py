@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlsplit
 
 from dfs_core.client import RunningDrive
-from dfs_core.client.texts.release_numbers import release_of
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.nodes.state import RESPONDING, node_rows
@@ -27,7 +26,6 @@ if TYPE_CHECKING:
     from dfs_tui.cluster.state import ClusterView
 
 T = TypeVar("T")
-_SAVES_URL_RELEASE = (0, 14)
 
 
 def route_to_drive(view: ClusterView, audience: DriveAudience, unheld: Sequence[str] = ()) -> DriveRoute:
@@ -62,7 +60,7 @@ def route_to_drive(view: ClusterView, audience: DriveAudience, unheld: Sequence[
 def saves_address(route: DriveRoute) -> bool:
     """Return whether the address of `route` differs from the drive's public one, and its node can save it."""
     drive = route.running or RunningDrive(by_node=True)
-    is_settable = bool(route.link) and drive.by_node and release_of(route.version) >= _SAVES_URL_RELEASE
+    is_settable = bool(route.link) and drive.by_node
     return is_settable and route.address != drive.public_url
 
 

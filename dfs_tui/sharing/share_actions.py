@@ -129,7 +129,6 @@ async def _ready_drive(bridge: Bridge, key: str, route: DriveRoute, unheld: tupl
 
 
 def _route(bridge: Bridge, key: str, audience: Audience, endpoint: str, *, is_remote: bool) -> Route:
-    from dfs_core.gateway.drive_links import why_too_old
     from dfs_core.gateway.share_links import unheld_hosts
 
     unheld = tuple(unheld_hosts(bridge.view.reference)) if bridge.view.reference else ()
@@ -141,8 +140,7 @@ def _route(bridge: Bridge, key: str, audience: Audience, endpoint: str, *, is_re
         hosts = [each for each in machine_addresses(socket.AF_INET) if each != shared_address(bridge.view).address]
         return Route(host=hosts[0]) if hosts else Route(problem="This machine is not connected to a network.")
     drive = route_to_drive(bridge.view, DriveAudience[audience.name], unheld)
-    too_old = why_too_old(drive.name, drive.version, key) if drive.version else ""
-    return Route(drive=drive, problem=drive.problem or too_old, unheld=unheld)
+    return Route(drive=drive, problem=drive.problem, unheld=unheld)
 
 
 def _route_through(endpoint: str) -> Route:

@@ -37,7 +37,7 @@ from dfs_tui.transfers.download import DownloadRunner, continued_path
 from dfs_tui.transfers.drop_parser import paths_in
 from dfs_tui.transfers.opened_file import OpenedFile
 from dfs_tui.transfers.own_job import OwnJob
-from dfs_tui.transfers.render import STATE_FILTERS, transfer_lines
+from dfs_tui.transfers.render import transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
 from dfs_tui.transfers.state import DownloadRequest, PendingUpload, TransferRow, UploadRequest, in_order
 from dfs_tui.transfers.sync_problems import folders_with_problems, problem_lines
@@ -534,12 +534,6 @@ class TransferActions(Controller):
             lambda name: self.bridge.own_transfers.toggle_pause(name) is not None,
         )
 
-    def do_sooner(self) -> None:
-        self.show_message("Transfers run in the order of their start. To let this one go first, pause the others.")
-
-    def do_later(self) -> None:
-        self.show_message("Transfers run in the order of their start. To let the others go first, pause this one.")
-
     def do_retry(self) -> None:
         self.continue_jobs([transfer.id for transfer in self._selected()])
 
@@ -564,18 +558,6 @@ class TransferActions(Controller):
                 self.run(self._deliver(job.work, job.row), "retrieve", "transfers")
             else:
                 self.run(own.retrieve_all(job.work, job.row, is_temporary=job.is_temporary), "retrieve", "transfers")
-
-    def do_tab_before(self) -> None:
-        self._cycle_state_filter(-1)
-
-    def do_tab_after(self) -> None:
-        self._cycle_state_filter(1)
-
-    def _cycle_state_filter(self, step: int) -> None:
-        filters = list(STATE_FILTERS.values())
-        current = self.app.pane.main_table().filter.text
-        position = filters.index(current) if current in filters else 0
-        self.app.lists.filter_by(filters[(position + step) % len(filters)])
 
     def do_clear(self) -> None:
         unfinished = self.bridge.own_transfers.ended

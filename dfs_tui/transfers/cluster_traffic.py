@@ -6,14 +6,12 @@ report is preferred, because it is newer and has more details.
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
+from collections import deque
 from typing import NamedTuple
 
-from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.natural_order import sorted_naturally
-from dfs_core.util.traffic_meter import ClientTraffic, TrafficMeter
+from dfs_core.util.traffic_meter import ClientTraffic
 from dfs_tui.cluster.events import NodeReported
-from dfs_tui.cluster.shared_value_types import ENDED
 from dfs_tui.cluster.state import ClusterView
 
 WINDOW_S = 2.0  # the counters of other nodes arrive once a second, so a shorter window would flicker
@@ -38,35 +36,11 @@ class ClusterTraffic:
         self.counters: dict[str, ClientTraffic] = {}  # by node id
         self._counted_at: dict[str, float] = {}
         self._growth: deque[_Growth] = deque()
-        # Nodes before 0.12.0 have no counters, so the dashboard counts their requests.
-        self._links_with_counters: set[str] = set()
-        self._meters: defaultdict[str, TrafficMeter] = defaultdict(TrafficMeter)
-        self._running: dict[str, int] = {}  # the bytes that were counted of each request
-
-    def lacks_counters(self, link: str) -> bool:
-        return link not in self._links_with_counters
-
-    def count_request(self, link: str, request: NodeTransfer, now: float, *, has_job: bool) -> None:
-        """Count the progress of a request through a node that lacks counters."""
-        before = self._running.pop(request.id, None)
-        if request.state not in ENDED:
-            self._running[request.id] = request.bytes_done
-        elif before is None:  # a late report of more copies
-            return
-        size = 0 if before is None else request.bytes_done - before
-        source = "" if has_job else request.source or "other programs"
-        self._meters[link].count(request.direction, size, source, request.key, now)
 
     def observe(self, view: ClusterView, event: NodeReported, now: float) -> dict[str, ClientTraffic]:
         """Take the counters from a report, and return those for which no other connection is preferred."""
-        own = event.report.node
-        if event.traffic:
-            self._links_with_counters.add(event.link)
-            others = connected_nodes(view) - {own}
-            taken = {node: traffic for node, traffic in event.traffic.items() if node not in others}
-        else:
-            self._links_with_counters.discard(event.link)
-            taken = {own: self._meters[event.link].measure(now)}
+        others = connected_nodes(view) - {event.report.node}
+        taken = {node: traffic for node, traffic in event.traffic.items() if node not in others}
         for node, traffic in taken.items():
             self._record(node, traffic, now)
         return taken

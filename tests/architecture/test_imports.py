@@ -45,22 +45,6 @@ def test_importing_dfs_core_loads_nothing_else():
     assert not within(loaded, HEAVY)
 
 
-@pytest.mark.parametrize(
-    ("old", "new"),
-    [
-        ("dfs_core.node_record", "dfs_core.machine.node_record"),
-        ("dfs_core.model.raft", "dfs_core.model.consensus.raft"),
-        ("dfs_core.model.version", "dfs_core.model.history.file_version"),  # moved twice
-        ("dfs_tui.gateways.state", "dfs_tui.sharing.state"),  # its whole package was renamed
-    ],
-)
-def test_an_old_path_imports_the_moved_module_itself(old, new):
-    package, _, name = old.rpartition(".")
-    program = f"from {package} import {name} as found; import {old}, {new}; assert found is {old} is {new}"
-    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
-
-
 def test_the_pure_core_loads_no_event_loop_sockets_or_ui():
     pure = (*below("dfs_core.model"), *below("dfs_core.encoding"), *below("dfs_core.transport.link_state_machine"))
     assert not within(loaded_by("dfs_core.errors", "dfs_core.limits", *pure), HEAVY)

@@ -15,9 +15,7 @@ from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.encoding.commands import GrantAccess, Remove, RevokeAccess, SetMember
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.model.consensus.raft_types import NOOP, LogEntry
-from dfs_core.model.copies.layout import LEVEL_LINKS
 from dfs_core.model.shared_links import LINK, link_id
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.server.members import abandoned_log
 from dfs_core.server.quorum_recovery import force_quorum, quorum_survey
 from dfs_core.server.quorum_recovery.quorum_survey import QuorumSurvey
@@ -475,7 +473,6 @@ def test_a_survivor_that_returns_repeats_a_lost_revocation(tmp_path):
         for name in ("kept", "leaked"):
             grant = GrantAccess(token(16), name, name, False, "", left.ready.full.recovery.keyring.current, 0)
             assert not (await cluster.ask(left, left.ready.full.consensus.propose(grant))).reason
-        await cluster.ask(left, FeatureLevels(left.ready.full.context).require(LEVEL_LINKS))
         link = link_id(token(16))
         grant = GrantAccess(token(16), link, link, True, "", grant.epoch, 0, LINK, "9" * 15, b"kept", b"path")
         assert not (await cluster.ask(left, left.ready.full.consensus.propose(grant))).reason

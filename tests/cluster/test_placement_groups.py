@@ -6,9 +6,7 @@ import pytest
 
 from dfs_core.model.copies.layout import LEVEL_PLACEMENT_GROUPS
 from dfs_core.replication.log import feature_level
-from dfs_core.server.creation import cluster_join
 from dfs_core.server.creation.cluster_init import init
-from dfs_core.server.status import status_source
 from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World
@@ -52,20 +50,6 @@ async def test_a_new_cluster_gets_groups_before_it_is_large(world, monkeypatch):
     await world.client.store("file", b"content" * CHUNK)
     await world.join()
     await advance_until(lambda: world.node.context.members.layout.placement_groups)
-
-
-async def test_an_older_member_prevents_groups_and_its_upgrade_moves_no_large_cluster(world, monkeypatch):
-    with monkeypatch.context() as older:
-        for module in (cluster_join, status_source):
-            older.setattr(module, "FEATURE_LEVEL", LEVEL_PLACEMENT_GROUPS - 1)
-        await world.join()
-        await world.client.set_copies("folder", 1)
-        assert not await has_groups(world)
-        await world.client.store("file", b"content" * CHUNK)
-        monkeypatch.setattr(feature_level, "GROUPS_BY_CHUNKS", 1)
-    levels, layout = world.node.full.levels, world.node.context.members.layout
-    await advance_until(lambda: not levels.why_blocked(layout, LEVEL_PLACEMENT_GROUPS))
-    assert not await has_groups(world)
 
 
 async def test_a_cluster_that_an_older_release_has_created_never_gets_groups_by_itself(tmp_path, monkeypatch):

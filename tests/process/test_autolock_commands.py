@@ -105,7 +105,6 @@ def test_on_changes_the_passphrase_and_the_key_file_separately(machine, tmp_path
     assert read_slots(machine.path).open_with_passphrase("the first passphrase")
     machine.reboot()
     assert b"is locked" in cli.run("autolock", "off", "--yes").stderr
-    assert b"autolock off" in cli.run("downgrade").stderr
     typed.write_text(PASSPHRASE)
     cli.ok(*machine.on, "--passphrase-file", typed)  # the sheet opens the stopped node for this command
     slots = read_slots(machine.path)

@@ -9,8 +9,12 @@ from pathlib import Path
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.encoding.commands import encode_batch, encode_command
-from dfs_core.model.raft_types import COMMAND, HardState, LogEntry
 from tests.unit.catalog.drafts import Drafts
+
+try:
+    from dfs_core.model.consensus.raft_types import COMMAND, HardState, LogEntry
+except ImportError:  # this module also runs under old releases
+    from dfs_core.model.raft_types import COMMAND, HardState, LogEntry  # type: ignore[no-redef]
 
 try:
     from dfs_core.store.node_state import NodeState

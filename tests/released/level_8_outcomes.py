@@ -11,8 +11,12 @@ from pathlib import Path
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.encoding.commands import RaiseLevel, encode_batch, encode_command
-from dfs_core.model.raft_types import COMMAND, LogEntry
 from tests.unit.catalog.drafts import Drafts
+
+try:
+    from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
+except ImportError:  # this module also runs under old releases
+    from dfs_core.model.raft_types import COMMAND, LogEntry  # type: ignore[no-redef]
 
 
 def outcomes(path: Path, level: int = 8) -> list[str]:

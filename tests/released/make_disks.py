@@ -27,7 +27,7 @@ from dfs_core.client import Client
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster
-from dfs_core.store.restore_point_index import read_receipts
+from dfs_core.store.hold.restore_point_index import read_receipts
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.transfers.job_records import JobRecords

@@ -19,7 +19,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from dfs_core.client import SyncClient
-from dfs_core.gateway.drive.link_visits import url_of_link
+from dfs_core.gateway.drive_links import url_of_link
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 

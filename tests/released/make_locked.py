@@ -16,7 +16,7 @@ from pathlib import Path
 from dfs_core.autolock.disk_key import forget
 from dfs_core.autolock.slots import read_slots
 from dfs_core.client import SyncClient
-from dfs_core.gateway.drive.link_visits import url_of_link
+from dfs_core.gateway.drive_links import url_of_link
 from tests.support.cli import Cli
 
 from .make_buckets import pack

@@ -23,7 +23,7 @@ from unittest import mock
 
 from dfs_core.client import SyncClient
 from dfs_core.encoding import alert_messages
-from dfs_core.gateway.drive.link_visits import url_of_link
+from dfs_core.gateway.drive_links import url_of_link
 from dfs_core.local import keepalived
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync

@@ -27,29 +27,6 @@ import msgspec
 from .program import LAST_COMMIT, run_here_or_there
 
 PACKAGES = ("dfs_core.client", "dfs_core.local", "dfs_core.server")
-# Names that release 0.8.0 documented by an inner path: in its manual, and in the docstring of `dfs_core.server`.
-INNER_PATHS = (
-    "dfs_core.client.connecting.Connecting",
-    "dfs_core.client.excluding.Excluded",
-    "dfs_core.client.excluding.Rules",
-    "dfs_core.client.storing.Progress",
-    "dfs_core.client.storing.Source",
-    "dfs_core.client.tree.Walked",
-    "dfs_core.client.tree.walk",
-    "dfs_core.client.writing.Afterwards",
-    "dfs_core.encoding.alert_messages.AlertTried",
-    "dfs_core.encoding.alert_messages.AlertsListed",
-    "dfs_core.encoding.alert_messages.Receiver",
-    "dfs_core.encoding.control_messages.SmallContent",
-    "dfs_core.encoding.message.Message",
-    "dfs_core.encoding.upkeep_messages.LockFound",
-    "dfs_core.encoding.upkeep_messages.SecretEpochsListed",
-    "dfs_core.encoding.upkeep_messages.SecretRotated",
-    "dfs_core.encoding.upkeep_messages.SnapshotsListed",
-    "dfs_core.server.founding.init",
-    "dfs_core.server.joining.join",
-    "dfs_core.transport.link.Link",
-)
 _USED_BY_SYNTAX = ("__aenter__", "__aexit__", "__aiter__", "__enter__", "__exit__", "__iter__")
 DEPTH = 5  # JSON nested deeper than this stays on one line
 _PRIVATE_VARIABLES = {"DFS_CONTROL"}  # no program reads it
@@ -57,8 +34,7 @@ _PRIVATE_VARIABLES = {"DFS_CONTROL"}  # no program reads it
 
 def listed() -> dict[str, Any]:
     return {
-        "python": {**{name: _package(name) for name in PACKAGES}, "inner paths": _inner_paths()},
-        "defined in": _defining_modules(),
+        "python": {name: _package(name) for name in PACKAGES},
         "exit codes": _exit_codes(),
         "dfs-core": _dfs_core(),
         "dfs-tui": _dfs_tui(),
@@ -75,25 +51,6 @@ def listed() -> dict[str, Any]:
 def _package(name: str) -> dict[str, Any]:
     package = importlib.import_module(name)
     return {each: _described(getattr(package, each)) for each in package.__all__}
-
-
-def _inner_paths() -> dict[str, Any]:
-    found = {}
-    for path in INNER_PATHS:
-        module, _, name = path.rpartition(".")
-        found[path] = _described(getattr(importlib.import_module(module), name))
-    return found
-
-
-def _defining_modules() -> dict[str, str]:
-    """Map each exported class and function to the module that defines it. Editors and pickles use that path."""
-    found = {}
-    for package in map(importlib.import_module, PACKAGES):
-        for name in package.__all__:
-            module = getattr(getattr(package, name), "__module__", "")
-            if module.startswith("dfs_core."):
-                found[f"{package.__name__}.{name}"] = module
-    return found
 
 
 def _described(value: Any) -> dict[str, Any]:
@@ -283,7 +240,7 @@ def _variables() -> list[str]:
 
 
 def _settings() -> dict[str, Any]:
-    from dfs_core.catalog.settings import SETTINGS
+    from dfs_core.model.settings import SETTINGS
 
     return {name: [each.default, each.least, each.most] for name, each in SETTINGS.items()}
 

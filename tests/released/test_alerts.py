@@ -42,52 +42,6 @@ async def receiver():
         yield server
 
 
-async def test_an_old_node_gets_no_heartbeat_and_its_alert_is_not_repeated_after_its_upgrade(tmp_path, receiver):
-    old = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(RELEASES["0.14.0"]))})
-    new = LocalCluster(tmp_path / "local")
-
-    async def upgrade(name: str) -> Client:
-        await new.stop(name)
-        await new.start(name)
-        await new.wait_ready()
-        return await Client.connect(new.node(name).control)
-
-    async def upgrade_as_follower(name: str) -> Client:
-        """The leader sends the alerts, and either of two nodes may win the election after a restart."""
-        while True:
-            client = await upgrade(name)
-            status = await eventually(client.status, lambda found: found.leader)
-            if status.leader != status.node:
-                return client
-            await client.close()
-
-    async def received():
-        return [each["text"] for each in receiver.alerts], receiver.pings
-
-    try:
-        await old.up(2, base_port=draw_base_port())
-        async with (
-            await upgrade_as_follower("n2") as client,
-            await Client.connect(new.node("n1").control) as of_old_node,
-        ):
-            await client.add_alert("webhook", str(receiver.make_url("/hook")))
-            await client.add_alert("heartbeat", str(receiver.make_url("/ping")))
-            await client.change_setting("out_ms", 8000)
-            await client.set_worker("resync", "pause")
-            await eventually(received, all)
-            assert [each.kind for each in (await of_old_node.alerts()).receivers] == ["webhook"]
-            assert len((await client.alerts()).sent) == 1
-        async with await upgrade("n1") as client:
-            await client.set_worker("rebalance", "pause")
-            texts, pings = await eventually(received, lambda found: "rebalance" in found[0][-1])
-        first, second = texts
-        assert "resync is paused" in first and "sent by" not in first
-        assert "still wrong: on n2: the worker resync is paused" in second
-        assert set(pings) == {"GET"}
-    finally:
-        await new.down()
-
-
 class Upgrade:
     """A local cluster of 0.15.0 whose nodes can be upgraded. Both versions run with `SHORT_DELAYS`."""
 
@@ -182,28 +136,6 @@ async def test_the_open_alerts_and_the_mutes_of_0_15_pass_to_the_things_that_fai
     await eventually(lambda: cluster.has_sent("if the same fails again, its alert (disk_lost) stays muted"))
     assert not any(each["good"] for each in receiver.alerts)
     assert all(each.keys() == receiver.alerts[0].keys() for each in receiver.alerts)
-
-
-@pytest.mark.timeout(400)
-async def test_nodes_of_0_15_and_of_today_take_turns_without_ending_or_repeating_an_alert(cluster, receiver):
-    await cluster.start(2)
-    await cluster.upgrade("n2")
-    await cluster.coordinate_on("n2", "n1")
-    for folder in ("letters", "diary"):
-        await cluster.report(folder, "waiting", "a change")
-        assert len(await cluster.news()) == 1
-    await cluster.lose_disk("first")
-    await eventually(lambda: cluster.has_sent("the disk"))
-    cluster.skip()
-
-    for name, other in (("n1", "n2"), ("n2", "n1")):
-        await cluster.coordinate_on(name, other)
-        assert await cluster.news() == []
-        assert f"sent by {name}" in receiver.alerts[-1]["text"]
-    await cluster.report("letters", "synced")
-    await eventually(lambda: cluster.has_sent("resolved (was: a synced folder on n1 is waiting"))
-    assert await cluster.has_sent("still wrong: a synced folder on n1 is waiting")
-    assert not any(each["good"] for each in receiver.alerts)
 
 
 @pytest.mark.timeout(400)

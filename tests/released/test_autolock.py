@@ -22,7 +22,7 @@ def memory() -> dict[str, str]:
 
 
 @pytest.mark.needs("history")
-@pytest.mark.parametrize("release", ["0.12.0", "today"])
+@pytest.mark.parametrize("release", ["today"])
 def test_snapshots_pass_between_nodes_with_and_without_autolock(tmp_path, release):
     """n1 has autolock and sends a snapshot to n2, which has none. Alone, n2 then sends one to n3, which has it."""
     old = {"PYTHONPATH": str(released(TWELFTH_COMMIT))}

@@ -9,11 +9,11 @@ import pytest
 from dfs_core.client import Client, Refused
 from dfs_core.limits import KIB, MIB
 from dfs_core.local import LocalCluster
-from tests.support.cli import Cli, draw_base_port
-from tests.support.contents import inserted, text
+from tests.support.cli import Cli
+from tests.support.contents import text
 
 from ..process.gateways.conftest import Endpoint, start_endpoint, stop_endpoint
-from ..process.helpers import clients_of, eventually
+from ..process.helpers import clients_of
 from .archives import unpacked
 from .level_8_outcomes import outcomes
 from .make_compressed import ACCESS_KEYS, COMPOSED, FILES, LOCKED
@@ -70,41 +70,6 @@ async def test_the_frames_deltas_access_keys_and_locks_of_0_10_0_are_intact(tmp_
         await cluster.down()
 
 
-@pytest.mark.parametrize("release", ["0.8.0", "0.9.0"])
-async def test_compression_waits_for_the_last_upgrade_and_then_builds_on_the_old_chunks(tmp_path, release):
-    """Starts a node of each version, and then the release's command line and S3 gateway."""
-    old, new = LocalCluster(tmp_path / "local", environment=environment_of(release)), LocalCluster(tmp_path / "local")
-    cli, old_cli, edited = Cli(tmp_path), Cli(tmp_path, environment_of(release)), inserted(TEXT, 100)
-    turn_on = ("settings", "compress", "on", "--yes")
-    try:
-        await old.up(1, base_port=draw_base_port())
-        await new.add()
-        async with clients_of(new) as (of_old, of_new):
-            await of_old.store("bucket/a", TEXT)
-            await of_new.store("bucket/b", TEXT[1:])
-            await of_new.store("bucket/b", TEXT[2:])
-            assert await of_old.retrieve("bucket/b") == TEXT[2:]
-            old_chunks, _ = await chunks_of(of_new, "bucket/a")
-        for node in ("n1", "n2"):
-            refused = await asyncio.to_thread(cli.run, *turn_on, node=node)
-            assert refused.returncode and b"older dfs" in refused.stderr and b"upgrade it" in refused.stderr, refused
-        assert pages_with_frames(new) == 0
-
-        await new.stop("n1")
-        await new.start("n1")
-        await new.wait_ready()
-        async with clients_of(new, "n1") as (client,):
-            await eventually(lambda: asyncio.to_thread(cli.run, *turn_on, node="n1"), lambda done: not done.returncode)
-            await client.store("bucket/a", edited)
-            await client.store("bucket/large", text(MIB, 1))
-            assert (await chunks_of(client, "bucket/a"))[1] == old_chunks
-            access = await client.create_access("tests")
-        assert pages_with_frames(new) == 2
-        await asyncio.to_thread(_read_with, old_cli, release, (access.access_key_id, access.secret_access_key), edited)
-    finally:
-        await new.down()
-
-
 def _read_with(cli: Cli, release: str, access: tuple[str, str], edited: bytes) -> None:
     assert release.encode() in cli.ok("--version")
     cli.ok("retrieve", "-r", "bucket", "-o", cli.home / "back")
@@ -120,19 +85,3 @@ def _read_with(cli: Cli, release: str, access: tuple[str, str], edited: bytes) -
         assert s3.get_object(Bucket="bucket", Key="a", Range="bytes=90-119")["Body"].read() == edited[90:120]
     finally:
         stop_endpoint(process)
-
-
-async def test_a_new_cluster_does_not_compress_while_a_node_of_0_9_0_is_a_member(tmp_path):
-    """Starts a node of each version."""
-    old, new = LocalCluster(tmp_path / "local", environment=environment_of("0.9.0")), LocalCluster(tmp_path / "local")
-    try:
-        await new.up(1, base_port=draw_base_port())
-        await old.add()
-        async with clients_of(new) as (of_new, of_old):
-            assert {each.name: each.value for each in (await of_new.settings()).settings}["compress"] == 1
-            for content in (TEXT, inserted(TEXT, 100)):
-                await of_new.store("a", content)
-                assert await of_old.retrieve("a") == content
-        assert pages_with_frames(new) == 0
-    finally:
-        await new.down()

@@ -20,7 +20,7 @@ from .program import program as released
 MARK = "TOPSECRET"
 
 
-@pytest.mark.parametrize(("release", "nodes"), [("0.12.0", 1), ("0.12.0", 2), ("0.13.0", 1)])
+@pytest.mark.parametrize(("release", "nodes"), [("0.12.0", 1), ("0.13.0", 1)])
 async def test_files_that_were_purged_before_the_upgrade_are_erased(tmp_path, release, nodes):
     source = released(RELEASES[release])
     run("dfs_core", source, "--version")

@@ -5,7 +5,6 @@ import os
 
 import pytest
 
-from dfs_core.catalog.query import HEAD_ROWID_VERSIONS_MIN
 from dfs_core.local import LocalCluster
 from tests.support.cli import Cli
 from tests.support.waiting import eventually, eventually_sync
@@ -13,45 +12,7 @@ from tests.support.waiting import eventually, eventually_sync
 from ..process.helpers import clients_of
 from .archives import node_running, unpacked
 from .make_disks import CARD, DOWNLOADS, HOME_MARK, PACKED, dashboard_transfers, replace_path
-from .make_migrated import has_rowid
-from .program import RELEASES, program
 from .test_disks_and_jobs import hashes_in, stored_hashes
-
-FILES = {f"{number}": b"%d" % number for number in range(HEAD_ROWID_VERSIONS_MIN)}
-
-
-@pytest.mark.parametrize("release", ["0.11.0"])
-def test_the_catalog_is_migrated_only_after_the_last_node_is_upgraded(tmp_path, release):
-    new = Cli(tmp_path)
-    old = Cli(tmp_path, {"PYTHONPATH": str(program(RELEASES[release])), "PYTHONSAFEPATH": "1"})
-    full, vault, files, sheet = (tmp_path / name for name in ("full", "vault", "files", "sheet.txt"))
-    anywhere = ("--listen", "127.0.0.1:0", "--capacity", "1G")
-    files.mkdir()
-    for name, content in FILES.items():
-        (files / name).write_bytes(content)
-
-    new.ok("init", "--data-dir", full, *anywhere)
-    with node_running(new, full) as first:
-        new.ok("recovery", "export", sheet, "--data-dir", full)
-        invitation = json.loads(new.ok("invite", "--role", "vault", "--json", "--data-dir", full))["line"]
-        old.ok("join", invitation, "--data-dir", vault, *anywhere)
-        with node_running(old, vault, first["listen"]):
-            eventually_sync(lambda: b"up" in new.ok("peers", "--data-dir", full).split())
-            new.ok("store", "-r", files, "--data-dir", full)
-            new.ok("recovery", "snapshot", "--data-dir", full)
-            expected = f"can restore {len(FILES):,} files".encode()
-            eventually_sync(lambda: expected in new.run("recovery", "drill", sheet, "--data-dir", full).stdout)
-    restored, back = tmp_path / "restored", tmp_path / "back"
-    old.ok("recovery", "restore", sheet, "--from", vault, "--yes", "--data-dir", restored, *anywhere)
-    with node_running(old, restored):
-        old.ok("retrieve", "-r", "files", "-o", back, "--data-dir", restored)
-    assert {path.name: path.read_bytes() for path in back.iterdir()} == FILES
-    with node_running(old, full):
-        assert old.ok("cat", "files/7", "--data-dir", full) == b"7"
-
-    with node_running(new, full) as first, node_running(new, vault, first["listen"]):
-        eventually_sync(lambda: has_rowid(full))
-    assert b"written by a newer dfs" in old.run("node", "--data-dir", full).stderr
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from dfs_core.transport.hello import PROTOCOL_MAX
 from dfs_core.transport.link_state_machine import ReplyReceived
 from tests.unit.transport.connection_pair import Pair, hello, said
 
-from .program import RELEASES, ROOT, program, run
+from .program import LAST_RELEASE, RELEASES, ROOT, program, run
 
 
 class Release(NamedTuple):
@@ -30,7 +30,7 @@ class Release(NamedTuple):
         return count is not None and (not field or kind.__struct_fields__.index(field) < count)
 
 
-@pytest.fixture(scope="module", params=RELEASES)
+@pytest.fixture(scope="module", params=[LAST_RELEASE])
 def release(request):
     found = Release(*json.loads(run("tests.released.message_table", program(RELEASES[request.param]))))
     assert found.version == request.param

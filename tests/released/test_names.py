@@ -1,7 +1,6 @@
 """The names, options, fields and exit codes of the latest release still work in the current version."""
 
 import ast
-import importlib
 import json
 import re
 from collections.abc import Iterator
@@ -36,29 +35,6 @@ def test_python_names_are_there_and_called_as_before(today):
         for problem in changed(released, today["python"][package].get(name))
     ]
     assert not wrong, "\n".join(wrong)
-
-
-def test_exported_names_can_be_imported_from_the_modules_that_defined_them():
-    for path, module in RELEASED["defined in"].items():
-        package, _, name = path.rpartition(".")
-        assert getattr(importlib.import_module(module), name) is getattr(importlib.import_module(package), name)
-
-
-@pytest.mark.parametrize(
-    "path",
-    [
-        "encoding.upkeep_messages.AccessKey",
-        "client.place.Place",
-        "client.retrieving.Retrieval",
-        "client.storing.hash_file",
-        "client.moments.parse_moment",
-        "client.sync.SyncClient",
-        "places.home",
-    ],
-)
-def test_the_modules_that_defined_exported_names_in_0_8_0_can_still_be_imported(path):
-    module, _, name = f"dfs_core.{path}".rpartition(".")
-    assert getattr(importlib.import_module(module), name).__name__ == name
 
 
 def test_the_command_line_accepts_all_released_commands_and_options(today):

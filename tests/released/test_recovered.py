@@ -10,10 +10,10 @@ import tarfile
 import aiohttp
 import pytest
 
-from dfs_core.certificate_authority import fingerprint_of
 from dfs_core.client import Client
 from dfs_core.local import keepalived
 from dfs_core.model.alerts import STILL_WRONG
+from dfs_core.tls.certificate_authority import fingerprint_of
 from tests.support.cli import Cli
 from tests.support.drive import Visitor, opened, serving
 from tests.support.waiting import eventually, eventually_sync

@@ -186,8 +186,7 @@ def _prepare() -> None:
     """Import modules and build message classes once, so that the forked processes need not."""
     from dfs_core.cli.main import VERBS
 
-    # Released versions run this too, so it uses the path that `init` has had in all of them.
-    modules = ["server.process", "server.founding", *(f"cli.{verb.module}" for verb in VERBS.values())]
+    modules = ["server.process", *(f"cli.{verb.module}" for verb in VERBS.values())]
     for module in ("uvloop", "psutil", "difflib", "encodings.idna", *(f"dfs_core.{name}" for name in modules)):
         import_module(module)
     if Path(dfs_core.__file__).parents[1] != ROOT:

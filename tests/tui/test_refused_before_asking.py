@@ -6,9 +6,8 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from dfs_core.client import DiskReport, Refused
+from dfs_core.client import DiskReport
 from dfs_core.clock import SystemClock
-from dfs_core.model.copies.layout import LEVEL_UNLOCK_SETTINGS
 from dfs_core.server.creation.cluster_join import join
 from dfs_tui.cluster.connect import connected
 from dfs_tui.nodes import upkeep_actions
@@ -131,13 +130,3 @@ async def test_a_command_asks_nothing_that_lacks_a_majority(own_world, command):
     with own_world.without_leader():
         code, shown = await own_world.run(*words)
     assert code and "did not confirm" in shown and "[y/N]" not in shown, shown
-
-
-async def test_a_check_changes_nothing_and_finds_that_a_node_is_too_old(own_world):
-    client, levels = own_world.client, own_world.node.full.levels
-    before = await client.settings(), await levels.read()
-    await client.check_setting("unlock_from", 1)
-    assert (await client.settings(), await levels.read()) == before
-    older = {own_world.node.node_id: LEVEL_UNLOCK_SETTINGS - 1}
-    with patch.object(levels, "member_levels", return_value=older), pytest.raises(Refused, match="older dfs"):
-        await client.check_setting("unlock_from", 1)

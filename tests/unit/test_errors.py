@@ -134,29 +134,6 @@ def test_problem_and_advice_cross_a_link_whatever_the_texts_contain():
 
 
 @pytest.mark.parametrize(
-    ("code", "text", "facts", "fields"),
-    [
-        ("not_found", "no file; 'dfs-core ls' lists", {}, {"problem": "no file", "stale": False}),
-        ("not_found", "no; this node may not know the newest files: x", {}, {"problem": "no", "stale": True}),
-        ("invalid", "not a key: '/a'; a key cannot begin with '/'; did you mean 'a'?", {}, {"invalid_key": "/a"}),
-        ("not_allowed", "this node was removed from the cluster; join again", {}, {"is_removed": True}),
-        ("file", "the file: Is a directory", {"path": "the file"}, {"reason": "Is a directory"}),
-        ("majority", "no majority → start it", {"missing": []}, {"problem": "no majority", "advice": "start it"}),
-        (
-            "copies",
-            "full (the largest: 'a → b' on n1: 1 B) → free",
-            {"needed": 1, "reached": 0, "failures": {}},
-            {"public_text": "full → free"},
-        ),
-    ],
-)
-def test_the_error_of_a_released_node_gets_its_fields_from_its_text(code, text, facts, fields):
-    error = from_wire(code, text, facts)
-    assert str(error) == text
-    assert {name: getattr(error, name) for name in fields} == fields
-
-
-@pytest.mark.parametrize(
     ("error", "plain"),
     [
         (errors.ChunkNotFound(NODE), "some data was not found on any reachable node"),

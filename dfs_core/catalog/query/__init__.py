@@ -27,10 +27,9 @@ from dfs_core.catalog.query.histories import HistoryQueries
 from dfs_core.catalog.query.listings import ListingQueries, RecordedMove
 from dfs_core.catalog.query.locks import LockQueries
 from dfs_core.catalog.query.recovery import GenerationRecord, KeptSnapshot, RecoveryQueries, SecretEpochRecord
-from dfs_core.catalog.query.totals import HEAD_ROWID_VERSIONS_MIN, INDEXED_ROWS_MIN, Counts, TotalQueries
+from dfs_core.catalog.query.totals import INDEXED_ROWS_MIN, Counts, TotalQueries
 
 __all__ = [
-    "HEAD_ROWID_VERSIONS_MIN",
     "INDEXED_ROWS_MIN",
     "VERSION_MAX",
     "AccessKeyRecord",

@@ -15,7 +15,6 @@ from dfs_core.catalog.query.connection_pool import ConnectionPool
 from dfs_core.catalog.query.counters import all_gaps, count_deleted_versions, counter, lost_versions
 from dfs_core.model.history.file_version import VersionsLost
 
-HEAD_ROWID_VERSIONS_MIN = 1000  # a smaller cluster would gain little, and keeps the option of a downgrade
 INDEXED_ROWS_MIN = 20_000  # fewer versions and chunks are read in a fraction of a second
 
 
@@ -80,11 +79,6 @@ class TotalQueries(ConnectionPool):
         with self._borrowed() as connection:
             rows = connection.execute("SELECT name, value FROM counter").fetchall()
         return all_gaps(rows)
-
-    def has_many_heads(self) -> bool:
-        """Return whether the catalog has enough versions to gain from `head_migration`, which speeds up lookups."""
-        with self._borrowed() as connection:
-            return counter(connection, "versions") >= HEAD_ROWID_VERSIONS_MIN
 
     def lacks_indexes(self) -> bool:
         """Return whether the catalog is large enough to need the tables of `size_index`, and they are incomplete."""

@@ -94,7 +94,6 @@ def _describe_plan(plan: ForcePlan) -> list[str]:
         ("these nodes are removed permanently", plan.lost),
         ("files that only this witness knows are lost; it stays a member until you remove it", plan.witnesses),
         ("these full nodes stay members, keep their chunks and rejoin by themselves", plan.survivors),
-        ("warning: these nodes run a release before 0.9.0, so they exit and rejoin only once upgraded", plan.outdated),
         ("warning: these nodes did not respond, and may have more files; start them first if you can", plan.silent),
         (
             "these vaults may have newer files; once they respond, 'dfs-core health' names those and how to get them",
@@ -125,7 +124,6 @@ def _as_json(forced: ForceResult) -> dict[str, object]:
     nodes = {
         "removed": plan.lost,
         "survivors": plan.survivors,
-        "outdated": plan.outdated,
         "silent": plan.silent,
         "destroyed_but_running": plan.running,
         "awaited": forced.awaited,

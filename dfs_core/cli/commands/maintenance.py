@@ -19,7 +19,7 @@ from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import OK, PARTIAL, USAGE, NodeSelector, exit_code_of, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.client.texts.change_preview_text import verification_summary
-from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, NotFound, PeerTooOld
+from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, NotFound
 from dfs_core.limits import AUDITED_CHUNKS_MAX, CHUNKS_LISTED_MAX
 from dfs_core.model.audit.health_finding import findings_of
 from dfs_core.model.ids import to_nfc
@@ -525,10 +525,7 @@ async def _scrub_now(client: Client, *, as_json: bool) -> int:
 
 
 async def _lost_disks(client: Client) -> list[str]:
-    try:
-        return [disk.path for disk in await client.disks() if disk.is_lost]
-    except PeerTooOld:  # such a node has only one disk
-        return []
+    return [disk.path for disk in await client.disks() if disk.is_lost]
 
 
 def _progress_text(status: ScrubStatus) -> str:

@@ -154,7 +154,7 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
             if stolen and node and not is_shared_name:
                 await with_wait_notice(client, client.report_theft(node))
                 out(f"{node} was already removed")
-                await _show_theft_steps(client, peers, is_remembered=True)
+                await _show_theft_steps(client)
                 return 0
             _require_full_id(node, labels, operators, as_key)  # report this before asking for a confirmation
         peer = next((candidate for candidate in peers if candidate in matching), None)
@@ -224,22 +224,12 @@ async def _preview_node_removal(client: Client, peer: PeerStatus, *, force: bool
 
 
 async def _remove_stolen(client: Client, removal: _Removal, remaining: Sequence[PeerStatus], *, force: bool) -> None:
-    from dfs_core.client.texts.removal_preview import remove_stolen
-
-    is_remembered = await with_wait_notice(client, remove_stolen(client, removal.member, force, say))
+    await with_wait_notice(client, client.report_theft(removal.member, force, on_progress=say))
     out(f"removed {removal.label}; {_REJECTED}")
-    await _show_theft_steps(client, remaining, is_remembered=is_remembered)
+    await _show_theft_steps(client)
 
 
-async def _show_theft_steps(client: Client, remaining: Sequence[PeerStatus], *, is_remembered: bool) -> None:
-    from dfs_core.client.texts.lasting_invitations import lasting_after_theft
-    from dfs_core.client.texts.removal_preview import STEPS_NOT_REMEMBERED
-
-    for warning in lasting_after_theft(remaining):
-        say(f"warning: {warning}")
-    if not is_remembered:
-        say(f"warning: {STEPS_NOT_REMEMBERED}")
-        return
+async def _show_theft_steps(client: Client) -> None:
     with suppress(DfsError):  # an operator may have removed itself
         steps = [problem for problem in problems_of(await client.status()) if kind_of(problem) in AFTER_THEFT]
         out_fields(problem_lines(steps))

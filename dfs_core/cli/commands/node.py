@@ -1,4 +1,4 @@
-"""`dfs-core init`, `join`, `node` and `downgrade`: create, run and downgrade this machine's node."""
+"""`dfs-core init`, `join` and `node`: create and run this machine's node."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import errno
 import json
 import os
 import sys
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -15,7 +15,6 @@ from dfs_core.cli.autolock_input import UnlockOptions, report_new_node, unlock_o
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option, warn_if_empty
 from dfs_core.cli.terminal import confirmed, input_lines, out, say
-from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, DfsError, Expelled, InvalidInput
 from dfs_core.paths import default_node, operator_dir, service_restart, uses_operator
 from dfs_core.problems.advice import MOVE_NODE
@@ -312,46 +311,6 @@ def node(
             raise
         say(str(error))
         return 0
-
-
-@click.command("downgrade")
-@data_dir_option
-def downgrade_command(data_dir: Path | None) -> int:
-    """Prepare a stopped node's data directory for an older release of dfs.
-
-    Newer releases combine small chunks into pack files, which older releases cannot read. This command writes each
-    chunk to a file of its own again, which takes a few minutes per million chunks. Afterwards, install the older
-    release and start the node.
-    """
-    from dfs_core.model.copies.layout import LEVEL_S3
-    from dfs_core.store.downgrade import downgrade, refuse_autolock
-
-    directory = enter_data_dir(data_dir)
-    refuse_autolock(directory)
-    level = _feature_level_of(directory)
-    if level > LEVEL_S3:
-        raise InvalidInput(
-            f"dfs 0.2.0 and 0.1.0 cannot use {directory}: the cluster has used newer features. Nothing was changed."
-            " 'Going back' in upgrading.md of the documentation says which releases can still be used"
-        )
-    out(
-        f"unpacked {downgrade(directory):,} chunks: {directory} can be used by dfs 0.2.0{'' if level else ' and 0.1.0'}"
-    )
-    return 0
-
-
-def _feature_level_of(data_dir: Path) -> int:
-    """Return the cluster's feature level from the catalog in `data_dir`, or 0 if there is no catalog.
-
-    Older releases refuse a feature level that they do not know.
-    """
-    from dfs_core.catalog.query import CatalogReader
-    from dfs_core.server.databases.db_repair import CATALOG_NAME
-
-    if not presence.exists(data_dir / CATALOG_NAME):
-        return 0
-    with closing(CatalogReader(data_dir / CATALOG_NAME)) as catalog:
-        return catalog.level()
 
 
 def invitation_line(argument: str) -> str:

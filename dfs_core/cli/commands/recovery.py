@@ -69,7 +69,7 @@ from dfs_core.errors import (
     Refused,
     VersionNotFound,
 )
-from dfs_core.local.recovery_sheet_builder import BYTES_MAX, QUIET_ZONE, qr_code, qr_matrix, sheet_builder  # noqa: F401 - released here
+from dfs_core.local.recovery_sheet_builder import BYTES_MAX, sheet_builder
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 from dfs_core.util.sudo import sudo_user
 
@@ -231,12 +231,8 @@ async def rotate(client: Client, as_json: bool) -> None:
     Existing recovery sheets cannot decrypt new files, so print a new one. An offline vault still accepts an older sheet
     until it reconnects and learns of the rotation. All earlier invitations end.
     """
-    from dfs_core.client.texts.lasting_invitations import lasting_invitations
-
     peers = await client.peers()
     rotated = await with_wait_notice(client, client.rotate_secret())
-    for warning in lasting_invitations(peers):
-        say(f"warning: {warning}")
     if as_json:
         out_json(rotated)
         return

@@ -23,7 +23,7 @@ from dfs_core.client.texts.cluster_review import access_key_lines, node_lines, o
 from dfs_core.client.texts.missing_files import missing_summary
 from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.encoding.admin_messages import MissingFilesFound
-from dfs_core.errors import InvalidInput, PeerTooOld
+from dfs_core.errors import InvalidInput
 from dfs_core.model.members.member import require_permission
 from dfs_core.problems.cluster_kinds import FILES_INCOMPLETE
 from dfs_core.problems.follow_up_kinds import BEFORE_LIFT, LOST_CHANGES, LOST_MACHINES, NEWER_FILES
@@ -137,7 +137,7 @@ async def _show_review(client: Client, steps: Sequence[Problem], access_keys: Se
     _show_list("access keys", access_keys or ["none"])
 
 
-def _show_missing_files(missing: MissingFilesFound | None) -> None:
+def _show_missing_files(missing: MissingFilesFound) -> None:
     if missing is None:
         return
     if missing.files:
@@ -161,16 +161,12 @@ def _open_steps(status: NodeStatus) -> list[Problem]:
     return [problem for problem in problems_of(status) if kind_of(problem) in BEFORE_LIFT]
 
 
-async def _state_of_recovery(client: Client) -> tuple[MissingFilesFound | None, NodeStatus]:
-    """Return the files that the recovery has lost, or None if the node is too old to name them, and its status.
+async def _state_of_recovery(client: Client) -> tuple[MissingFilesFound, NodeStatus]:
+    """Return the files that the recovery has lost, and its status.
 
     The status comes second, because the first request makes a node that has just joined fetch the open steps.
     """
-    try:
-        missing = await client.missing_files()
-    except PeerTooOld:
-        missing = None
-    return missing, await client.status()
+    return await client.missing_files(), await client.status()
 
 
 def _warn(warnings: Sequence[str]) -> None:
@@ -197,7 +193,7 @@ def _lost_file_warnings(status: NodeStatus) -> list[str]:
     return warnings
 
 
-def _unchecked_warnings(status: NodeStatus, missing: MissingFilesFound | None) -> list[str]:
+def _unchecked_warnings(status: NodeStatus, missing: MissingFilesFound) -> list[str]:
     """Return a warning for each reason why files may be missing unnoticed: an offline node, or an unchecked vault."""
     warnings = []
     for peer in status.peers:

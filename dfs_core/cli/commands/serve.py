@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
 import sys
 from collections.abc import Callable, Coroutine
@@ -102,8 +101,6 @@ def s3(
     from dfs_core.gateway.run import serve_s3
 
     endpoint = _endpoint(where, "the S3 gateway", listen, certificate, key, names, http)
-    if until_input_ends:  # a node of 0.10.0 or earlier that has run since before an upgrade
-        events = events or os.environ.get("DFS_S3_EVENTS", "")
     if events and not events.startswith(("http://", "https://")):
         raise InvalidInput(f"--events must be the URL of a webhook, like https://HOST/PATH, not {events!r}")
     if events_for and not events:

@@ -37,9 +37,10 @@ from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.plan import ComparisonSummary, SyncOptions
+from dfs_core.client.folders.observe.observation import ComparisonSummary
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_jobs import job_of_sync
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.texts.change_preview_text import SYNC_ACTION_WORDS

@@ -23,10 +23,10 @@ from dfs_core.client.connections.read_scope import confirmed_if, current_demand
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.download_destination import IfExists, Place
 from dfs_core.client.transfers import batch, download
-from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles
+from dfs_core.encoding.batch_lookup_messages import FilesFound
 from dfs_core.encoding.control_messages import KeyEntry, RetrieveFile, SmallContent
 from dfs_core.errors import DfsError
-from dfs_core.limits import BATCH_BYTES_MAX, INLINE_BYTES_MAX
+from dfs_core.limits import BATCH_BYTES_MAX
 from dfs_core.model.ids import as_list, check_key
 from dfs_core.transport.link import Link
 
@@ -75,7 +75,7 @@ class DownloadCalls(KeyCalls, HistoryCalls):
 
             async def begin(link: Link) -> Retrieval:
                 # With `at_once`, the node sends short content inside its reply.
-                link_request = msgspec.structs.replace(request, at_once=link.supports(type(request), "at_once"))
+                link_request = msgspec.structs.replace(request, at_once=True)
                 retrieval = await opened.enter_async_context(download.Retrieval(link, link_request))
                 opened.enter_context(label_link_errors(link))
                 return retrieval
@@ -186,10 +186,6 @@ class DownloadCalls(KeyCalls, HistoryCalls):
         return await self._repeat_if_allowed(partial(self._find, key, small=small))
 
     async def _find(self, key: str, *, small: bool) -> tuple[KeyEntry, bytes]:
-        link = await self._open_link()
-        if not link.supports(FindFiles):
-            detail = await self.stat(key, holders=False)
-            return detail.entry, b""
         find_in_batch = None
         if self._batchers is not None:
             # `small` asks for the content of all small files, and not only of tiny ones; each kind has its batcher.
@@ -236,8 +232,7 @@ class DownloadCalls(KeyCalls, HistoryCalls):
 
     async def grouped_bytes_max(self) -> int:
         """Return the size in bytes of the largest file that the node accepts and sends as part of a batch."""
-        link = await self._repeat_if_allowed(self._open_link)
-        return BATCH_BYTES_MAX if batch.streams_contents(link) else INLINE_BYTES_MAX
+        return BATCH_BYTES_MAX
 
     async def _download(self, use: Callable[[Link], Awaitable[Result]]) -> Result:
         """Call `use` with the connection. Call it again if the node is busy or, if allowed, the connection is lost."""

@@ -115,12 +115,8 @@ class KeyCalls(RequestSender):
         """
         request = ListKeys(prefix, after, limit, names=True, at_ms=wall_ms(at))
         page = await self._call(request)
-        if page.entries:  # an older node ignores `names`, and sends whole entries
-            names = [entry.key for entry in page.entries]
-        else:
-            names = page.names.split("\0") if page.names else []
-        may_have_folders = bool(page.entries) or FOLDER_PART in page.names
-        if not folders and may_have_folders:
+        names = page.names.split("\0") if page.names else []
+        if not folders and FOLDER_PART in page.names:
             names = [name for name in names if not is_folder_key(name)]
         return NamePage(names, page.after, page.stale)
 
@@ -131,14 +127,8 @@ class KeyCalls(RequestSender):
 
         Renamed files are not included. A deleted folder is one entry, unless `flat` is set; pass the folder's key as
         `prefix` to list its files. With `by_subfolder`, an existing subfolder with several deleted files is one entry
-        too. To get the next page, pass the field `before` of the previous page. A node older than release 0.9.0 returns
-        everything in one page.
+        too. To get the next page, pass the field `before` of the previous page.
         """
-        link = await self._repeat_if_allowed(self._open_link)
-        if not link.supports(ListDeleted):
-            from dfs_core.client.api.trash_fallback import list_deleted  # imported late: only older nodes need it
-
-            return await list_deleted(cast("Client", self), prefix, flat=flat)
         return await self._call(ListDeleted(prefix, before, limit, flat, by_subfolder))
 
     async def list_level(

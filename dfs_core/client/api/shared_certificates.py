@@ -6,14 +6,10 @@ from dfs_core.client.api.client import Client
 from dfs_core.encoding.shared_address_messages import GetSharedCertificates
 from dfs_core.encoding.shared_address_messages import HostCertificates as HostCertificates
 from dfs_core.encoding.shared_address_messages import SharedCertificates as SharedCertificates
-from dfs_core.errors import PeerTooOld
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S
 
 
 async def shared_certificates(client: Client, known: str = "", wait_s: float = 0.0) -> SharedCertificates | None:
-    """Return the certificates once their checksum is not `known`, or after `wait_s`. An older node gives None."""
+    """Return the certificates once their checksum is not `known`, or after `wait_s`."""
     request = GetSharedCertificates(known, wait_s)
-    try:
-        return await client._call(request, timeout_s=wait_s + CLIENT_REPLY_TIMEOUT_S)
-    except PeerTooOld:
-        return None
+    return await client._call(request, timeout_s=wait_s + CLIENT_REPLY_TIMEOUT_S)

@@ -27,9 +27,7 @@ from dfs_core.client.transfers import batch, upload
 from dfs_core.client.transfers.repeatable_source import RepeatableSource
 from dfs_core.client.transfers.upload_scope import record_uploads
 from dfs_core.client.units.sqlite.sources import open_or_snapshot
-from dfs_core.encoding.admin_messages import LockKeyVersion
 from dfs_core.encoding.control_messages import (
-    NODE_LOCKS_PROTOCOL,
     ComposeFile,
     FileStored,
     FileVersion,
@@ -40,7 +38,7 @@ from dfs_core.encoding.control_messages import (
     StoreSettled,
     VersionLock,
 )
-from dfs_core.errors import DfsError, LocalProtocolError, NodeNotRunning, PeerUnreachable
+from dfs_core.errors import DfsError, NodeNotRunning, PeerUnreachable
 from dfs_core.limits import DELTA_BYTES_MIN, REQUEST_TIMEOUT_S
 from dfs_core.model.ids import as_list, check_key
 from dfs_core.transport.link import Link
@@ -71,20 +69,18 @@ class UploadCalls(KeyCalls):
         data = _checked_bytes(data)
         # Small data travels inside the request, as a batch of one file. A batch has no `min_copies` and no `lock`.
         if len(data) <= batch.IN_REQUEST_BYTES_MAX and not min_copies and lock is None:
-            link = await self._repeat_if_allowed(self._open_link)
-            if link.supports(SmallFile, "attributes"):
-                if mtime_ns is None:
-                    mtime_ns = time.time_ns()
-                file = SmallFile(
-                    key=check_key(key),
-                    id=upload.new_upload_id(),
-                    mtime_ns=mtime_ns,
-                    mode=mode,
-                    content=data,
-                    expects=expects,
-                    attributes=dict(attributes or {}),
-                )
-                return await self._store_small(file)
+            if mtime_ns is None:
+                mtime_ns = time.time_ns()
+            file = SmallFile(
+                key=check_key(key),
+                id=upload.new_upload_id(),
+                mtime_ns=mtime_ns,
+                mode=mode,
+                content=data,
+                expects=expects,
+                attributes=dict(attributes or {}),
+            )
+            return await self._store_small(file)
 
         def store_as_stream() -> Awaitable[FileStored]:
             return self.store_stream(
@@ -99,8 +95,6 @@ class UploadCalls(KeyCalls):
                 lock=lock,
             )
 
-        if lock is not None:  # an older node gets a second request, whose loss must not store the data again
-            return await store_as_stream()
         return await self._repeat_if_allowed(store_as_stream)
 
     async def _store_small(self, file: SmallFile) -> FileStored:
@@ -203,15 +197,14 @@ class UploadCalls(KeyCalls):
             if attributes is not None or expects != -1 or lock is not None:
                 fields = msgspec.structs.asdict(request)
                 request = StoreFileWith(**fields, expects=expects, attributes=dict(attributes or {}), lock=lock)
-            stored, link = await self._upload(request, source, progress, attributes)
+            return await self._upload(request, source, progress, attributes)
         finally:
             await source.close()
-        return await self._lock_on_older_node(stored, lock, link.hello.protocol_max)
 
     async def _upload(
         self, request: StoreFile, source: Source, progress: Progress | None, attributes: Mapping[str, str] | None
-    ) -> tuple[FileStored, Link]:
-        """Send `source`, and return the result and the connection that was used.
+    ) -> FileStored:
+        """Send `source`.
 
         It is sent again while the node is busy. Within `repeated_requests`, so is a file after a lost connection.
         """
@@ -219,12 +212,12 @@ class UploadCalls(KeyCalls):
             source = RepeatableSource(source)
         connection_loss: PeerUnreachable | None = None  # the last error that interrupted an attempt
 
-        async def attempt() -> tuple[FileStored, Link]:
+        async def attempt() -> FileStored:
             nonlocal connection_loss
             link = await self._open_link()
             try:
                 with label_link_errors(link):
-                    return await self._send_source(link, request, source, progress, attributes), link
+                    return await self._send_source(link, request, source, progress, attributes)
             except PeerUnreachable as error:
                 connection_loss = error
                 raise
@@ -265,18 +258,6 @@ class UploadCalls(KeyCalls):
             return await delta_upload.store(link, request, source, self, progress, attributes)
         return await upload.store(link, request, source, self, progress, attributes)
 
-    async def _lock_on_older_node(self, stored: FileStored, lock: VersionLock | None, protocol: int) -> FileStored:
-        """Lock the new version with a request of its own, if the node may have ignored the `lock` of the upload.
-
-        A node before NODE_LOCKS_PROTOCOL does that if any node of its cluster is older than 0.10.0. Returns `stored`.
-        """
-        if lock is None or protocol >= NODE_LOCKS_PROTOCOL:
-            return stored
-        if lock.until_ms or lock.hold:
-            request = LockKeyVersion(stored.key, stored.version, lock.mode, lock.until_ms, int(lock.hold))
-            await self._call(request)
-        return stored
-
     async def compose(
         self,
         key: str,
@@ -309,8 +290,7 @@ class UploadCalls(KeyCalls):
             hash=bytes.fromhex(content_hash),
             lock=lock,
         )
-        stored = await self._derive(request, lambda link, attempt: upload.derive(link, attempt, self))
-        return await self._lock_on_older_node(stored, lock, self._link.hello.protocol_max)
+        return await self._derive(request, lambda link, attempt: upload.derive(link, attempt, self))
 
     async def store_files(self, files: SmallFile | Sequence[SmallFile]) -> list[FileStored | DfsError]:
         """Store a batch of up to 512 files, 8 MiB in total, with one log entry.
@@ -330,18 +310,12 @@ class UploadCalls(KeyCalls):
         return await self._call(SettleStore(store_id), timeout_s=REQUEST_TIMEOUT_S)
 
 
-class NotBytesError(TypeError, LocalProtocolError):
-    """`store` got something other than bytes. Up to 0.15.0, it raised one of the two bases, depending on the value."""
-
-
 def _checked_bytes(data: bytes | str) -> bytes:
-    """Return `data` if it is bytes or another buffer, such as an mmap. Raises NotBytesError otherwise."""
-    if isinstance(data, str) and not data:  # up to 0.15.0, `store` accepted it with `min_copies` or `lock`
-        return b""
+    """Return `data` if it is bytes or another buffer, such as an mmap. Raises TypeError otherwise."""
     try:
         memoryview(data).release()  # type: ignore[arg-type]
     except TypeError:
-        raise NotBytesError(
+        raise TypeError(
             "'data' must be bytes: for a text, pass text.encode(); for a file, call store_path with its path"
         ) from None
     return data  # type: ignore[return-value]

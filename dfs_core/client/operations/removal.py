@@ -14,16 +14,16 @@ from itertools import chain, groupby
 from typing import TYPE_CHECKING
 
 from dfs_core.client.connections.connection import naming_unanswered, with_reconnect
-from dfs_core.client.connections.paged_listing import pages, pages_after
+from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.conditional_removal import Remover, removal_obstacle
 from dfs_core.client.operations.ending_settings import ending_settings
 from dfs_core.client.operations.execution import UNANSWERED, Caller, KeyEffect, Outcome, current_entry, gather_each
 from dfs_core.client.operations.warning_types import EarlierNames, OperationWarning, SettingsEnd, VersionsKept, of_type
-from dfs_core.encoding.control_messages import KeyEntry, KeysRemoved
+from dfs_core.encoding.control_messages import KeysRemoved
 from dfs_core.encoding.trash_messages import PlannedRemoval, RemovalPage
-from dfs_core.errors import DfsError, KeyNotFound, PeerError, Refused, VersionChanged
+from dfs_core.errors import DfsError, PeerError, VersionChanged
 from dfs_core.limits import PURGE_NAMES_MAX
 from dfs_core.model.ids import check_key
 from dfs_core.model.s3.bucket_settings import bucket_of_entry
@@ -264,39 +264,8 @@ def _is_cut_off(names_by_reply: Iterable[Sized]) -> bool:
 
 async def _pages(client: Client, names: list[str], *, prefix: bool, purge: bool) -> list[RemovalPage]:
     fetch = partial(client.page_removal, names, prefix=prefix, purge=purge)
-    try:
-        first = await fetch()
-    except Refused as error:
-        if error.reason != "version":
-            raise
-        return [await _page_from_listings(client, names, prefix=prefix, purge=purge)]
+    first = await fetch()
     if not first.after:
         return [first]
     later = [page async for page in pages_after(fetch, first.after)]
     return [first, *later]
-
-
-async def _page_from_listings(client: Client, names: list[str], *, prefix: bool, purge: bool) -> RemovalPage:
-    """Select the keys of a removal through a node that cannot plan it."""
-
-    async def newest(name: str) -> KeyEntry | None:
-        try:
-            entry = (await client.page_history(name, limit=1)).entries[0]
-        except KeyNotFound:
-            return None
-        return entry if purge or not entry.removed else None
-
-    async def entries_below(folder: str, *, removed: bool) -> list[KeyEntry]:
-        return [entry async for page in pages(client, f"{folder}/", removed=removed) for entry in page.entries]
-
-    missing: list[str] = []
-    if prefix:
-        entries = await entries_below(names[0], removed=False)
-        if purge:
-            entries += await entries_below(names[0], removed=True)
-    else:
-        newest_entries = await gather_each(names, newest)
-        entries = [entry for entry in newest_entries if entry]
-        missing = [name for name, entry in zip(names, newest_entries, strict=True) if not entry]
-    planned = [PlannedRemoval(entry.key, 0 if entry.removed else entry.version) for entry in entries]
-    return RemovalPage(planned, after="", missing=missing, kept={}, up_to=0)

@@ -38,7 +38,7 @@ from dfs_core.client.operations.warning_types import (
 )
 from dfs_core.client.texts.timespec import empty_at_time_error
 from dfs_core.encoding.trash_messages import PlannedRemoval
-from dfs_core.errors import DfsError, PeerTooOld, Refused
+from dfs_core.errors import DfsError, Refused
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -116,8 +116,7 @@ class RestorePlan:
             current[key] = stored.version
 
         if len(self.folders) > 1:
-            with contextlib.suppress(PeerTooOld):
-                await call(partial(prepare, check_only=True))
+            await call(partial(prepare, check_only=True))
         if self.folders:
             await call(partial(prepare, check_only=False))
         await outcome.run_each([key for key, step in self.keys.items() if step.stage == FIRST], restore)

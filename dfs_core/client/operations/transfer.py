@@ -24,7 +24,7 @@ from dfs_core.client.operations.folder_transfer import (
     unfinished_move,
 )
 from dfs_core.client.operations.warning_types import OperationWarning, Overwrite, SettingsEnd, of_type
-from dfs_core.errors import DfsError, InvalidInput, PeerTooOld, Refused, VersionChanged
+from dfs_core.errors import DfsError, InvalidInput, Refused, VersionChanged
 from dfs_core.model.ids import check_key
 from dfs_core.model.s3.bucket_settings import bucket_of_entry
 
@@ -236,8 +236,7 @@ async def plan_transfer(
     if len(transfers) > 1:  # a single folder is checked when it begins, before anything has changed
         folders = [transfer for transfer in transfers if transfer.is_folder]
         check = partial(client.prepare_folder_copy, move=move, check_only=True)
-        with contextlib.suppress(PeerTooOld):
-            await gather_each(folders, lambda folder: check(folder.source, folder.target))
+        await gather_each(folders, lambda folder: check(folder.source, folder.target))
     return plan
 
 

@@ -1,6 +1,6 @@
 """Report a client's jobs, and the name of its program, to its node.
 
-Reports are only for display. They never dial, their errors are ignored, and an older node gets none.
+Reports are only for display. They never dial, and their errors are ignored.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class JobReporter:
         self._stop_timer()
         jobs, link = self._jobs[:JOBS_MAX], self._link()
         self._jobs = [job for job in self._jobs if not job.has_ended]
-        if self.source and not link.ended and link.supports(ReportJobs):
+        if self.source and not link.ended:
             task = asyncio.create_task(self._send(link, jobs), name="jobs")
             self._reports.add(task)
             task.add_done_callback(self._on_sent)

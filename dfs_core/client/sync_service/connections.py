@@ -24,10 +24,6 @@ class SharedClient:
         self._readers: set[asyncio.Queue[Message | DfsError | None]] = set()
         self._reading: asyncio.Task[None] | None = None
 
-    async def supports(self, kind: type[Message]) -> bool:
-        """Return whether the node's release knows this kind of message."""
-        return (await self.client._open_link()).supports(kind)
-
     async def send(self, report: RequestFor[Done]) -> None:
         """Send a report about a folder. Raises PeerTooOld if the node remembers no folders."""
         await self.client._call(report)

@@ -93,8 +93,7 @@ class FolderReporter:
     async def _send(self) -> None:
         connection = await self._connections.get(self._folder.reach)
         folder = self._folder
-        if await connection.supports(ReportFolder):  # an older node could never be told of the removal
-            await asyncio.to_thread(mark_reported, folder, self._config_dir)
+        await asyncio.to_thread(mark_reported, folder, self._config_dir)
         is_new = self._result_due_at() <= self._now()
         result = self._latest if is_new or self._latest == self._sent else UNKNOWN
         path, host, error = map(_as_utf8, (folder.path, host_name(), result.error))

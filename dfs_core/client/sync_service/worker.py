@@ -27,10 +27,10 @@ from dfs_core.client.filename_key_mapping import is_folder_key, original_name
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.pending_changes import PendingChanges
-from dfs_core.client.folders.plan import Step, SyncAction, SyncOptions
-from dfs_core.client.folders.plan.steps import basic_steps, transfer_size
+from dfs_core.client.folders.plan.steps import Step, SyncAction, basic_steps, transfer_size
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_loop import SyncLoop
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.watch import watch_changes
 from dfs_core.client.local_files import confined_disk as disk

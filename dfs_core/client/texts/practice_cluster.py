@@ -15,8 +15,3 @@ def is_practice_cluster(status: NodeStatus) -> bool:
     members = [peer for peer in status.peers if peer.member_state != "removed"]
     addresses = (address for peer in members for address in peer.addresses)
     return is_practice(status.data_dir, [peer.role for peer in members], addresses)
-
-
-def needs_recovery_sheet(status: NodeStatus) -> bool:
-    """Return whether the user still has to put the recovery sheet in a safe place."""
-    return status.role == "full" and not status.recovery_confirmed and not is_practice_cluster(status)

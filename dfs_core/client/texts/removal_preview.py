@@ -11,9 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dfs_core.encoding.admin_messages import LayoutPreviewed, MemberChange
-from dfs_core.errors import PeerTooOld
 from dfs_core.problems.advice import RETRY_SOON, with_advice
-from dfs_core.problems.released_texts import decode_removal_refusal
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
@@ -21,7 +19,6 @@ if TYPE_CHECKING:
 
 COUNT_RETRIES = 15  # for some seconds after a node has died, the cluster cannot tell which files only that node has
 COUNT_RETRY_S = 1.0
-STEPS_NOT_REMEMBERED = "this node's dfs is too old to remember the steps after a theft: follow emergencies.md"
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +38,7 @@ class RemovalPreview:
 
     @property
     def can_force(self) -> bool:
-        kind = self.layout.removal_refusal_kind or decode_removal_refusal(self.layout.removal_refused)
+        kind = self.layout.removal_refusal_kind
         return kind not in ("majority", "unknown") and self.peer.liveness != "self"
 
     @property
@@ -97,15 +94,3 @@ async def preview_removal(
         await asyncio.sleep(COUNT_RETRY_S)
         layout = await client.preview_layout(changes, on_progress=on_progress)
     return RemovalPreview(peer, layout)
-
-
-async def remove_stolen(
-    client: Client, node: str, force: bool, on_progress: Callable[[str], None] | None = None
-) -> bool:
-    """Remove a stolen member. Returns False if the node of `client` is too old to remember the next steps."""
-    try:
-        await client.report_theft(node, force, on_progress=on_progress)
-    except PeerTooOld:
-        await client.remove_member(node, force, on_progress=on_progress)
-        return False
-    return True

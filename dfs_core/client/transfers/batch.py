@@ -183,11 +183,6 @@ def verify_found_file(file: FoundFile, *, stale: bool) -> EntryAndContent | DfsE
     return file.entry, file.content
 
 
-def streams_contents(link: Link) -> bool:
-    """Return whether the node can send and receive the contents of a batch on the request's stream."""
-    return link.supports(StoreFiles, "sizes")
-
-
 async def store_batch(
     files: Sequence[SmallFile], dial: Dial, client: OutcomeQueries, busy_retry_s: float = 0.0
 ) -> list[FileStored | DfsError]:
@@ -277,7 +272,7 @@ async def _send(link: Link, files: Sequence[SmallFile]) -> FilesStored:
 
         if (stored := await delta_upload.store_batch(link, files)) is not None:
             return stored
-    if not streams_contents(link) or size <= IN_REQUEST_BYTES_MAX:
+    if size <= IN_REQUEST_BYTES_MAX:
         return await send_batch(link, StoreFiles(list(files)), [])
     described = [msgspec.structs.replace(file, content=b"") for file in files]
     contents = [file.content for file in files]
@@ -291,7 +286,7 @@ async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool
     memoryviews of the receive buffer instead of copies. Raises PeerError if the connection fails.
     """
     files = [FileVersion(entry.key, entry.version) for entry in entries]
-    size_max = min(sum(entry.size for entry in entries), BATCH_BYTES_MAX) if streams_contents(link) else 0
+    size_max = min(sum(entry.size for entry in entries), BATCH_BYTES_MAX)
     request = RetrieveFiles(files, size_max, delta=uses_deltas(link))
     async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S) as exchange:
         reply = await exchange.wait_reply()  # no deadline: the node first fetches the contents from other nodes

@@ -66,8 +66,6 @@ class CopyBatches:
 
     async def send_in_batch(self, link: Link, request: CopyKey) -> FileStored | None:
         """Send `request` with the concurrent ones. Returns None if there are none, or if the node has left it out."""
-        if not link.supports(CopyKeys):
-            return None
         if self._batch is None or not self._batch.has_room(link):
             self._batch = _Batch(link)
         try:

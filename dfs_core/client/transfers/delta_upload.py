@@ -137,7 +137,7 @@ async def store(
         return await send(None, _Content(source))
     base, content_hash = await _base_of(link, request.key, source)
     journal = None
-    if source.size > CHUNK_BYTES_MAX and link.supports(StoreDelta, "receipts"):
+    if source.size > CHUNK_BYTES_MAX:
         journal = await asyncio.to_thread(UploadJournal, link.hello.cluster, request.key)
     if base is not None or (journal is not None and journal.sections):
         try:

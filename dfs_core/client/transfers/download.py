@@ -128,13 +128,8 @@ class Retrieval:
     length: int
     content: bytes = b""  # all data, already verified, if it was small enough to come with the reply
 
-    def __init__(
-        self, link: Link, request: RetrieveFile, areas: object = None, *, base: LocalBase | None = None
-    ) -> None:
-        """Prepare the download. The node does not send the blocks that `base` has.
-
-        `areas` is ignored; earlier releases used it to receive data through shared memory.
-        """
+    def __init__(self, link: Link, request: RetrieveFile, *, base: LocalBase | None = None) -> None:
+        """Prepare the download. The node does not send the blocks that `base` has."""
         if uses_deltas(link):
             request = msgspec.structs.replace(request, delta=True, base_size=base.size if base else 0)
         self._link = link

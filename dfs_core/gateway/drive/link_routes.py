@@ -124,12 +124,7 @@ async def _may_see(request: DriveRequest, path: str) -> bool:
 
 
 async def _listed(links_of: Callable[[str], Awaitable[list[_Link]]], issuer_id: str = "") -> list[_Link]:
-    try:
-        return await links_of(issuer_id)
-    except Refused as error:
-        if error.reason != "version":
-            raise
-        return []  # a cluster with an older node has no links
+    return await links_of(issuer_id)
 
 
 def _key_id(request: DriveRequest) -> str:

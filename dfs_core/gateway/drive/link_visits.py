@@ -27,7 +27,6 @@ from dfs_core.gateway.drive.paths import name_of, parent_of, path_of
 from dfs_core.gateway.drive.responses import json_reply, reply, send_file
 from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.drive.unfilled_files import UnfilledFiles
-from dfs_core.gateway.drive_links import url_of_link as url_of_link  # 0.13.0 has it here
 from dfs_core.gateway.s3.dispatch import S3Dispatcher
 from dfs_core.gateway.s3.errors import S3Error
 from dfs_core.gateway.s3.http_sender import sender_of

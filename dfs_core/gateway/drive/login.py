@@ -13,7 +13,6 @@ from dfs_core.client import AccessKey, Client, KeyNotFound
 from dfs_core.gateway.drive import login_token
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.login_token import COOKIE, COOKIE_S, LINK
-from dfs_core.gateway.drive.login_token import SECRET_CHARS_MIN as SECRET_CHARS_MIN  # release 0.11 has it here
 from dfs_core.gateway.s3.http_sender import sender_of
 from dfs_core.gateway.s3.server import AccessCache
 

@@ -25,8 +25,6 @@ from __future__ import annotations
 import datetime
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from importlib import import_module
-from typing import TYPE_CHECKING
 
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.audit.health_finding import as_finding
@@ -681,12 +679,3 @@ def _not_restorable(why: str, remarks: str = "") -> tuple[bool, str, str]:
 
 def _counted(count: int, what: str) -> str:
     return f"1 {what} is" if count == 1 else f"{count:,} {what}s are"
-
-
-if not TYPE_CHECKING:  # otherwise type checkers would accept every name
-
-    def __getattr__(name: str) -> object:
-        """Provide `audit_partition`, which was defined here up to 0.12.0. Its module imports this one."""
-        if name != "audit_partition":
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return import_module("dfs_core.model.audit.partition_audit").audit_partition

@@ -11,11 +11,7 @@ from typing import Protocol
 import msgspec
 
 from dfs_core.problems.advice import with_advice
-from dfs_core.problems.cluster_kinds import NODE_FULL
-from dfs_core.problems.health_kinds import UNCLASSIFIED
-from dfs_core.problems.kinds import KINDS
 from dfs_core.problems.problem import Problem
-from dfs_core.problems.released_texts import decode_full_nodes, decode_health_reason
 
 # The kinds of problem behind each kind of finding. A finding of an older node becomes the first of them.
 _PROBLEM_KINDS = {
@@ -30,7 +26,6 @@ _PROBLEM_KINDS = {
     "single_copies": ("single_copies",),
 }
 _FINDING_KINDS = {each: kind for kind, problem_kinds in _PROBLEM_KINDS.items() for each in problem_kinds}
-_SUMMARIES = {"counting": "copies are being counted", "few_nodes": "too few nodes for all copies of each file"}
 _ABOUT_ABSENT_NODES = {
     *_PROBLEM_KINDS["unreachable"],
     *("storage_failed", "locked", "earlier", "rejected", "other_restore", "replaced"),
@@ -77,19 +72,6 @@ def as_finding(reason: Problem) -> HealthFinding:
     return HealthFinding(reason.statement, reason.remedy.text, _FINDING_KINDS.get(reason.kind, ""), nodes)
 
 
-def as_problem(finding: HealthFinding) -> Problem:
-    """Return the finding of a node that sends no problems as one."""
-    if full := decode_full_nodes(finding.problem):
-        return NODE_FULL(f"no room for more files on {full}", finding.advice, details=finding.problem)
-    kind = KINDS[_PROBLEM_KINDS[finding.kind][0]] if finding.kind in _PROBLEM_KINDS else UNCLASSIFIED
-    if summary := _SUMMARIES.get(finding.kind):
-        return kind(summary, finding.advice, details=finding.problem, nodes=finding.nodes)
-    return kind(finding.problem, finding.advice, nodes=finding.nodes)
-
-
 def findings_of(report: _Report) -> list[HealthFinding]:
-    """Return the findings of a status or a health report, also if it is from a node that sends only `reasons`."""
-    if report.findings:
-        return list(report.findings)
-    decoded = map(decode_health_reason, report.reasons)
-    return [HealthFinding(each.problem, each.advice, kind, nodes) for each, kind, nodes in decoded]
+    """Return the findings of a status or a health report."""
+    return list(report.findings)

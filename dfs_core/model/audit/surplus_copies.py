@@ -16,11 +16,6 @@ from dfs_core.model.ids import NodeId
 from dfs_core.problems.advice import FREE_COPIES, START, it, with_advice
 from dfs_core.problems.name_lists import some_names
 
-# For the report of a leader that counts surplus copies, but does not explain them.
-OLDER_LEADER_TEXT = with_advice(
-    "the leader runs an older dfs, which keeps them for 3 days after any node was offline", FREE_COPIES()
-)
-
 
 @dataclass(frozen=True, slots=True)
 class GracePeriod:

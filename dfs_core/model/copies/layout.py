@@ -13,7 +13,6 @@ can still be downgraded.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 
@@ -192,19 +191,4 @@ LEVEL_QUOTAS = 13  # folders with a quota; raised on first use
 LEVEL_LINK_STATES = 14  # the catalog tracks which links are paused; raised, if possible, by a cluster with links
 LEVEL_SHARED_ADDRESS = 15  # the shared address and its authorities; raised on first use
 FEATURE_LEVEL = LEVEL_SHARED_ADDRESS
-
-
-def needed_level(layout: Layout) -> int:
-    """Return the feature level that the roles of the members require. Stored data may require a higher level."""
-    if any(each.role == "operator" and each.listed for each in layout.members):
-        return LEVEL_PERMISSIONS
-    return LEVEL_VAULT_COPIES if any(each.role == "vault" and each.listed for each in layout.members) else 0
-
-
-def members_below(layout: Layout, level: int, levels: Mapping[NodeId, int]) -> tuple[NodeId, ...]:
-    """Return the nodes that have not reported support for feature level `level`.
-
-    Nodes that are out are included, since they may return.
-    """
-    nodes = (each.node for each in layout.members if each.is_node)
-    return tuple(node for node in nodes if levels.get(node, 0) < level)
+BASE_LEVEL = LEVEL_SHARED_ADDRESS  # every release that can connect supports it; lower levels only occur in stored data

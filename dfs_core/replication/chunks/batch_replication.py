@@ -19,7 +19,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs_core.encoding.peer_messages import StoreChunk, StoreChunks
 from dfs_core.errors import DfsError, PeerUnreachable, StoreFull
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.copies.write_quorum import WriteQuorum
@@ -275,7 +274,7 @@ class BatchReplication:
 
     def _last_that_can_forward(self, nodes: Sequence[NodeId]) -> NodeId | None:
         for node in reversed(nodes):
-            if node != self._manager.node and self._manager.peers.supports(node, StoreChunk, "pass_on"):
+            if node != self._manager.node and self._manager.peers.is_linked(node):
                 return node
         return None
 
@@ -302,8 +301,6 @@ class BatchReplication:
             return [[transfer] for transfer in sorted(transfers, key=lambda transfer: len(transfer.data))]
         if node == self._manager.node:
             return [transfers]
-        if not self._manager.peers.supports(node, StoreChunks):
-            return [[transfer] for transfer in transfers]
         return message_batches(transfers, lambda transfer: len(transfer.data))
 
     async def _process_responses(self) -> None:

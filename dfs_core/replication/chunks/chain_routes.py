@@ -11,7 +11,6 @@ import math
 import sys
 from contextlib import AbstractAsyncContextManager, nullcontext
 
-from dfs_core.encoding.peer_messages import CopyChunks, FetchChunks
 from dfs_core.limits import KIB, SEALED_BYTES_DEFAULT
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.round_trips import FAR_S
@@ -58,14 +57,14 @@ class ChainRoutes:
 
     def can_follow(self, node: NodeId) -> bool:
         """Return whether `node` can copy chunks from another holder, and this would relieve this node's port."""
-        return self.is_remote(node) and self._context.peers.supports(node, CopyChunks)
+        return self.is_remote(node) and self._context.peers.is_linked(node)
 
     def allows(self, source: NodeId, node: NodeId) -> bool:
         """Return whether `node` may get chunks from `source`. A chain never connects near and distant nodes."""
         return (
             self.can_follow(node)
             and self.is_remote(source)
-            and self._context.peers.supports(source, FetchChunks)
+            and self._context.peers.is_linked(source)
             and self.distance(source) == self.distance(node)
             and self._context.clock.now() >= self._avoided_until.get((source, node), 0.0)
         )

@@ -281,14 +281,14 @@ class ChunkFetcher:
     ) -> dict[NodeId, list[Address]]:
         """Group `addresses` by the nearest reachable peer, other than the `excluded`, that should have each chunk.
 
-        A chunk is left out if no node is reachable, or if its node runs a release without batch requests.
+        A chunk is left out if no node is reachable.
         """
         alive = self._peers.alive().difference(excluded)
         by_holder: dict[NodeId, list[Address]] = {}
         for address in addresses:
             order = self._read_order(address, target_copies.get(address, 0))
             holder = next((node for node in order if node in alive), None)
-            if holder is not None and self._peers.supports(holder, FetchChunks):
+            if holder is not None:
                 by_holder.setdefault(holder, []).append(address)
         return by_holder
 

@@ -164,19 +164,17 @@ class ChunkManager:
         nodes: Iterable[NodeId],
         as_of: int,
         *,
-        settle: bool = False,
         verify: bool = False,
     ) -> dict[NodeId, set[Address]]:
         """Query each of `nodes`, and return for each the subset of `addresses` of which it has a durable copy.
 
         A node is omitted if it does not respond, or if its deletions stall before the log index `as_of`. With `verify`,
-        each node reads its copies, and a damaged copy is replaced instead of counted. `settle` affects only a node
-        before 0.12.0, which then first flushes the chunks whose fsync it has deferred.
+        each node reads its copies, and a damaged copy is replaced instead of counted.
         """
         held: dict[NodeId, set[Address]] = {}
 
         async def query(node: NodeId) -> None:
-            request = self._query_node(node, addresses, as_of, settle=settle, verify=verify)
+            request = self._query_node(node, addresses, as_of, verify=verify)
             if node == self.node:
                 request = self.unless_disk_hangs(request)
             with suppress(DfsError):
@@ -206,14 +204,14 @@ class ChunkManager:
         spare: int,
         verify: bool,
     ) -> dict[NodeId, set[Address]]:
-        """Query nodes like `held_by` with `settle`, but do not wait for a node that is behind or falls behind.
+        """Query nodes like `held_by`, but do not wait for a node that is behind or falls behind.
 
         `spare` is the number of `nodes` that the upload can lose and still reach its write quorum.
         """
         nodes = set(nodes)
         is_behind = self.lagging.is_behind
         queries = {
-            node: asyncio.create_task(self._query_node(node, addresses, as_of, settle=True, verify=verify))
+            node: asyncio.create_task(self._query_node(node, addresses, as_of, verify=verify))
             for node in sorted(nodes)
             if not is_behind(node)
         }
@@ -244,21 +242,19 @@ class ChunkManager:
         return Urgency.REPLACEABLE if len(self.reachable()) > needed else Urgency.REQUIRED
 
     async def _query_node(
-        self, node: NodeId, addresses: Sequence[Address], as_of: int, *, settle: bool, verify: bool
+        self, node: NodeId, addresses: Sequence[Address], as_of: int, *, verify: bool
     ) -> set[Address]:
         """Return which of `addresses` the node has. The query is repeated while the node catches up on deletions."""
-        return await self.patience.request(node, partial(self._query_once, node, addresses, as_of, settle, verify))
+        return await self.patience.request(node, partial(self._query_once, node, addresses, as_of, verify))
 
-    async def _query_once(
-        self, node: NodeId, addresses: Sequence[Address], as_of: int, settle: bool, verify: bool
-    ) -> set[Address]:
+    async def _query_once(self, node: NodeId, addresses: Sequence[Address], as_of: int, verify: bool) -> set[Address]:
         held: set[Address] = set()
         if node == self.node:
             await self.fence.wait_for(as_of)
         for start in range(0, len(addresses), ASK_CHUNKS_MAX):
             part = addresses[start : start + ASK_CHUNKS_MAX]
             if node != self.node:
-                response = await query_held(self.peers, node, part, as_of, settle=settle, verify=verify)
+                response = await query_held(self.peers, node, part, as_of, verify=verify)
             elif verify:
                 response = await which_intact(self.store, part)
             else:

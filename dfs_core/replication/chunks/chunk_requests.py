@@ -11,7 +11,7 @@ from collections.abc import (
 )
 from typing import Any, TypeVar
 
-from dfs_core.encoding.peer_messages import AskChunks, CheckChunk
+from dfs_core.encoding.peer_messages import AskChunks
 from dfs_core.errors import PeerTimeout
 from dfs_core.limits import ASK_CHUNKS_MAX, RECONNECT_WAIT_S, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
@@ -29,8 +29,6 @@ CHECK_TIMEOUT_S = 10.0
 
 RECONNECT_POLL_S = 0.2  # between checks whether a node has reconnected
 
-_CONCURRENT_CHECKS = 16  # on a node whose release verifies one chunk per request
-
 
 DamagedCallback = Callable[[NodeId, Address, str], None]
 
@@ -41,26 +39,16 @@ async def query_held(
     addresses: Sequence[Address],
     as_of: int,
     *,
-    settle: bool = False,
     verify: bool = False,
 ) -> list[bool]:
     """Ask `node` which of these chunks it has durably on disk, and return one flag for each of `addresses`.
 
-    `settle` and `verify` are as in AskChunks. Raises PeerError if it does not respond.
+    `verify` is as in AskChunks. Raises PeerError if it does not respond.
     """
-    checks_singly = verify and not peers.supports(node, AskChunks, "verify")
-    request = AskChunks(b"".join(each.digest for each in addresses), as_of, settle, verify and not checks_singly)
+    request = AskChunks(b"".join(each.digest for each in addresses), as_of, verify=verify)
     calling = peers.call(node, request, timeout_s=FETCH_TIMEOUT_S)
     reply = await (calling if verify else _while_alive(peers, node, calling))
-    held = [flag == 1 for flag in reply.held]
-    if checks_singly:
-        unchecked = [at for at, is_held in enumerate(held[: len(addresses)]) if is_held]
-        for start in range(0, len(unchecked), _CONCURRENT_CHECKS):
-            part = unchecked[start : start + _CONCURRENT_CHECKS]
-            checks = (peers.call(node, CheckChunk(addresses[at].digest), timeout_s=FETCH_TIMEOUT_S) for at in part)
-            for at, checked in zip(part, await asyncio.gather(*checks), strict=True):
-                held[at] = checked.held
-    return held
+    return [flag == 1 for flag in reply.held]
 
 
 async def _while_alive(peers: Mesh, node: NodeId, request: Coroutine[Any, Any, Item]) -> Item:

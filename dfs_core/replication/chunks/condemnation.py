@@ -98,11 +98,6 @@ class Condemnation:
 
         await asyncio.gather(*map(wait_for, sorted(behind - self._lagging)))
 
-    def can_ask_for_pins(self) -> bool:
-        """Return whether the releases of all connected full nodes can name their pins."""
-        peers, full = self._context.peers, uploading_nodes(self._chunks, only_reachable=True)
-        return all(peers.supports(node, AskRelied) for node in peers.alive().intersection(full))
-
     async def not_running(self, uploads: Collection[bytes], consent: Consent) -> list[bytes]:
         """Return those of the version ids in `uploads` whose upload no node is running.
 

@@ -15,7 +15,7 @@ from itertools import compress
 from typing import TYPE_CHECKING
 
 from dfs_core.encoding.space_messages import AskRelied
-from dfs_core.errors import DfsError, PeerTooOld
+from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address, NodeId, split_addresses
 
 if TYPE_CHECKING:
@@ -118,12 +118,12 @@ async def approve_on_all_nodes(
 ) -> list[bool]:
     """Return for each chunk in `request` whether all full nodes approve its deletion.
 
-    With `only_reachable`, unreachable nodes are skipped unless they are expected to reconnect soon, and so are nodes
-    whose release does not know the query. Raises DfsError if any other node cannot be queried, unless `ignore_errors`
+    With `only_reachable`, unreachable nodes are skipped unless they are expected to reconnect soon.
+    Raises DfsError if any other node cannot be queried, unless `ignore_errors`
     is set, in which case that node counts as approving.
     """
     full = uploading_nodes(chunks, only_reachable=only_reachable)
-    ignored = (DfsError,) if ignore_errors else (PeerTooOld,) if only_reachable else ()
+    ignored = (DfsError,) if ignore_errors else ()
     answers = await asyncio.gather(*(_query_node(chunks, node, request, ignored) for node in full))
     return [all(flags) for flags in zip(*answers, strict=True)]
 

@@ -73,7 +73,7 @@ class BatchCopier:
         for source, request in copies:
             stored = reader.catalog.pages(source.version.version_id) if source.head.pages else []
             is_deleted = len(stored) != source.head.pages
-            if is_deleted or request.committed is not None:  # the latter needs a second command for its lock
+            if is_deleted:
                 continue
             pages = []
             for page in stored:

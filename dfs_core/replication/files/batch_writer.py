@@ -259,8 +259,6 @@ class _FileBatch:
                 resend = partial(self._batch.resend, sealed_file.addresses, self._counted)
                 async with self._counted.committing():
                     outcome = await self._writer.commit_references(commit, resend)
-            if sealed_file.request.committed is not None and not outcome.reason:
-                await sealed_file.request.committed(outcome.version)
         except DfsError as error:
             return error
         if outcome.reason:

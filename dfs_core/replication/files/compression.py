@@ -7,8 +7,6 @@ from contextlib import suppress
 from typing import Protocol
 
 from dfs_core.errors import DfsError
-from dfs_core.model.content.compression import may_compress
-from dfs_core.model.copies.layout import LEVEL_COMPRESSION
 from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, Sealer
@@ -20,7 +18,6 @@ from dfs_core.replication.files.previous_version import (
     ReuseContext,
 )
 from dfs_core.replication.files.reader import FileReader
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.store.blocking_io import finish_in_thread
 
 
@@ -36,27 +33,19 @@ class _SealingWriter(Sealer, Protocol):
 
 
 class Compression:
-    """Applies the setting `compress` to the uploads of one node.
+    """Applies the setting `compress` to the uploads of one node."""
 
-    A new cluster has the setting on from the start, but raises its feature level only when an upload may gain from it.
-    For as long as a member runs an older release, uploads are stored as that release would store them.
-    """
-
-    def __init__(self, is_enabled: Callable[[], bool], levels: FeatureLevels, reader: FileReader) -> None:
-        self.is_enabled, self._levels, self._reader = is_enabled, levels, reader
+    def __init__(self, is_enabled: Callable[[], bool], reader: FileReader) -> None:
+        self.is_enabled, self._reader = is_enabled, reader
         self._memory = Budget(CANDIDATES_WINDOW_BYTES)
 
     async def default_encoding(self, contents: Iterable[memoryview]) -> Encoding:
         """Return the encoding for these contents if they have no previous version."""
-        if not self.is_enabled():
-            return PLAIN
-        if self._levels.has_reached(LEVEL_COMPRESSION) or (any(map(may_compress, contents)) and await self._enable()):
-            return COMPRESSED
-        return PLAIN
+        return COMPRESSED if self.is_enabled() else PLAIN
 
     async def allows_deltas(self) -> bool:
-        """Return whether deltas may be stored. Raises the feature level if the setting is on and all nodes know it."""
-        return self.is_enabled() and await self._enable()
+        """Return whether deltas may be stored."""
+        return self.is_enabled()
 
     async def encoder(
         self, writer: _SealingWriter, key: str, size: int, epoch: int, needed: int, copies: int
@@ -77,7 +66,7 @@ class Compression:
             return {}
         versions = await self._reader.current_versions([files[at][0] for at in large])
         usable = {at: version for at, version in zip(large, versions, strict=True) if version and version.page_count}
-        if not usable or not await self._enable():
+        if not usable:
             return {}
         context = ReuseContext(self._reader, self._memory, writer, epoch, CopyCounter(writer.chunks, needed, copies))
         found: dict[int, FileEncoder] = {}
@@ -99,12 +88,6 @@ class Compression:
                 fingerprint = await finish_in_thread(sealer.fingerprint, content, epoch)
                 return (ref.fingerprint, ref.length) == (fingerprint, len(content))
         return False
-
-    async def _enable(self) -> bool:
-        """Raise the feature level if all members support it, and return whether chunks may be compressed."""
-        with suppress(DfsError):  # without a majority, the upload's commit reports the problem
-            await self._levels.raise_if_supported(LEVEL_COMPRESSION)
-        return self._levels.has_reached(LEVEL_COMPRESSION)
 
 
 class _FirstVersion:

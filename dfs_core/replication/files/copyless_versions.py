@@ -28,7 +28,7 @@ async def copyless_versions(
     if not page:
         return ItemsListed([], "", 0, layout.copies)
     copyless = {address for _, addresses in page for address in addresses}
-    held = await chunks.held_by(sorted(copyless), layout.possible_holders & chunks.reachable(), 0, settle=True)
+    held = await chunks.held_by(sorted(copyless), layout.possible_holders & chunks.reachable(), 0)
     copyless.difference_update(*held.values())
     have_all_responded = held.keys() == layout.possible_holders
     items = []

@@ -40,7 +40,6 @@ from dfs_core.errors import DfsError, NotFound, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX, EXPIRE_VERSIONS_MAX, INLINE_BYTES_MAX, LIST_PAGE_MAX
 from dfs_core.model.content.compression import make_delta
 from dfs_core.model.content.manifest import ChunkRef, Head, Part, check_parts, encode_page
-from dfs_core.model.copies.layout import LEVEL_PLANNED_PURGES
 from dfs_core.model.history.version_note import GIVEN_UP
 from dfs_core.model.ids import Address, VersionId, is_hidden
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
@@ -207,8 +206,6 @@ class FileCopier:
             raise
         finally:
             self._writer.chunks.pins.unpin(pin_owner)
-        if request.committed is not None:
-            await request.committed(outcome.version)
         return FileStored(
             key=request.key,
             version=outcome.version,
@@ -340,7 +337,7 @@ class KeyRemover:
         missing: list[str] = []
         parts = [key for key in keys if purge and is_hidden(key)]
         part_chunks = await asyncio.to_thread(self._chunks_of, parts) if parts else {}
-        is_planned = up_to > 0 and await asyncio.to_thread(self._catalog.level) >= LEVEL_PLANNED_PURGES
+        is_planned = up_to > 0
         id_ = self._writer.command_id
         for start in range(0, len(keys), ENTRY_COMMANDS_MAX):
             part = keys[start : start + ENTRY_COMMANDS_MAX]

@@ -132,9 +132,6 @@ class WriteRequest:
     - `lock` is the S3 Object Lock of the new version.
     - `source` is the original version, if the new version is a copy of it with the same attributes.
     - `moved_from` is the old key of a file that is being moved. The same commit removes that key.
-    - `is_from_older_client` marks a client that may set the S3 Object Lock itself, after the commit. Admission then
-      does not apply the bucket's default lock.
-    - `committed` is called with the number of the new version, before the client gets the number.
     - `sent` is called for each section, in order, when its batch starts on its way to the holders.
     - `prefetch(size)` buffers the client's next bytes on disk while memory is short. It must be given if the content
       comes from a client (`client_memory.py`).
@@ -152,8 +149,6 @@ class WriteRequest:
     content_hash: bytes = b""
     lock: VersionLock | None = None
     source: Version | None = None
-    is_from_older_client: bool = False
-    committed: Callable[[int], Awaitable[None]] | None = None
     sent: Callable[[SentSection], None] | None = None
     prefetch: Prefetch | None = None
     moved_from: str = ""
@@ -631,8 +626,6 @@ class FileWriter:
         else:
             async with upload.counted.committing():
                 outcome = await self.commit_references(command, upload.recount_last_page)
-        if request.committed is not None:
-            await request.committed(outcome.version)
         return self.make_result(request, head, outcome, upload.stats if upload else SendStats())
 
     def make_result(self, request: WriteRequest, head: Head, outcome: Outcome, stats: SendStats) -> FileStored:

@@ -650,8 +650,7 @@ class Consensus:
             return (await self.answer_read_index()).index
         if (leader := self.leader) is None:
             raise NotLeader
-        term = self.reported_term if self._peers.supports(leader, ReadIndex, "term") else 0
-        answer = await self._peers.call(leader, ReadIndex(term), timeout_s=COMMIT_TIMEOUT_S)
+        answer = await self._peers.call(leader, ReadIndex(self.reported_term), timeout_s=COMMIT_TIMEOUT_S)
         return answer.index
 
     async def wait_until_applied(self, index: int) -> None:

@@ -77,8 +77,8 @@ class EntryForwarder:
         peers, seals = self._peers, self._seals
         if seals is None:  # this node is a witness, which is leader only briefly
             return ()
-        supported = [node for node in nodes if peers.supports(NodeId(node), PassEntries)]
-        distant = [node for node in supported if peers.distance_s(NodeId(node)) >= FAR_S]
+        linked = [node for node in nodes if peers.is_linked(NodeId(node))]
+        distant = [node for node in linked if peers.distance_s(NodeId(node)) >= FAR_S]
         proposer = self.proposer.digest if self.proposer is not None else b""
 
         def position(node: bytes) -> tuple[bool, bool, bool, float]:

@@ -12,7 +12,6 @@ from contextlib import suppress
 
 from dfs_core.encoding.commands import ReviseMembers, Tick, encode_command
 from dfs_core.errors import NoMajority, NotLeader, OutcomeUnknown
-from dfs_core.model.copies.layout import LEVEL_SKIPPED_NUMBERS
 from dfs_core.replication.log.node_context import FullContext
 
 CHECK_INTERVAL_S = 1.0  # matches the interval of node reports
@@ -57,6 +56,4 @@ async def _is_lost(context: FullContext, revision: int) -> bool:
     if not await context.consensus.catch_up():
         return False
     catalog = context.catalog
-    return await asyncio.to_thread(
-        lambda: catalog.level() >= LEVEL_SKIPPED_NUMBERS and catalog.layout().revision < revision
-    )
+    return await asyncio.to_thread(lambda: catalog.layout().revision < revision)

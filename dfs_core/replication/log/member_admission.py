@@ -29,11 +29,10 @@ from dfs_core.encoding.commands import Admit, SetMember, SetPresence
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord, Redeem
 from dfs_core.errors import InvalidInput, NotAllowed, Refused, StoreFull
 from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_LOST_PART, UPTIME_SAVE_PERIOD_S
-from dfs_core.model.copies.layout import FEATURE_LEVEL, LEVEL_INTERMITTENT_NODES
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member, Role, check_permission, check_role
 from dfs_core.problems.advice import GET_NEW_INVITATION, explained
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_list import members_in, record_of
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
@@ -173,7 +172,6 @@ class Admission:
         issued: TimedInvitations,
         addresses: Callable[[], tuple[str, ...]],
         reload: Callable[[], Awaitable[None]],
-        levels: FeatureLevels,
         has_autolock: bool = False,
     ) -> None:
         """Create the component that invites, admits and removes members.
@@ -181,7 +179,7 @@ class Admission:
         `reload` refreshes this node's member list. It is awaited after each admission or removal, so that the list is
         up to date when the call returns.
         """
-        self._levels, self._has_autolock = levels, has_autolock
+        self._has_autolock = has_autolock
         self._cluster, self._consensus, self._catalog = context.cluster, context.consensus, context.catalog
         self._token, self._identity, self._secrets = context.token, identity, secrets
         self._issued, self._addresses, self._reload = issued, addresses, reload
@@ -303,12 +301,6 @@ class Admission:
             raise self._consensus.no_majority()
         issued = await asyncio.to_thread(self._valid_terms, spent)
         has_presence = record.away_ms > 0 or record.witness
-        if has_presence:
-            try:
-                await self._levels.require(LEVEL_INTERMITTENT_NODES)
-            except Refused as error:
-                raise NotAllowed(f"{error}{'' if record.witness else '. Or join without --away'}") from None
-        self._levels.note_joining(NodeId(record.node), level)
         outcome = await self._consensus.propose(
             Admit(self._token(16), spent, record, self._identity.node_id.digest, level)
         )
@@ -321,7 +313,6 @@ class Admission:
             raise _ended()
         if has_presence:
             await self._consensus.propose(SetPresence(self._token(16), record.node, record.away_ms, record.witness))
-        await self._levels.place_groups_if_due()
         self._issued.mark_used(spent)
         await self._reload()
 

@@ -53,7 +53,7 @@ class ReadConfirmer:
         available = [
             voter
             for voter in others
-            if self._backoff_until.get(voter, 0.0) <= now and self._peers.supports(NodeId(voter), AskTerm)
+            if self._backoff_until.get(voter, 0.0) <= now and self._peers.is_linked(NodeId(voter))
         ]
         if not 0 < needed <= len(available):
             return []

@@ -34,7 +34,6 @@ from dfs_core.limits import (
     SNAPSHOT_CHUNK_BYTES,
     SNAPSHOTS_KEPT,
 )
-from dfs_core.model.copies.layout import LEVEL_LOG_SEGMENTS
 from dfs_core.model.ids import Address, NodeId, VersionId
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.model.space.fullness import has_room, log_room
@@ -488,24 +487,19 @@ class SnapshotWorker:
     def _interval_ms(self, last: KeptSnapshot) -> int:
         catalog, counts = self._catalog, self._catalog.counts()
         changed = catalog.stored_since(last.taken_at) + catalog.deleted_since(last)
-        if catalog.level() < LEVEL_LOG_SEGMENTS:
-            return snapshot_interval_ms(last.size, changed, counts.versions)
         cost = min(last.size, SEGMENT_COST_BYTES + counts.chunks)  # each offer to a vault reads the list of chunks
         return snapshot_interval_ms(0 if changed >= CHANGES_MAX else cost, changed, counts.versions)
 
     def _needs_renewal(self, kept: Sequence[KeptSnapshot]) -> bool:
         """Return whether a cluster without changes needs a snapshot all the same.
 
-        New snapshots replace those that have purged rows, and those that a replaced recovery sheet decrypts. A vault of
-        an older release raises an alarm if it gets none.
+        New snapshots replace those that have purged rows, and those that a replaced recovery sheet decrypts.
         """
         confirmed = max((each.number for each in self._catalog.secret_epochs() if each.confirmed), default=0)
         if any(each.epoch < confirmed for each in kept[-SNAPSHOTS_KEPT:]):
             return True
         deleted, notes = self._catalog.deleted_versions(), map(self._catalog.snapshot_note, kept[-SNAPSHOTS_KEPT:])
-        return any(note and has_old_purged_rows(note, deleted, self._clock.wall()) for note in notes) or not all(
-            map(self._receipts.issues_receipts, self._members.layout.vaults)
-        )
+        return any(note and has_old_purged_rows(note, deleted, self._clock.wall()) for note in notes)
 
     async def _has_files_for_long(self) -> bool:
         if not await asyncio.to_thread(self._catalog.newest_version):

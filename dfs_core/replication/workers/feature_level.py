@@ -10,24 +10,15 @@ import asyncio
 import logging
 from dataclasses import replace
 
-from dfs_core.encoding.commands import PlaceOnVaults, RaiseLevel, Recount, Tick, TrackLink
+from dfs_core.encoding.commands import PlaceOnVaults, Recount, Tick, TrackLink
 from dfs_core.model.copies.capacity import capacities, estimate_capacity
 from dfs_core.model.copies.layout import (
-    LEVEL_FOLDER_COPIES,
-    LEVEL_HEAD_ROWID,
-    LEVEL_INDEXES,
-    LEVEL_LINK_STATES,
-    LEVEL_LINKS,
-    LEVEL_VAULT_COPIES,
     Layout,
-    members_below,
-    needed_level,
 )
-from dfs_core.problems.advice import UPGRADE, it, with_advice
-from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.files.link_reader import LinkReader
-from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.base_level import BaseLevel
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.log.placement_groups import place_groups_if_due
 from dfs_core.replication.workers.worker import WorkerStats
 
 _log = logging.getLogger(__name__)
@@ -49,8 +40,8 @@ class FeatureLevelWorker:
 
     name = "level"
 
-    def __init__(self, context: FullContext, levels: FeatureLevels, links: LinkReader) -> None:
-        self._context, self._consensus, self._levels = context, context.consensus, levels
+    def __init__(self, context: FullContext, level: BaseLevel, links: LinkReader) -> None:
+        self._context, self._consensus, self._level = context, context.consensus, level
         self._links = links
         self._watch = context.watch(CHECK_INTERVAL_S)
         self.stats = WorkerStats()
@@ -64,76 +55,36 @@ class FeatureLevelWorker:
         self.stats.detail = ""
         if not self._consensus.leads:
             return False
-        await self._levels.place_groups_if_due()
-        layout, level = await self._levels.read()
-        proposed = (
-            self._raise(layout, level)
-            or await self._place(layout, level)
-            or await self._track_link(layout, level)
-            or await self._recount(level)
-            or await self._raise_for_heads(layout, level)
-            or await self._index(layout, level)
-        )
+        await self._level.reach()
+        await place_groups_if_due(self._context)
+        layout = await asyncio.to_thread(self._context.catalog.layout)
+        proposed = await self._place(layout) or await self._track_link() or await self._recount() or await self._index()
         if proposed is None:
             return False
         outcome = await self._consensus.propose(proposed)
         self.stats.done += not outcome.reason
         return not outcome.reason
 
-    def _raise(self, layout: Layout, level: int) -> RaiseLevel | None:
-        target = needed_level(layout)
-        levels = self._levels.member_levels()
-        if target <= level:
-            older = [node for node in members_below(layout, level, levels) if node in levels]
-            if older:
-                names = some_names(node.short for node in older)
-                self.stats.detail = with_advice(
-                    f"the dfs release on {names} is too old for this cluster", UPGRADE(it=it(len(older)))
-                )
-            return None
-        if why := self._levels.why_blocked(layout, target):
-            self.stats.detail = why
-            return None
-        return self._levels.raise_command(layout, target)
-
-    async def _place(self, layout: Layout, level: int) -> PlaceOnVaults | None:
-        if level < LEVEL_VAULT_COPIES or not (layout.vault_copies or needed_level(layout) >= LEVEL_VAULT_COPIES):
+    async def _place(self, layout: Layout) -> PlaceOnVaults | None:
+        if not layout.vault_copies and not any(
+            each.role in ("vault", "operator") and each.listed for each in layout.members
+        ):
             return None
         counts = await asyncio.to_thread(self._context.catalog.counts)
         target = copies_on_vaults(layout, counts.chunk_bytes + counts.unreferenced_bytes)
         return PlaceOnVaults(self._context.token(16), target) if target != layout.vault_copies else None
 
-    async def _track_link(self, layout: Layout, level: int) -> RaiseLevel | TrackLink | None:
-        if level < LEVEL_LINKS or (level < LEVEL_LINK_STATES and self._levels.why_blocked(layout, LEVEL_LINK_STATES)):
-            return None
+    async def _track_link(self) -> TrackLink | None:
         untracked = await asyncio.to_thread(self._links.untracked)
-        if not untracked:
-            return None
-        if level < LEVEL_LINK_STATES:
-            return self._levels.raise_command(layout, LEVEL_LINK_STATES)
-        return TrackLink(self._context.token(16), *untracked.popitem(), accepts=False)
+        return TrackLink(self._context.token(16), *untracked.popitem(), accepts=False) if untracked else None
 
-    async def _recount(self, level: int) -> Recount | None:
-        if level < LEVEL_FOLDER_COPIES or not await asyncio.to_thread(self._context.catalog.is_recounting):
-            return None
-        return Recount(self._context.token(16))
+    async def _recount(self) -> Recount | None:
+        is_recounting = await asyncio.to_thread(self._context.catalog.is_recounting)
+        return Recount(self._context.token(16)) if is_recounting else None
 
-    async def _raise_for_heads(self, layout: Layout, level: int) -> RaiseLevel | None:
-        if level >= LEVEL_HEAD_ROWID or self._levels.why_blocked(layout, LEVEL_HEAD_ROWID):
-            return None
-        if not await asyncio.to_thread(self._context.catalog.has_many_heads):
-            return None
-        return self._levels.raise_command(layout, LEVEL_HEAD_ROWID)
-
-    async def _index(self, layout: Layout, level: int) -> RaiseLevel | Tick | None:
+    async def _index(self) -> Tick | None:
         """Return the next step towards the derived tables of a large catalog. Each log entry fills a part of them."""
-        if level < LEVEL_INDEXES and self._levels.why_blocked(layout, LEVEL_INDEXES):
-            return None
-        if not await asyncio.to_thread(self._context.catalog.lacks_indexes):
-            return None
-        if level < LEVEL_INDEXES:
-            return self._levels.raise_command(layout, LEVEL_INDEXES)
-        return Tick(self._context.token(16))
+        return Tick(self._context.token(16)) if await asyncio.to_thread(self._context.catalog.lacks_indexes) else None
 
 
 def copies_on_vaults(layout: Layout, stored_bytes: int) -> int:

@@ -34,7 +34,7 @@ from typing import NamedTuple
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.commands import Abandon, Forget
-from dfs_core.errors import DfsError, PeerError, PeerTooOld, StoreError
+from dfs_core.errors import DfsError, PeerError, StoreError
 from dfs_core.limits import CONDEMN_CHUNKS_MAX, PACKED_BYTES_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import partition_of
 from dfs_core.model.settings import SETTINGS
@@ -402,7 +402,7 @@ class GcWorker:
     async def _end_unless_running(self, version_ids: Collection[bytes], consent: Consent, now_ms: int) -> None:
         """Abandon those of these uploads that no node is running. The others are asked about again after `RETRY_MS`."""
         self._retry_ms |= dict.fromkeys(version_ids, now_ms + RETRY_MS)
-        with suppress(PeerError, PeerTooOld):
+        with suppress(PeerError):
             for version_id in await self.condemnation.not_running(version_ids, consent):
                 self._ended_uploads[version_id] = _EndedUpload({}, is_hurried=True)
         await self._abandon_ended_uploads()
@@ -473,15 +473,11 @@ class GcWorker:
         if self.candidates.is_full:
             wait_ms = min(wait_ms, CROWDED_MS)
         is_leader = self._consensus.leads
-        can_ask_for_pins = self.condemnation.can_ask_for_pins()
         scheduled = []
         for address, candidate in self.candidates.chunks.items():
-            if candidate.reason == Reason.ORPHAN:
-                if not is_leader:
-                    candidate.is_hurried = False
-                    continue
-                if not can_ask_for_pins:  # a node that cannot name its pins would lose all its uploads
-                    candidate.is_hurried = False
+            if candidate.reason == Reason.ORPHAN and not is_leader:
+                candidate.is_hurried = False
+                continue
             if candidate.is_hurried:
                 due_ms = _AT_ONCE_MS
             elif only_hurried:

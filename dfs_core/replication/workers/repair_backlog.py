@@ -10,8 +10,6 @@ Otherwise the audit examines the partition again, which also yields the addresse
 
 Work that was handed out is handed out again only if the node asks after a delay, which doubles while the partition does
 not change. Work that was never handed out goes first, so chunks that no node can supply do not hold up the others.
-
-A node of release 0.10 or older requests nothing, so the leader sends it the same batches as notices.
 """
 
 from __future__ import annotations
@@ -27,14 +25,12 @@ from typing import NamedTuple, Protocol
 from dfs_core.encoding.peer_messages import (
     SURPLUS,
     AskRepairs,
-    OweChunks,
     PriorityCount,
-    ReleaseChunks,
     RepairsDue,
     RepairsListed,
 )
 from dfs_core.errors import DfsError
-from dfs_core.limits import COPIES_MAX, OWE_CHUNKS_MAX, REPAIRS_LISTED_MAX, RESYNC_BACKOFF_S_MAX
+from dfs_core.limits import COPIES_MAX, REPAIRS_LISTED_MAX, RESYNC_BACKOFF_S_MAX
 from dfs_core.model.audit.health import RepairAdvice
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.log.node_context import NodeContext
@@ -55,7 +51,6 @@ UNEXAMINED_S = 1.0  # the delay before a node repeats a request for partitions t
 
 TELL_TIMEOUT_S = 5.0
 
-NOTICE_BATCHES = 16  # sent to a node of an older release in one step of the audit
 
 _Chunks = list[tuple[bytes, int]]  # each address with its number of copies
 
@@ -320,9 +315,7 @@ class RepairBacklog:
         if now < backlog.silent_until:
             return
         try:
-            if node != self._node and not self._peers.supports(node, RepairsDue):
-                await self._send_notices(node, revision, audit)
-            elif backlog.has_news:
+            if backlog.has_news:
                 backlog.has_news = False
                 backlog.silent_until = now + ANNOUNCE_S
                 await self._send_totals(node, term, backlog.chunk_counts)
@@ -338,15 +331,6 @@ class RepairBacklog:
         else:
             await self._peers.call(node, announcement, timeout_s=TELL_TIMEOUT_S)
 
-    async def _send_notices(self, node: NodeId, revision: int, audit: Examiner) -> None:
-        for least, most in ((0, COPIES_MAX), (SURPLUS, SURPLUS)):
-            for _ in range(NOTICE_BATCHES):
-                listed = await self.hand_out(node, AskRepairs(revision, least, most, is_idle=True), audit)
-                for notice in _notices(listed, revision, is_surplus=least == SURPLUS):
-                    await self._peers.call(node, notice, timeout_s=TELL_TIMEOUT_S)
-                if listed.again_s != 0:  # the next work is due later, or there is none (-1)
-                    break
-
 
 def _take_chunks(work: _Work, chunks: _Chunks, room: int, now: float) -> _Chunks:
     """Return the next `room` of the `chunks` of `work`. After the last one, double the delay of `work`."""
@@ -358,13 +342,3 @@ def _take_chunks(work: _Work, chunks: _Chunks, room: int, now: float) -> _Chunks
         work.wait_s = min(max(AGAIN_S, 2 * work.wait_s), RESYNC_BACKOFF_S_MAX)
         work.due_at = now + work.wait_s
     return remaining[:room]
-
-
-def _notices(listed: RepairsListed, revision: int, *, is_surplus: bool) -> Iterator[OweChunks | ReleaseChunks]:
-    for start in range(0, len(listed.addresses) // Address.size, OWE_CHUNKS_MAX):
-        addresses = listed.addresses[start * Address.size : (start + OWE_CHUNKS_MAX) * Address.size]
-        copies = listed.copies[start : start + OWE_CHUNKS_MAX]
-        if is_surplus:
-            yield ReleaseChunks(addresses, revision, listed.as_of, copies)
-        else:
-            yield OweChunks(addresses, copies, revision)

@@ -185,7 +185,7 @@ class ChunkMover:
 
         Chunks of which this node has no intact copy are skipped.
         """
-        if not self._peers.supports(holder, StoreChunks) or not self._can_batch(holder):
+        if not self._peers.is_linked(holder) or not self._can_batch(holder):
             return {}
         size_max = DISTANT_BATCH_BYTES if self._chunks.distance(holder) else BATCH_BYTES
         if not (batch_bytes := min(self._batch_bytes(holder), size_max)):
@@ -214,10 +214,8 @@ class ChunkMover:
     async def _offer(self, holder: NodeId, chunks: Mapping[Address, Buffer]) -> dict[Address, int]:
         """Announce chunks that are ready to be sent, and return the answer of `holder` for each.
 
-        The bandwidth of the chunks that are not WANTED is refunded. A node of an older release gets all chunks.
+        The bandwidth of the chunks that are not WANTED is refunded.
         """
-        if not self._peers.supports(holder, OfferChunks):
-            return dict.fromkeys(chunks, WANTED)
         request = OfferChunks(b"".join(address.digest for address in chunks), self._chunks.fence.newest)
         reply = await self._peers.call(holder, request, timeout_s=FETCH_TIMEOUT_S)  # it may queue behind other chunks
         states = dict(zip(chunks, reply.states, strict=False))

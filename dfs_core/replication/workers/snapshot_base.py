@@ -30,13 +30,11 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import KIB, MIB
 from dfs_core.model.consensus.raft_types import LogEntry
 from dfs_core.model.content.manifest import decode_page
-from dfs_core.model.copies.layout import LEVEL_LOG_SEGMENTS
 from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.chunks.gc_race_recovery import VERIFY_CHUNKS, recount_copies
 from dfs_core.replication.files.chunk_encoding import sealed_size
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.snapshot_content import FORMAT_DELTA, RootChunk, StoredContent, open_snapshot_root
 from dfs_core.replication.snapshot_segments import decode_entries, encode_entries
@@ -101,11 +99,9 @@ def has_old_purged_rows(note: SnapshotNote, deleted: int, wall_s: float) -> bool
 class SegmentMaker:
     """Writes the log entries since the cluster's last snapshot into a segment."""
 
-    def __init__(
-        self, context: FullContext, writer: FileWriter, log: LogStore, applier: Applier, levels: FeatureLevels
-    ) -> None:
+    def __init__(self, context: FullContext, writer: FileWriter, log: LogStore, applier: Applier) -> None:
         self._context, self._catalog, self._writer = context, context.catalog, writer
-        self._log, self._applier, self._levels = log, applier, levels
+        self._log, self._applier = log, applier
 
     async def write(
         self, catalog: Path, state: CatalogState, target: Path, secrets: ClusterSecrets, epoch: int, needed: int
@@ -177,7 +173,7 @@ class SegmentMaker:
         """Return the root and the note of the last snapshot, or None if the next one must not extend it."""
         catalog = self._catalog
         kept = await asyncio.to_thread(catalog.snapshots)
-        if not kept or state.size_bytes < WHOLE_BELOW_BYTES or not await self._is_allowed():
+        if not kept or state.size_bytes < WHOLE_BELOW_BYTES:
             return None
         last = kept[-1]
         note = await asyncio.to_thread(self._note_if_continued, last)
@@ -204,13 +200,6 @@ class SegmentMaker:
         catalog = self._catalog
         is_continued = catalog.generation(snapshot.taken_at).number == catalog.generation().number
         return catalog.snapshot_note(snapshot) if is_continued else None
-
-    async def _is_allowed(self) -> bool:
-        """Return whether all nodes can read segments. A cluster without compression stays able to downgrade."""
-        compression = self._writer.compression
-        if compression is not None and await compression.allows_deltas():
-            await self._levels.raise_if_supported(LEVEL_LOG_SEGMENTS)
-        return await asyncio.to_thread(self._catalog.level) >= LEVEL_LOG_SEGMENTS
 
     async def _stored_entries(self, root: RootChunk, after: int) -> list[LogEntry]:
         """Fetch the entries of the segment of `root`, which follow the log index `after`."""

@@ -19,9 +19,9 @@ ANSWER_MARGIN_S = 10.0  # beyond the timeout of the delivery itself
 
 
 def couriers(context: FullContext) -> set[NodeId]:
-    """Return this node and the reachable full nodes that deliver on request."""
+    """Return this node and the reachable full nodes."""
     full = (node for node in context.peers.alive() if context.members.layout.has_role(node, "full"))
-    return {context.node, *(node for node in full if context.peers.supports(node, DeliverAlert))}
+    return {context.node, *full}
 
 
 class Courier:

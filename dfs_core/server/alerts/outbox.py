@@ -19,9 +19,8 @@ from dfs_core.problems.cluster_kinds import ALERT_UNDELIVERED
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.alerts.courier import Courier
 from dfs_core.server.alerts.delivery import TEXT_BYTES_MAX, TIMEOUT_S
-from dfs_core.server.alerts.older_nodes import HEAD_START_S, OlderNodes
 from dfs_core.server.alerts.receivers import HEARTBEAT, Receivers
-from dfs_core.server.alerts.records import OLDER_NODES, AlertRecords, Failure
+from dfs_core.server.alerts.records import AlertRecords, Failure
 from dfs_core.server.problems.alert_names import condition_names, needs_majority
 
 RETRY_S, RETRY_S_MAX = 60.0, 600.0  # the pause after a failure doubles
@@ -42,7 +41,6 @@ class _Attempts:
     failures: int = 0  # in a row
     routes: set[NodeId] = field(default_factory=set)  # that the last attempt had
     is_unanswered: bool = False  # the last attempt has run into the timeout
-    owed_since: float = math.inf
 
 
 class Outbox:
@@ -54,7 +52,6 @@ class Outbox:
         receivers: Receivers,
         records: AlertRecords,
         courier: Courier,
-        older: OlderNodes,
         situation: Callable[[], Situation | None],
     ) -> None:
         """`situation()` returns the current one, or None unless this node is the coordinator."""
@@ -62,7 +59,6 @@ class Outbox:
         self._receivers = receivers
         self._records = records
         self._courier = courier
-        self._older = older
         self._situation = situation
         self._attempts: dict[str, _Attempts] = {}  # by the receiver's id
 
@@ -71,11 +67,9 @@ class Outbox:
         now = self._context.clock.now()
         receivers = self._receivers.by_id()
         self._attempts = {name: self._attempts.get(name) or _Attempts() for name in receivers}
-        through_list = self._served_through_list()
-        self._add_to_list(through_list)
         for receiver in receivers.values():
             attempts = self._attempts[receiver.id]
-            if receiver not in through_list and attempts.task is None and self._is_due(receiver, attempts):
+            if attempts.task is None and self._is_due(receiver, attempts):
                 attempts.task = asyncio.create_task(self._attempt(receiver, attempts), name="alert")
         return min((each.next_at for each in self._attempts.values() if each.next_at > now), default=math.inf)
 
@@ -95,18 +89,10 @@ class Outbox:
         is_waiting = self._context.clock.now() < attempts.next_at
         if receiver.kind == HEARTBEAT:
             return not is_waiting and self._context.has_majority()
-        if not self._is_owed(receiver):
+        if not self._compose(receiver.id):
             return False
         has_new_route = not attempts.routes.issuperset(self._courier.routes(receiver))
         return not is_waiting or has_new_route or receiver.id not in self._records.undelivered.all()
-
-    def _is_owed(self, receiver: Receiver) -> bool:
-        """Return whether `receiver` needs a message that no older node is about to send."""
-        attempts, now = self._attempts[receiver.id], self._context.clock.now()
-        attempts.owed_since = min(attempts.owed_since, now) if self._compose(receiver.id) else math.inf
-        sender = self._older.sender()
-        head_start_s = HEAD_START_S if sender and self._older.serves(receiver, sender) else 0.0
-        return now - attempts.owed_since >= head_start_s
 
     def _compose(self, receiver: str) -> Alert | None:
         situation = self._situation()
@@ -200,23 +186,6 @@ class Outbox:
         if receiver.id not in self._records.undelivered.all():
             self._context.events.record("warning", f"cannot reach {receiver.kind} {receiver.shown}: {error}; retrying")
         self._records.undelivered.note({receiver.id: Failure(error, sorted(node.digest for node in routes))})
-
-    def _served_through_list(self) -> list[Receiver]:
-        """Return the mail receivers whose command an older node runs."""
-        return [each for each in self._receivers.of_alerts() if self._older.serves(each, self._context.node)]
-
-    def _add_to_list(self, served: list[Receiver]) -> None:
-        """Add an alert to the list of the older nodes if they, or the receivers that they serve, need one."""
-        if not self._older.reachable() or not self._receivers.of_alerts():
-            return
-        owed = [each.id for each in served if self._is_owed(each)]
-        if not served and not self._older.sender():
-            owed = [OLDER_NODES]
-        if alert := next(filter(None, map(self._compose, owed)), None):
-            self._older.add_to_list(alert, self._text(alert, self._context.node), self._now_ms())
-            for receiver in served:
-                self._delivered(alert, receiver, self._context.node)
-                self._reached(receiver)
 
     def _now_ms(self) -> int:
         return int(self._context.clock.wall() * 1000)

@@ -173,7 +173,7 @@ class AlertRecords:
 
     def discard_obsolete(self, receivers: Collection[str], now_ms: int) -> None:
         """Withdraw the mutes that have expired, and the records of receivers other than those with these ids."""
-        kept = {*receivers, OLDER_NODES}
+        kept = set(receivers)
         self._notices.note({key: None for key in self._notices.all() if key.partition(" ")[0] not in kept})
         self.undelivered.note(dict.fromkeys(self.undelivered.all().keys() - kept))
         self.mutes.note({kind: None for kind, each in self.mutes.all().items() if each.until_ms <= now_ms})

@@ -30,7 +30,7 @@ from dfs_core.server.alerts.courier import Courier, Send, couriers
 from dfs_core.server.alerts.older_nodes import OlderNodes
 from dfs_core.server.alerts.outbox import NO_MACHINE, Outbox
 from dfs_core.server.alerts.receivers import HEARTBEAT, MAIL, Receivers
-from dfs_core.server.alerts.records import OLDER_NODES, AlertRecords
+from dfs_core.server.alerts.records import AlertRecords
 from dfs_core.server.alerts.requests import AlertRequests
 from dfs_core.server.members.clock_comparison import wrong_clocks
 from dfs_core.server.node_info import NodeInfo
@@ -68,7 +68,7 @@ class Alerts:
         self._receivers = Receivers(context, state, store)
         self._courier = Courier(context, self._receivers, send, self._is_waking)
         self._older = OlderNodes(context, state, self._receivers, self.records)
-        self._outbox = Outbox(context, self._receivers, self.records, self._courier, self._older, self._situation)
+        self._outbox = Outbox(context, self._receivers, self.records, self._courier, self._situation)
         self._requests = AlertRequests(context, self._receivers, self.records, self._courier, self._older, problems)
         self._watch = context.watch(CHECK_INTERVAL_S)
         self._timer = IncidentTimer()
@@ -211,7 +211,7 @@ class Alerts:
         if not context.has_majority() and (self._is_on_a_trip() or self._was_removed()):
             return False
         nodes, leader = couriers(context), context.consensus.leader
-        nodes = nodes - wrong_clocks(context, nodes, self._info.all_reports()) or nodes
+        nodes = nodes - wrong_clocks(nodes, self._info.all_reports()) or nodes
         return context.node == min(nodes, key=lambda node: (node != leader, self._may_be_away(node), node))
 
     def _is_on_a_trip(self) -> bool:
@@ -240,13 +240,13 @@ class Alerts:
         if not ended:
             return
         muted = self.records.muted(self._trusted_ms())
-        for receiver in (OLDER_NODES, *(each.id for each in self._receivers.of_alerts())):
+        for receiver in (each.id for each in self._receivers.of_alerts()):
             notices = self.records.notices(receiver)
             for name, incident in ended.items():
                 if name in notices and (why := observer.why_not_repaired(name)):
                     resolved = f"no longer applies, because {why} (was: {incident.summary})"
                     self.records.note_notices(receiver, {name: replace(notices[name], resolved=resolved)})
-                elif receiver != OLDER_NODES and name not in muted and name != self._outbox.undelivered_name(receiver):
+                elif name not in muted and name != self._outbox.undelivered_name(receiver):
                     self.records.note_notices(receiver, rules.missed(name, incident, notices, now_ms))
 
     def _announce(self) -> None:

@@ -28,12 +28,6 @@ from dfs_core.encoding.admin_messages import (
 )
 from dfs_core.encoding.commands import GrantAccess, RevokeAccess
 from dfs_core.errors import InvalidInput, KeyNotFound, NotAllowed
-from dfs_core.model.copies.layout import (
-    LEVEL_ACCESS_RULES,
-    LEVEL_IMPORTED_SECRETS,
-    LEVEL_PERMISSIONS,
-    LEVEL_S3,
-)
 from dfs_core.model.s3.access_key_names import ADVICE, key_to_revoke
 from dfs_core.model.s3.access_rules import (
     ADD,
@@ -47,7 +41,6 @@ from dfs_core.model.s3.access_rules import (
     stored_rules,
 )
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.dispatch import answers
@@ -66,7 +59,6 @@ class AccessApi:
         *,
         writer: FileWriter,
         secrets: Callable[[], ClusterSecrets],
-        levels: FeatureLevels,
         buckets: BucketSettings,
     ) -> None:
         self._consensus = context.consensus
@@ -76,7 +68,6 @@ class AccessApi:
         self._events = context.events
         self._writer = writer
         self._secrets = secrets
-        self._levels = levels
         self._buckets = buckets
 
     @answers(CreateAccess)
@@ -95,12 +86,6 @@ class AccessApi:
                 cluster_id=self._cluster,
             )
         can, bucket, prefix = await self._columns(rules)
-        if imported_id:
-            await self._levels.require(LEVEL_IMPORTED_SECRETS)
-        elif can or prefix:
-            await self._levels.require(LEVEL_PERMISSIONS)
-        else:
-            await self._levels.require(LEVEL_S3)
         command = GrantAccess(
             id=self._writer.command_id(),
             access_key_id=imported_id or access_key_id(self._writer.command_id()[:ID_RANDOM_BYTES], request.public),
@@ -132,15 +117,13 @@ class AccessApi:
         stored_bytes = sum(len(key.prefix.encode()) for key in keys)
         if stored_bytes + len(text.encode()) > ALL_RULES_BYTES_MAX:
             raise InvalidInput("the permissions of all access keys together are too large: revoke unused keys")
-        await self._levels.require(LEVEL_ACCESS_RULES)
         return RULES, "", text
 
     @answers(ListAccess)
     async def _list(self, exchange: Exchange, request: ListAccess) -> None:
         stale = not await self._consensus.catch_up()
         keys = await asyncio.to_thread(self._catalog.access_keys)
-        knows_rules = exchange.link.supports(CreateAccess, "write_only")
-        entries = [_entry(key, knows_rules=knows_rules) for key in keys]
+        entries = [_entry(key) for key in keys]
         if public_buckets := {entry.bucket for entry in entries if entry.public}:
             no_longer_public = await asyncio.to_thread(self._buckets.no_longer_public, public_buckets)
             entries = [replace(entry, ended=entry.public and entry.bucket in no_longer_public) for entry in entries]
@@ -225,11 +208,9 @@ def _with_secret(name: str, key_id: str, secret: str, read_only: bool, rules: Ac
     return AccessKey(name, key_id, secret, read_only, scope.bucket, rules.can, scope.prefix, buckets, rules.policies)
 
 
-def _entry(key: AccessKeyRecord, *, knows_rules: bool) -> AccessEntry:
+def _entry(key: AccessKeyRecord) -> AccessEntry:
     rules = stored_rules(key.can, key.bucket, key.prefix)
     scope = rules.summary
-    if rules.can == WRITE_ONLY and not knows_rules:  # an older client would show only "read, write"
-        scope = BucketScope(f"n/a (write-only: {scope if scope.bucket else 'all'})")
     return AccessEntry(
         key.name,
         key.access_key_id,

@@ -14,13 +14,11 @@ from dfs_core.catalog.query import VERSION_MAX
 from dfs_core.encoding.control_messages import CopyKey, FileStored
 from dfs_core.encoding.folder_move_messages import COPIES_PER_REQUEST_MAX, CopyKeys, KeysCopied
 from dfs_core.errors import IntegrityError, InvalidInput, NotEnoughCopies, Refused
-from dfs_core.model.copies.layout import LEVEL_MOVES
 from dfs_core.model.ids import VersionId, check_key, is_hidden
 from dfs_core.model.s3.bucket_settings import bucket_of_entry
 from dfs_core.replication.files.batch_copier import BatchCopier, Copy
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.version_operations import copy_request
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.server.dispatch import answers
 from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.server.files.key_lookup import Lookup
@@ -28,10 +26,8 @@ from dfs_core.transport.exchange import Exchange
 
 
 class BatchCopiesApi:
-    def __init__(
-        self, lookup: Lookup, reader: FileReader, copier: BatchCopier, levels: FeatureLevels, buckets: BucketSettings
-    ) -> None:
-        self._lookup, self._copier, self._levels = lookup, copier, levels
+    def __init__(self, lookup: Lookup, reader: FileReader, copier: BatchCopier, buckets: BucketSettings) -> None:
+        self._lookup, self._copier = lookup, copier
         self._reader, self._buckets = reader, buckets
 
     @answers(CopyKeys)
@@ -50,8 +46,6 @@ class BatchCopiesApi:
         ]
         if restores := [each for each in wanted if _is_restore(each)]:  # the lookup has caught up with the log
             copies += await asyncio.to_thread(self._restoring_copies, restores)
-        if any(each.request.moved_from for each in copies):
-            await self._levels.raise_if_supported(LEVEL_MOVES)
         stored: dict[bytes, FileStored] = {}
         with suppress(NotEnoughCopies, IntegrityError, Refused):  # nothing was proposed, and some files may pass alone
             stored = await self._copier.copy(copies)

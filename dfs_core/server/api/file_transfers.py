@@ -75,7 +75,6 @@ from dfs_core.limits import (
 )
 from dfs_core.model.content.chunking import check_range
 from dfs_core.model.content.manifest import Attributes, attributes_of
-from dfs_core.model.copies.layout import LEVEL_S3
 from dfs_core.model.history.file_version import stored_mode
 from dfs_core.model.ids import FOLDER_PART, UPLOADS, NodeId, VersionId, check_key, is_hidden
 from dfs_core.replication.event_bus import EventBus
@@ -84,7 +83,6 @@ from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, writ
 from dfs_core.replication.files.client_memory import ByteSource, OutgoingContent, Prefetch, SpoolingSource
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.writer import Confirm, FileWriter, WriteRequest
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.delta_uploads import BatchRebuilder, DeltaSource
 from dfs_core.server.api.jobs import Jobs, Origin
@@ -94,7 +92,7 @@ from dfs_core.server.files.key_describer import KeyDescriber
 from dfs_core.server.files.key_lookup import Lookup
 from dfs_core.server.files.transfer_places import TransferPlaces
 from dfs_core.server.files.upload_receipts import Receipts
-from dfs_core.server.files.version_admission import VersionAdmission, is_older_client
+from dfs_core.server.files.version_admission import VersionAdmission
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.fd_passing import OFFSET_BYTES, TOKEN_BYTES, PassedFile, PassedFiles
 from dfs_core.transport.link import Link
@@ -603,7 +601,6 @@ class FilesApi(DownloadApi):
         describer: KeyDescriber,
         transfers: Transfers,
         count_bytes: Callable[[int, int], None],
-        levels: FeatureLevels,
         admission: VersionAdmission,
     ) -> None:
         """`count_bytes(uploaded, downloaded)` updates the node's byte counters."""
@@ -614,7 +611,6 @@ class FilesApi(DownloadApi):
         self._consensus = context.consensus
         self._random_bytes = context.token
         self._writer = writer
-        self._levels = levels
         self._batcher = UploadBatcher(writer)
         self._rebuilder = BatchRebuilder(lookup, reader)
         self._receipts = Receipts(writer, reader)
@@ -676,7 +672,6 @@ class FilesApi(DownloadApi):
             min_copies=request.min_copies,
             confirm=confirm,
             prefetch=prefetch,
-            is_from_older_client=is_older_client(exchange),
         )
         if isinstance(request, StoreFileWith):  # which includes `StoreDelta`
             upload = replace(
@@ -713,8 +708,6 @@ class FilesApi(DownloadApi):
 
     async def _set_attributes(self, upload_id: bytes, attributes: dict[str, str]) -> None:
         self._attributes[upload_id] = attributes_of(attributes)  # before any await, so that the last request wins
-        if attributes:
-            await self._levels.require(LEVEL_S3)
 
     @answers(SettleStore)
     async def _settle_store(self, exchange: Exchange, request: SettleStore) -> None:
@@ -766,8 +759,6 @@ class FilesApi(DownloadApi):
     ) -> FilesStored:
         """Reserve space for a batch of small files, store them, and return the outcome of each."""
         uploads = [_upload_or_error(file, size, exchange) for file, size in zip(files, sizes, strict=True)]
-        if any(file.attributes for file in files):
-            await self._levels.require(LEVEL_S3)
         total = sum(sizes)
         keys = [file.key for file in files]
         cancel_text = "the upload was cancelled"
@@ -845,7 +836,6 @@ def _upload_or_error(file: SmallFile, size: int, exchange: Exchange) -> WriteReq
             mode=stored_mode(file.mode),
             expects=file.expects,
             attributes=lambda: attributes,
-            is_from_older_client=is_older_client(exchange),
         )
     except InvalidInput as error:
         return error

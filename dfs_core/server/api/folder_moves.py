@@ -18,11 +18,9 @@ from dfs_core.encoding.control_messages import WatchStarted
 from dfs_core.encoding.folder_move_messages import AnnounceFolderMove, EndFolderMove, PrepareFolderCopy
 from dfs_core.errors import DfsError, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
-from dfs_core.model.copies.layout import LEVEL_FOLDER_MOVES
 from dfs_core.model.folder_move import check_folders, copies_at
 from dfs_core.model.ids import check_key, is_hidden
 from dfs_core.replication.files.writer import FileWriter, refusal_error
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.dispatch import answers
@@ -45,7 +43,6 @@ class FolderMovesApi:
         context: FullContext,
         *,
         writer: FileWriter,
-        levels: FeatureLevels,
         space: CopySpace,
         running: Callable[[str], AbstractContextManager[None]],
         buckets: BucketSettings,
@@ -54,7 +51,7 @@ class FolderMovesApi:
     ) -> None:
         """Within `running(move_id)`, the node reports that one of its clients is carrying out that move."""
         self._context, self._catalog, self._writer = context, context.catalog, writer
-        self._levels, self._space, self._running = levels, space, running
+        self._space, self._running = space, running
         self._buckets, self._renames = buckets, renames
         self._quotas = quotas
 
@@ -81,7 +78,7 @@ class FolderMovesApi:
         if request.check_only:
             return
         commands = [*self._set_copies(carried), *quotas]
-        if request.move and await self._raise_level() and request.record:
+        if request.move and request.record:
             by, wall_ms = (
                 exchange.link.peer or self._context.node,
                 await asyncio.to_thread(self._began_ms, source, target),
@@ -100,12 +97,9 @@ class FolderMovesApi:
         left = await asyncio.to_thread(self._catalog.names, f"{source}/", "", 1)
         if left and not request.give_up:
             raise Refused("unfinished", f"{left[0]!r} is still in the old folder")
-        if await asyncio.to_thread(self._catalog.level) >= LEVEL_FOLDER_MOVES:
-            unused = {} if left else await asyncio.to_thread(self._unused, source, target)
-            quotas = await asyncio.to_thread(self._quotas.end, source, target)
-            await self._propose(
-                [*self._set_copies(unused), *quotas, EndMove(self._writer.command_id(), source, target)]
-            )
+        unused = {} if left else await asyncio.to_thread(self._unused, source, target)
+        quotas = await asyncio.to_thread(self._quotas.end, source, target)
+        await self._propose([*self._set_copies(unused), *quotas, EndMove(self._writer.command_id(), source, target)])
 
     @contextlib.asynccontextmanager
     async def moving_file(self, source: str, target: str) -> AsyncIterator[None]:
@@ -120,23 +114,14 @@ class FolderMovesApi:
         carried = await asyncio.to_thread(self._carried, numbers, [source] if source in numbers else [], source, target)
         await self._propose(self._set_copies(carried))
         yield
-        if await asyncio.to_thread(self._catalog.level) >= LEVEL_FOLDER_MOVES:
-            with contextlib.suppress(DfsError):  # the file has moved, and a number without files does no harm
-                await self._propose(self._set_copies(await asyncio.to_thread(self._unused, source, target)))
+        with contextlib.suppress(DfsError):  # the file has moved, and a number without files does no harm
+            await self._propose(self._set_copies(await asyncio.to_thread(self._unused, source, target)))
 
     def _may_manage(self, exchange: Exchange) -> bool:
         if exchange.link.peer is None:  # the control socket
             return True
         member = self._context.members.member(exchange.link.peer)
         return member is not None and member.can == "manage"
-
-    async def _raise_level(self) -> bool:
-        """Raise the feature level so that moves are recorded. Returns False if not every member supports that."""
-        try:
-            await self._levels.require(LEVEL_FOLDER_MOVES)
-        except Refused:
-            return False
-        return True
 
     def _began_ms(self, source: str, target: str) -> int:
         """Return when the unfinished move of `source` to `target` was first attempted, or now. Does blocking I/O."""

@@ -21,7 +21,6 @@ from dfs_core.limits import (
     LIST_PAGE_MAX,
     PURGE_NAMES_MAX,
 )
-from dfs_core.model.copies.layout import LEVEL_MOVES
 from dfs_core.model.ids import (
     VersionId,
     check_key,
@@ -32,7 +31,6 @@ from dfs_core.model.ids import (
 from dfs_core.model.s3.bucket_settings import bucket_of_entry
 from dfs_core.model.s3.object_acl import has_public_acl
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.key_listings import PAGE_BYTES_MAX, KeyListings
 from dfs_core.server.catching_up import catch_up_or_fail
@@ -60,7 +58,6 @@ class KeysApi(KeyListings):
         remover: KeyRemover,
         describer: KeyDescriber,
         moving_file: Callable[[str, str], contextlib.AbstractAsyncContextManager[None]],
-        levels: FeatureLevels,
         buckets: BucketSettings,
         renames: BucketRenames,
     ) -> None:
@@ -70,7 +67,6 @@ class KeysApi(KeyListings):
         self._copier = copier
         self._remover = remover
         self._moving_file = moving_file
-        self._levels = levels
         self._buckets = buckets
         self._renames = renames
 
@@ -230,8 +226,6 @@ class KeysApi(KeyListings):
                 await self._renames.begin(bucket, new_name)
                 if await self._renames.is_rename(bucket, new_name):
                     expects = _NO_CONDITION  # the rename has created the target
-        if move and not is_hidden(target):
-            await self._levels.raise_if_supported(LEVEL_MOVES)
         moving_copies_setting = self._moving_file(source, target) if move else contextlib.nullcontext()
         async with moving_copies_setting:
             stored = await self._copier.copy(opened, target, version_id, move=move, expects=expects)

@@ -14,10 +14,8 @@ from dfs_core.encoding.quota_messages import (
     QuotasListed,
 )
 from dfs_core.errors import InvalidInput
-from dfs_core.model.copies.layout import LEVEL_QUOTAS
 from dfs_core.model.ids import check_key, known_normal_form
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.dispatch import answers
@@ -31,14 +29,12 @@ class QuotasApi:
         self,
         context: FullContext,
         writer: FileWriter,
-        levels: FeatureLevels,
         check: QuotaCheck,
         refusals: RefusedUploads,
     ) -> None:
         self._log = context.consensus
         self._catalog = context.catalog
         self._writer = writer
-        self._levels = levels
         self._check = check
         self._refusals = refusals
 
@@ -56,7 +52,6 @@ class QuotasApi:
         path = await asyncio.to_thread(self._stored_spelling, check_key(request.path.rstrip("/")))
         before = self._check.quotas().get(path)
         if request.quota_bytes or before:
-            await self._levels.require(LEVEL_QUOTAS)
             moved_from = before.moved_from if before else ""
             await self._writer.propose(SetQuota(self._writer.command_id(), path, request.quota_bytes, moved_from))
 

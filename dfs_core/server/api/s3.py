@@ -19,12 +19,10 @@ from dfs_core.encoding.control_messages import ComposeFile
 from dfs_core.errors import InvalidInput, Refused, VersionNotFound
 from dfs_core.limits import PARTS_MAX
 from dfs_core.model.content.manifest import attributes_of
-from dfs_core.model.copies.layout import LEVEL_OBJECT_LOCK, LEVEL_S3
 from dfs_core.model.history.file_version import stored_mode
 from dfs_core.model.ids import VersionId, check_key
 from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter, WriteRequest
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.dispatch import answers
@@ -32,7 +30,6 @@ from dfs_core.server.files.bucket_renames import BucketRenames
 from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.server.files.key_lookup import Lookup
 from dfs_core.server.files.object_lock import ObjectLockApi
-from dfs_core.server.files.version_admission import is_older_client
 from dfs_core.transport.exchange import Exchange
 
 
@@ -47,7 +44,6 @@ class S3Api:
         copier: FileCopier,
         writer: FileWriter,
         transfers: Transfers,
-        levels: FeatureLevels,
         object_lock: ObjectLockApi,
         buckets: BucketSettings,
         renames: BucketRenames,
@@ -55,7 +51,7 @@ class S3Api:
         self._buckets, self._renames = buckets, renames
         self._catalog, self._clock, self._object_lock = context.catalog, context.clock, object_lock
         self._lookup, self._copier, self._writer = lookup, copier, writer
-        self._transfers, self._levels = transfers, levels
+        self._transfers = transfers
 
     @answers(ComposeFile)
     async def _compose_file(self, exchange: Exchange, request: ComposeFile) -> None:
@@ -63,8 +59,6 @@ class S3Api:
             raise InvalidInput(f"a multipart upload must have 1 to {PARTS_MAX} parts")
         attributes = attributes_of(request.attributes)
         key, version_id = check_key(request.key), VersionId(request.id)
-        if attributes or len(request.parts) > 1:
-            await self._levels.require(LEVEL_S3)
         sources = await self._lookup.find_all([(part.key, part.version) for part in request.parts])
         first = sources[0]
         is_restore = len(sources) == 1 and request.parts[0].key == key and first.head.attributes == attributes
@@ -81,7 +75,6 @@ class S3Api:
             content_hash=request.hash,
             lock=request.lock,
             source=first.version if is_restore else None,
-            is_from_older_client=is_older_client(exchange),
         )
         cancelled = f"assembling {key!r} from its parts was cancelled; nothing was stored"
         is_copy = len(request.parts) == 1  # a plain copy moves no data, so it is not listed as a transfer
@@ -94,7 +87,6 @@ class S3Api:
 
     @answers(MarkKeyRemoved)
     async def _mark_removed(self, exchange: Exchange, request: MarkKeyRemoved) -> None:
-        await self._levels.require(LEVEL_OBJECT_LOCK)
         for key in await self._buckets.removable([check_key(request.key)]):
             wall_ms = int(self._clock.wall() * 1000)
             await self._writer.propose(MarkRemoved(self._writer.command_id(), key, wall_ms, request.expects))
@@ -105,11 +97,10 @@ class S3Api:
 
     @answers(LockKeyVersion)
     async def _lock_version(self, exchange: Exchange, request: LockKeyVersion) -> None:
-        await self._object_lock.lock(request, is_from_older_client=is_older_client(exchange))
+        await self._object_lock.lock(request)
 
     @answers(ForgetVersion)
     async def _forget_version(self, exchange: Exchange, request: ForgetVersion) -> None:
-        await self._levels.require(LEVEL_S3)
         key, number = check_key(request.key), request.version
         await self._buckets.check_deletion(key, number)
         try:

@@ -11,7 +11,6 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import InvalidInput
 from dfs_core.model.settings import SETTINGS, format_setting, user_refusal
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.dispatch import answers
@@ -29,11 +28,10 @@ class SettingsApi:
         context: FullContext,
         writer: FileWriter,
         reload: Callable[[], Awaitable[None]],
-        levels: FeatureLevels,
     ) -> None:
         """`reload()` refreshes this node's cached settings, so that a change is in effect before the response."""
         self._consensus, self._catalog, self._events = context.consensus, context.catalog, context.events
-        self._writer, self._reload, self._levels = writer, reload, levels
+        self._writer, self._reload = writer, reload
 
     @answers(GetSettings)
     async def _get(self, exchange: Exchange, _: GetSettings) -> None:
@@ -57,18 +55,10 @@ class SettingsApi:
     async def _change(self, exchange: Exchange, request: ChangeSetting) -> None:
         if why := user_refusal(request.name, request.value):
             raise InvalidInput(why)
-        if level := SETTINGS[request.name].level:
-            await self._consensus.catch_up()
-            cluster = await asyncio.to_thread(self._catalog.cluster)
-            if cluster is not None and cluster.settings[request.name] == request.value:
-                return  # raising the level would rule out a downgrade for nothing
-            await (self._levels.check if request.dry_run else self._levels.require)(level)
         if request.dry_run:
             await catch_up_or_fail(self._consensus)
             return
         await self._writer.propose(SetSetting(self._writer.command_id(), request.name, request.value))
-        if request.name == "copies":
-            await self._levels.place_groups_if_due()
         await self._reload()
         value = format_setting(request.name, request.value)
         self._events.record("info", f"the cluster setting {request.name} was set to {value}")

@@ -29,7 +29,6 @@ from dfs_core.encoding.shared_address_messages import (
     SharedCertificates,
 )
 from dfs_core.errors import InvalidInput, Refused, SealBroken
-from dfs_core.model.copies.layout import LEVEL_SHARED_ADDRESS
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import split_host_port
 from dfs_core.model.shared_address import AUTHORITIES_MAX, NO_AUTHORITY, SharedAddress, checked_address
@@ -38,7 +37,6 @@ from dfs_core.problems.advice import REPLACE_AUTHORITY
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import OUTDATED_AUTHORITY
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.dispatch import answers
@@ -62,12 +60,11 @@ class SharedAddressApi:
         writer: FileWriter,
         secrets: Callable[[], ClusterSecrets],
         for_sealing: Callable[[], ClusterSecrets],
-        levels: FeatureLevels,
         request_snapshot: Callable[[int], None],
     ) -> None:
         """Read the record. Does blocking I/O. `request_snapshot(index)` has the catalog backed up to that log index."""
         self._context, self._info = context, info
-        self._writer, self._levels = writer, levels
+        self._writer = writer
         self._secrets, self._for_sealing = secrets, for_sealing
         self._request_snapshot = request_snapshot
         self._is_outdated, self._changed = asyncio.Event(), asyncio.Event()
@@ -102,8 +99,8 @@ class SharedAddressApi:
         self.current = SharedAddress(record.address, record.name, [each.public for each in self._kept])
 
     def problems(self) -> Iterator[Problem]:
-        """Suggest a new authority if some programs reject the address, once no node would repeat that fault."""
-        if self._is_refused_by_gnutls() and self._are_full_nodes_upgraded():
+        """Suggest a new authority if some programs reject the address."""
+        if self._is_refused_by_gnutls():
             summary = f"wget, git, ffmpeg and GNOME's Files reject the certificate of {self.current.address}"
             yield OUTDATED_AUTHORITY(summary, REPLACE_AUTHORITY(), "every device then needs the new authority")
 
@@ -113,12 +110,6 @@ class SharedAddressApi:
                 with suppress(SealBroken):  # this node does not have the newest secret yet
                     return is_refused_by_gnutls(kept.opened(self._secrets(), self._context.cluster).series[0].encode())
         return False
-
-    def _are_full_nodes_upgraded(self) -> bool:
-        """Return whether each full node is known to run a later release than 0.15, the first with a shared address."""
-        members, reports = self._context.members.layout.members, self._info.all_reports()
-        full = [each.node for each in members if each.is_node and each.role == "full"]
-        return all(node in reports and not reports[node].version.startswith("0.15.") for node in full)
 
     @answers(GetSharedAddress)
     async def _get(self, exchange: Exchange, _: GetSharedAddress) -> None:
@@ -143,7 +134,6 @@ class SharedAddressApi:
             if wanted.address not in ("", before.address):
                 self._check_no_node_has(wanted.address)
             if (wanted.address, wanted.name) != (before.address, before.name):
-                await self._levels.require(LEVEL_SHARED_ADDRESS)
                 hosts = [host for host in wanted.hosts if not current.authority_for(host)]
                 await self._save(wanted, [*kept, *await self._authorities_for(wanted, hosts)], before)
         await exchange.respond(SharedAddressFound(self.current))

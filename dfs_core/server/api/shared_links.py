@@ -30,11 +30,9 @@ from dfs_core.encoding.link_messages import (
     SharePath,
 )
 from dfs_core.errors import KeyNotFound, Refused
-from dfs_core.model.copies.layout import LEVEL_LINK_STATES, LEVEL_LINKS
 from dfs_core.model.shared_links import LINK, check_validity, issuer_name, link_id
 from dfs_core.replication.files.link_reader import LinkReader
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.dispatch import answers
@@ -44,13 +42,10 @@ _ADVICE = "'dfs-core access list --links' lists the links"
 
 
 class LinksApi:
-    def __init__(
-        self, context: FullContext, *, writer: FileWriter, secrets: Callable[[], ClusterSecrets], levels: FeatureLevels
-    ) -> None:
+    def __init__(self, context: FullContext, *, writer: FileWriter, secrets: Callable[[], ClusterSecrets]) -> None:
         self._context = context
         self._writer = writer
         self._secrets = secrets
-        self._levels = levels
         self._reader = LinkReader(context, secrets)
         self._finding_issuer = asyncio.Lock()
 
@@ -71,8 +66,6 @@ class LinksApi:
         await catch_up_or_fail(self._context.consensus)
         if not await asyncio.to_thread(self._context.catalog.path_exists, path):
             raise Refused("missing", "nothing is stored there yet: add a file first")
-        await self._levels.require(LEVEL_LINKS)
-        await self._levels.raise_if_supported(LEVEL_LINK_STATES)
 
     async def _issuer_for(self, operator: bytes) -> str:
         """Return the id of the access key that issues the links of `operator` or the owner. Creates it on first use."""
@@ -119,9 +112,8 @@ class LinksApi:
             sealed=seal_secret(request.path, key_id=id_, secrets=secrets, epoch=epoch, cluster_id=context.cluster),
         )
         await self._writer.propose(command)
-        if self._levels.has_reached(LEVEL_LINK_STATES):
-            with suppress(Refused):  # the path was emptied just now, which the leader will find in the history
-                await self._writer.propose(TrackLink(self._writer.command_id(), id_, request.path, accepts=True))
+        with suppress(Refused):  # the path was emptied just now, which the leader will find in the history
+            await self._writer.propose(TrackLink(self._writer.command_id(), id_, request.path, accepts=True))
         context.events.record("info", f"{id_} of the drive was created by access key {request.issuer_id}")
         return await asyncio.to_thread(self._found, id_, None)
 
@@ -149,8 +141,6 @@ class LinksApi:
     @answers(PauseLinks)
     async def _pause(self, exchange: Exchange, request: PauseLinks) -> None:
         await catch_up_or_fail(self._context.consensus)
-        if not self._levels.has_reached(LEVEL_LINK_STATES):
-            return
         paths = set(request.paths)
         for found in await asyncio.to_thread(self._reader.valid, ""):
             if found.link.path in paths:
@@ -162,7 +152,6 @@ class LinksApi:
         link = (await asyncio.to_thread(self._found, request.id, None)).link
         if not link.paused:
             return
-        await self._levels.require(LEVEL_LINK_STATES)
         await self._writer.propose(TrackLink(self._writer.command_id(), link.id, link.path, accepts=True))
         self._context.events.record("info", f"{link.id} of the drive was resumed")
 

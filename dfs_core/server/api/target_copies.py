@@ -13,11 +13,9 @@ from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FolderC
 from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import COPIES_MAX
 from dfs_core.model.audit.health import space_reasons
-from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES, LEVEL_QUORUM_AFTER_PURGE
 from dfs_core.model.folder_move import copies_at
 from dfs_core.model.ids import check_key, known_normal_form
 from dfs_core.replication.chunks.chunk_manager import ChunkManager
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.dispatch import answers
@@ -45,7 +43,6 @@ class FolderCopiesApi:
         self,
         context: FullContext,
         space: CopySpace,
-        levels: FeatureLevels,
         chunks: ChunkManager,
         health: Callable[[], HealthFound],
         on_chosen: Callable[[], None],
@@ -54,7 +51,6 @@ class FolderCopiesApi:
         self._context = context
         self._catalog = context.catalog
         self._space = space
-        self._levels = levels
         self._chunks = chunks
         self._health = health
         self._on_chosen = on_chosen
@@ -86,16 +82,12 @@ class FolderCopiesApi:
             await self._check_space(path, request.copies, overrides)
             if request.dry_run:
                 await catch_up_or_fail(self._context.consensus)
-                await self._levels.check(LEVEL_FOLDER_COPIES)
                 return  # the response is then `Done`
-            await self._levels.raise_if_supported(LEVEL_QUORUM_AFTER_PURGE)
-            await self._levels.require(LEVEL_FOLDER_COPIES)
             command = SetCopies(self._context.token(ID_BYTES), path, request.copies)
             outcome = await self._context.consensus.propose(command)
             if outcome.reason:
                 raise Refused(outcome.reason, outcome.text)
             self._on_chosen()
-            await self._levels.place_groups_if_due()
         await exchange.respond(Done())
 
     async def _check_space(self, path: str, copies: int, overrides: Mapping[str, int]) -> None:

@@ -37,7 +37,6 @@ RENEW_S = 86_400.0
 RETRY_S_MIN, RETRY_S_MAX = 2.0, 3600.0
 TICKET_BYTES = 16
 SAME_MACHINE = "is on the same machine, and would be stolen with it"
-TOO_OLD = "runs an older dfs"
 
 SecretOf = Callable[[int, bytes], bytes | None]  # `Keyring.get`
 
@@ -150,8 +149,8 @@ class SlotRenewal:
         """Return the running members that should now get a new key, or drop theirs."""
         context, due = self._context, {}
         links = {node: link for node in context.peers.alive() if (link := context.peers.link(node))}
-        self._note_releases(links)
-        unable = {node for node, problem in self._problems.items() if problem in (TOO_OLD, SAME_MACHINE)}
+        self._note_restarts(links)
+        unable = {node for node, problem in self._problems.items() if problem == SAME_MACHINE}
         able = self._members() - unable
         chosen = choose_keepers(context.node, (each for each in context.members.layout.members if each.node in able))
         wanted = chosen | {NodeId(slot.keeper) for slot in self._slots.keepers}
@@ -163,17 +162,15 @@ class SlotRenewal:
             addresses = tuple(dict.fromkeys((*dialled, *context.peers.addresses(node))))
             now = _Circumstances(link, addresses, self._names.label(node), rules, node in chosen)
             is_due = last is None or last.circumstances != now or last.due_at <= context.clock.now()
-            if is_due and link.supports(OfferUnlockKey):
+            if is_due:
                 due[node] = now
         return due
 
-    def _note_releases(self, links: Mapping[NodeId, Link]) -> None:
-        """Note which members are too old, and give those that have restarted another chance."""
+    def _note_restarts(self, links: Mapping[NodeId, Link]) -> None:
+        """Give the members that have restarted another chance."""
         for node, link in links.items():
             last, problem = self._attempts.get(node), self._problems.get(node)
-            if not link.supports(OfferUnlockKey):
-                self._problems[node] = TOO_OLD
-            elif problem == TOO_OLD or (problem and last and last.circumstances.link.hello.boot != link.hello.boot):
+            if problem and last and last.circumstances.link.hello.boot != link.hello.boot:
                 del self._problems[node]
 
     async def _attempt(self, node: NodeId, circumstances: _Circumstances) -> None:

@@ -49,7 +49,7 @@ async def with_actual_bytes(
     except StoreFull:  # sorting very many files needs a temporary file, but lowering their copies must still work
         physical = {each.path: PhysicalSize(each.bytes, 0) for each in folders}
     addresses, layout = sorted({address for sample in samples.values() for address in sample}), chunks.layout()
-    held = await chunks.held_by(addresses, layout.possible_holders & chunks.reachable(), 0, settle=True)
+    held = await chunks.held_by(addresses, layout.possible_holders & chunks.reachable(), 0)
     found = Counter(address for each in held.values() for address in each)
     targets = await chunks.target_copies.for_chunks(addresses)
     full, awaited = chunks.space.full_nodes() & held.keys(), set[NodeId]()

@@ -15,7 +15,6 @@ from dfs_core.encoding.commands import AnyCommand, EndVersion, MarkRemoved
 from dfs_core.errors import Refused, VersionChanged
 from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.content.manifest import attributes_of
-from dfs_core.model.copies.layout import LEVEL_OBJECT_LOCK
 from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, VersionId
 from dfs_core.model.s3.s3_versioning import visible
@@ -23,7 +22,6 @@ from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import KeyHistory, StoredBuckets
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
 from dfs_core.replication.files.writer import BytesSource, FileWriter, WriteRequest
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.files.bucket_settings import BucketSettings
@@ -37,11 +35,10 @@ class BucketRenames:
         reader: FileReader,
         writer: FileWriter,
         copier: FileCopier,
-        levels: FeatureLevels,
         settings: BucketSettings,
     ) -> None:
         self._context, self._catalog, self._remover = context, context.catalog, KeyRemover(context, writer)
-        self._reader, self._writer, self._copier, self._levels = reader, writer, copier, levels
+        self._reader, self._writer, self._copier = reader, writer, copier
         self._settings, self._deleting = settings, asyncio.Lock()
 
     async def begin(self, source: str, target: str) -> None:
@@ -100,7 +97,6 @@ class BucketRenames:
 
     async def _mark_removed(self, keys: Sequence[str]) -> None:
         for start in range(0, len(keys), ENTRY_COMMANDS_MAX):
-            await self._levels.require(LEVEL_OBJECT_LOCK)
             wall_ms, some = int(self._context.clock.wall() * 1000), keys[start : start + ENTRY_COMMANDS_MAX]
             commands: list[AnyCommand] = [MarkRemoved(self._writer.command_id(), key, wall_ms, 0) for key in some]
             await self._context.consensus.propose_all(commands)  # refused for a key that has been stored meanwhile

@@ -10,33 +10,26 @@ import asyncio
 from dfs_core.encoding.admin_messages import LockKeyVersion
 from dfs_core.encoding.commands import LockVersion
 from dfs_core.errors import Refused
-from dfs_core.model.copies.layout import LEVEL_OBJECT_LOCK
 from dfs_core.model.ids import check_key
 from dfs_core.problems.advice import SET_CLOCK, explained
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import StoredBuckets
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-
-_JUST_STORED_MS = 60_000
 
 
 class ObjectLockApi:
     """Sets the Object Lock of versions through the log."""
 
-    def __init__(self, context: FullContext, *, reader: FileReader, writer: FileWriter, levels: FeatureLevels) -> None:
+    def __init__(self, context: FullContext, *, reader: FileReader, writer: FileWriter) -> None:
         self._catalog, self._clock = context.catalog, context.clock
         self._clock_trust = context.clock_trust
-        self._reader, self._writer, self._levels = reader, writer, levels
+        self._reader, self._writer = reader, writer
 
-    async def lock(self, request: LockKeyVersion, *, is_from_older_client: bool = False) -> None:
+    async def lock(self, request: LockKeyVersion) -> None:
         """Set or change the Object Lock of a version. Raises Refused if the existing lock may not be shortened."""
-        await self._levels.require(LEVEL_OBJECT_LOCK)
         self.check_date(request.until_ms)
         now_ms, mode = int(self._clock.wall() * 1000), request.mode
-        if is_from_older_client and await asyncio.to_thread(self._repeats_default, request, now_ms):
-            mode = "-"
         for key, number in await asyncio.to_thread(self._rows, check_key(request.key), request.version):
             command = LockVersion(
                 id=self._writer.command_id(),
@@ -61,13 +54,3 @@ class ObjectLockApi:
         is_renamed = bool(buckets.settings(key.partition("/")[0]).former_names)
         rows = buckets.history(key).with_stand_ins(number) if is_renamed else []
         return [(row.key, row.number) for row in rows] or [(key, number)]
-
-    def _repeats_default(self, request: LockKeyVersion, now_ms: int) -> bool:
-        """Return whether an older gateway asks for a retention that the commit of its upload has already exceeded.
-
-        Such a gateway computes the default retention before the upload, and not all its uploads can be recognised.
-        """
-        version = self._catalog.version(request.key, request.version)
-        mode, until_ms, _ = self._catalog.lock(request.version)
-        is_new = version is not None and now_ms - version.stored_ms < _JUST_STORED_MS
-        return is_new and not request.bypass and mode == request.mode and request.until_ms < until_ms

@@ -15,19 +15,16 @@ A *stand-in* is a copy that represents, under a bucket's new name, a version fro
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
-from functools import partial
 from stat import S_IFDIR, S_IFLNK, S_IFMT
 
-from dfs_core.encoding.admin_messages import LockKeyVersion
-from dfs_core.encoding.control_messages import NODE_LOCKS_PROTOCOL, VersionLock
+from dfs_core.encoding.control_messages import VersionLock
 from dfs_core.errors import IntegrityError
 from dfs_core.limits import INLINE_BYTES_MAX
 from dfs_core.model.conflict_mark import original_name
 from dfs_core.model.content.manifest import attributes_of
-from dfs_core.model.copies.layout import LEVEL_LOCKED_COMMITS
 from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, is_hidden
 from dfs_core.model.s3.bucket_settings import bucket_of_entry
@@ -38,7 +35,6 @@ from dfs_core.replication.files.client_memory import ByteSource
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import StoredBuckets
 from dfs_core.replication.files.writer import FileWriter, WriteRequest
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.files.bucket_settings import BucketSettings
@@ -47,12 +43,10 @@ from dfs_core.server.space.quota_check import Arrival, QuotaCheck, QuotaLimitedS
 from dfs_core.server.space.reservations import SpaceReservations
 from dfs_core.server.space.reserved_source import ReservedSource
 from dfs_core.store.blocking_io import InlineRunner
-from dfs_core.transport.exchange import Exchange
 
 _DAY_MS = 86_400_000
 _HISTORY_PAGE = 16
 _INLINE_FILES_MAX = 16  # a larger batch is admitted in a thread
-_GATEWAY_ATTRIBUTES = ("etag", "x-amz-checksum-", "x-amz-tagging", "dfs-")  # prefixes that reveal an upload through S3
 
 
 class VersionAdmission:
@@ -62,7 +56,6 @@ class VersionAdmission:
         *,
         reader: FileReader,
         writer: FileWriter,
-        levels: FeatureLevels,
         reservations: SpaceReservations,
         settings: BucketSettings,
         quotas: QuotaCheck,
@@ -76,7 +69,6 @@ class VersionAdmission:
         self._clock = context.clock
         self._reader = reader
         self._writer = writer
-        self._levels = levels
         self._reservations = reservations
         self._settings = settings
         self._quotas = quotas
@@ -151,20 +143,7 @@ class VersionAdmission:
             admitted = await asyncio.to_thread(self._admit_all, requests)
         else:
             admitted = await self._inline.run(self._admit_all, requests)
-        if any(request.lock for request in admitted):
-            await self._levels.raise_if_supported(LEVEL_LOCKED_COMMITS)
-            if not self._levels.has_reached(LEVEL_LOCKED_COMMITS):
-                return [self._locked_after_commit(request) for request in admitted]
         return admitted
-
-    def _locked_after_commit(self, request: WriteRequest) -> WriteRequest:
-        """Return the request for a cluster with a node before 0.10.0, whose commits cannot have a lock."""
-        if request.lock is None:
-            return request
-        return replace(request, lock=None, committed=partial(self._lock, request.key, request.lock))
-
-    async def _lock(self, key: str, lock: VersionLock, number: int) -> None:
-        await self._object_lock.lock(LockKeyVersion(key, number, lock.mode, lock.until_ms, int(lock.hold)))
 
     def _admit_all(self, requests: Sequence[WriteRequest]) -> list[WriteRequest]:
         buckets = StoredBuckets(self._reader)
@@ -179,7 +158,7 @@ class VersionAdmission:
         predecessor = self._predecessor(key, newest)
         is_folder = key.endswith(f"/{FOLDER_PART}")
         if not (predecessor or request.source or is_folder or request.attributes()):  # most files: nothing to inherit
-            lock = self._lock_for(request, (), buckets)
+            lock = self._lock_for(request, buckets)
             return request if lock == request.lock else replace(request, lock=lock)
 
         current = newest[0] if newest and not newest[0].removed else None
@@ -195,7 +174,7 @@ class VersionAdmission:
             attributes[STANDS_FOR] = str(original)
             lock = None
         else:
-            lock = self._lock_for(request, requested, buckets)
+            lock = self._lock_for(request, buckets)
         final_attributes = attributes_of(attributes)
         mode = _mode_for(request, current, is_folder=is_folder)
         return replace(request, attributes=lambda: final_attributes, mode=mode, lock=lock)
@@ -218,12 +197,12 @@ class VersionAdmission:
         except IntegrityError:  # it must be possible to replace a damaged version
             return {}
 
-    def _lock_for(self, request: WriteRequest, names: Iterable[str], buckets: StoredBuckets) -> VersionLock | None:
-        """Return the lock of a new version whose attributes have these names, or None if it gets none."""
+    def _lock_for(self, request: WriteRequest, buckets: StoredBuckets) -> VersionLock | None:
+        """Return the lock of a new version, or None if it gets none."""
         lock = request.lock or VersionLock()
         bucket, _, object_name = request.key.partition("/")
         is_object = object_name not in ("", FOLDER_PART)
-        if not lock.mode and is_object and not _is_locked_by_gateway(request, names):
+        if not lock.mode and is_object:
             settings = buckets.settings(bucket)
             if settings.is_damaged:
                 raise IntegrityError(
@@ -235,21 +214,6 @@ class VersionAdmission:
         if lock.mode in ("", NO_RETENTION):
             return VersionLock(hold=True) if lock.hold else None
         return lock
-
-
-def is_older_client(exchange: Exchange) -> bool:
-    """Return whether the sender may be a gateway that locks its uploads after their commit."""
-    return exchange.link.hello.protocol_max < NODE_LOCKS_PROTOCOL
-
-
-def _is_locked_by_gateway(request: WriteRequest, attribute_names: Iterable[str]) -> bool:
-    """Return whether this is an upload through an older gateway, which sets the lock itself after the commit.
-
-    Such an upload gets no default retention, because the gateway could not replace that with a shorter one.
-    """
-    if not request.is_from_older_client or request.source is not None:
-        return False
-    return any(name.startswith(_GATEWAY_ATTRIBUTES) for name in attribute_names)
 
 
 def _is_restore(request: WriteRequest) -> bool:

@@ -82,6 +82,6 @@ class AbortedUploads:
         await self._collector.in_use(self._collector.left_over())  # usually because the upload was repeated
         dropped = self._collector.candidates.hints_dropped
         if sizes := {Address(address): each.size for address, each in self._collector.left_over().items()}:
-            held = await self._chunks.held_by(list(sizes), self._chunks.reachable(), 0, settle=True)
+            held = await self._chunks.held_by(list(sizes), self._chunks.reachable(), 0)
             on_nodes = [LeftOver(node.digest, sum(sizes[each] for each in of)) for node, of in held.items() if of]
             self._counted = dropped, on_nodes

@@ -180,7 +180,7 @@ class AuditService:
 
     async def _absent_on(self, node: NodeId, chunks: list[Address]) -> set[Address]:
         """Return those of `chunks` that `node` lacks, so that a drain cannot move them, or none if it is silent."""
-        held = await self._chunks.held_by(chunks, [node], 0, settle=True)
+        held = await self._chunks.held_by(chunks, [node], 0)
         return set(chunks) - held[node] if node in held else set()
 
     async def _page(self, request: AskItems, copies: Mapping[bytes, int], lost: Collection[bytes] = ()) -> ItemsListed:

@@ -12,7 +12,6 @@ from dfs_core.encoding.space_messages import ErasePurged, ErasureKnown, Freeable
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.space.space_account import DELETED
-from dfs_core.problems.advice import UPGRADE, it, with_advice
 from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.maintenance.erasure import WAIT_S, Eraser
@@ -36,26 +35,21 @@ class ErasureRequests:
 
     async def erase(self, found: FreeableFound, progress: WorkProgress) -> FreeableFound:
         """Make all nodes erase purged files. Return `found` with a sentence for each reason why some are left."""
-        context, named = self._context, self._context.events.name_nodes
+        named = self._context.events.name_nodes
         known = await self._erase_everywhere(progress)
         if not self._eraser.purges.has_purges and not any(each and each.is_pending for each in known.values()):
             return found
         delayed: defaultdict[str, list[str]] = defaultdict(list)
-        older, kept = [], []
+        kept = []
         for node, answer in known.items():
             name = named(node.short)
             if answer is not None:
                 if answer.is_pending:
                     delayed[answer.delay].append(name)
                 kept += [f"{name} keeps the old database {path}, which may list purged files" for path in answer.kept]
-            elif node in context.peers.alive() and not context.peers.supports(node, ErasePurged):
-                older.append(name)
             else:
                 delayed["no answer"].append(name)
         notes = [f"purged files are not erased yet on {some_names(names)}: {why}" for why, names in delayed.items()]
-        if older:
-            problem = f"purged files stay in the databases of {', '.join(older)}, since erasing them needs dfs 0.13.0"
-            notes.append(with_advice(problem, UPGRADE(it=it(len(older)))))
         return replace(found, unerased=[*notes, *kept])
 
     async def _erase_everywhere(self, progress: WorkProgress) -> dict[NodeId, ErasureKnown | None]:
@@ -75,7 +69,7 @@ class ErasureRequests:
     async def _ask(self, node: NodeId, request: ErasePurged) -> ErasureKnown | None:
         if node == self._context.node:
             return await self._eraser.answer(request)
-        if self._context.peers.supports(node, ErasePurged):
+        if self._context.peers.is_linked(node):
             with suppress(DfsError):
                 return await self._context.peers.call(node, request, timeout_s=TIMEOUT_S)
         return None

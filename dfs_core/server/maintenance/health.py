@@ -30,9 +30,8 @@ from dfs_core.model.audit.health import (
     restorable,
     with_storage_reasons,
 )
-from dfs_core.model.audit.health_finding import as_finding, as_problem, findings_of
+from dfs_core.model.audit.health_finding import as_finding
 from dfs_core.model.audit.locked_findings import with_locked_nodes
-from dfs_core.model.audit.surplus_copies import OLDER_LEADER_TEXT
 from dfs_core.model.autolock_report import UnlockRefusal
 from dfs_core.model.ids import NodeId
 from dfs_core.model.receipt import Receipt
@@ -150,7 +149,7 @@ class HealthBoard:
         name_nodes = self._events.name_nodes
         report = msgspec.structs.replace(self._report, vaults=self.vault_cover())
         if report.surplus_copies:
-            report = msgspec.structs.replace(report, surplus_wait=name_nodes(report.surplus_wait or OLDER_LEADER_TEXT))
+            report = msgspec.structs.replace(report, surplus_wait=name_nodes(report.surplus_wait))
         if report.repair.waits_for:
             names = [name_nodes(node) for node in report.repair.waits_for]
             report = msgspec.structs.replace(report, repair=msgspec.structs.replace(report.repair, waits_for=names))
@@ -183,7 +182,7 @@ class HealthBoard:
         return self._report.state == HEALTHY and not self._report.most_copies
 
     def _reasons(self) -> list[Problem]:
-        return list(self._report.problems or map(as_problem, findings_of(self._report)))
+        return list(self._report.problems)
 
     def with_later_changes(self, state: str, reasons: list[Problem], basis: CountBasis) -> tuple[str, list[Problem]]:
         """Lower HEALTHY if this node knows of a change that may have cost copies, and that `basis` does not include."""

@@ -40,7 +40,7 @@ class PackCompaction:
         """
         request, peers = CompactPacks(self._chunks.fence.newest), self._chunks.peers
         holders = [each.node for each in self._chunks.layout().members if each.stores_chunks or each.holds_secrets]
-        able = [node for node in holders if node in peers.alive() and peers.supports(node, CompactPacks)]
+        able = [node for node in holders if node in peers.alive()]
         await asyncio.gather(*(self._request(node, request) for node in (self._chunks.node, *able)))
 
     async def _request(self, node: NodeId, request: CompactPacks) -> None:

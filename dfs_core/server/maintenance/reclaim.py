@@ -11,14 +11,12 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 
 from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
-from dfs_core.encoding.space_messages import CompactPacks, ErasePurged, FreeableFound, FreeSpace
-from dfs_core.errors import InvalidInput, PeerTooOld, Refused
+from dfs_core.encoding.space_messages import FreeableFound, FreeSpace
+from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
-from dfs_core.model.copies.layout import LEVEL_S3
 from dfs_core.model.space.space_account import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS, check_kinds_of_folder
 from dfs_core.replication.chunks.condemnation import ID_BYTES
 from dfs_core.replication.files.reader import FileReader
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.dispatch import answers
 from dfs_core.server.maintenance.erasure_requests import ErasureRequests
@@ -40,7 +38,6 @@ class ReclaimApi:
         context: FullContext,
         *,
         reader: FileReader,
-        levels: FeatureLevels,
         gc: GcService,
         return_grace: ReturnGrace,
         survey: SpaceSurvey,
@@ -49,7 +46,7 @@ class ReclaimApi:
     ) -> None:
         """`forbidden()` returns why garbage collection is paused, or "" if it is not."""
         self._forbidden = forbidden
-        self._context, self._catalog, self._levels = context, context.catalog, levels
+        self._context, self._catalog = context, context.catalog
         self._reader, self._erasures = reader, erasures
         self._gc, self._return_grace, self._survey = gc, return_grace, survey
 
@@ -68,15 +65,7 @@ class ReclaimApi:
         if not consensus.leads:
             if (leader := consensus.leader) is None:
                 raise consensus.no_majority()
-            try:
-                answer = await peers.call_with_progress(leader, request, progress.set, timeout_s=LEADER_TIMEOUT_S)
-            except PeerTooOld as error:
-                raise Refused(error.reason, f"only the leader can free space, but {error}") from error
-            if request.kinds and not peers.supports(leader, CompactPacks):
-                await self._gc.free_now()  # an older leader leaves the deleted chunks in the packs
-            if request.kinds and not peers.supports(leader, ErasePurged):
-                return await self._erasures.erase(answer, progress)
-            return answer
+            return await peers.call_with_progress(leader, request, progress.set, timeout_s=LEADER_TIMEOUT_S)
         if request.kinds and (why := self._forbidden()):
             raise Refused("held", why)
         if not request.kinds:
@@ -98,7 +87,6 @@ class ReclaimApi:
             parts = await asyncio.to_thread(reclaimable.abandoned_parts)
             await self._propose([Remove(self._context.token(ID_BYTES), part, wall_ms, purge=True) for part in parts])
         if REMOVED in kinds or VERSIONS in kinds:
-            await self._levels.require(LEVEL_S3)
             # Files that change from now on are spared too, because the listing continues while versions are deleted.
             as_of = as_of if as_of >= 0 else await asyncio.to_thread(self._catalog.last_version)
             pages, deleted = reclaimable.old_versions(as_of), 0

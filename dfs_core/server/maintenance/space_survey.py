@@ -16,8 +16,6 @@ from msgspec.structs import replace
 from dfs_core.encoding.space_messages import (
     AskNodeSpace,
     AskPinned,
-    AskRelied,
-    ErasePurged,
     Freeable,
     FreeableFolder,
     FreeableFound,
@@ -117,12 +115,9 @@ class SpaceSurvey:
         if leader is not None and leader != context.node and not request.forwarded:
             with suppress(DfsError):
                 forwarded = replace(request, forwarded=True)
-                survey = await context.peers.call_with_progress(
+                return await context.peers.call_with_progress(
                     leader, forwarded, progress.set, timeout_s=SURVEY_TIMEOUT_S
                 )
-                if context.peers.supports(leader, ErasePurged):
-                    return survey
-                return await self._erasures.mark_pending(survey)  # which a leader of an older release has not done
         is_current = await context.consensus.catch_up()
         survey = await self.measure(progress, request.folder, directories=True)
         return replace(survey, stale=not is_current)
@@ -264,13 +259,8 @@ class SpaceSurvey:
         return pinned
 
     async def _pinned_on(self, node: NodeId, addresses: bytes) -> Sequence[int]:
-        peers = self._context.peers
-        if peers.supports(node, AskPinned):
-            answer = await peers.call(node, AskPinned(addresses), timeout_s=PIN_QUERY_TIMEOUT_S)
-            return answer.pinned
-        # An older node takes this for an announced deletion, so a new upload of an orphan waits a few seconds there.
-        relied = await peers.call(node, AskRelied(addresses), timeout_s=PIN_QUERY_TIMEOUT_S)
-        return [not is_free for is_free in relied.free]
+        answer = await self._context.peers.call(node, AskPinned(addresses), timeout_s=PIN_QUERY_TIMEOUT_S)
+        return answer.pinned
 
 
 def _duration(milliseconds: int) -> str:

@@ -12,7 +12,7 @@ import asyncio
 import math
 from collections.abc import Callable, Collection, Iterator, Mapping
 
-from dfs_core.encoding.peer_messages import AskVisit, ClockRead, NodeReport, ReadClock
+from dfs_core.encoding.peer_messages import ClockRead, NodeReport, ReadClock
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.problems.advice import SET_CLOCK
@@ -86,12 +86,7 @@ class ClockComparison:
             trust.of_peers[node] = Reading(ahead_s, read.is_synchronized)
 
     async def _read(self, node: NodeId) -> ClockRead:
-        peers = self._context.peers
-        if peers.supports(node, ReadClock):
-            return await peers.call(node, ReadClock(node in self._uninformed), timeout_s=RESPONSE_TIMEOUT_S)
-        # Up to dfs 0.15.0, a node sends its time only in the connectivity test.
-        visited = await peers.call(node, AskVisit(), timeout_s=RESPONSE_TIMEOUT_S)
-        return ClockRead(visited.wall_ms)
+        return await self._context.peers.call(node, ReadClock(node in self._uninformed), timeout_s=RESPONSE_TIMEOUT_S)
 
     async def _check_synchronization(self) -> None:
         """Find out whether a time server keeps this clock right. That matters only while clocks differ."""
@@ -109,7 +104,7 @@ class ClockComparison:
         await exchange.respond(ClockRead(int(self._context.clock.wall() * 1000), self._trust.is_synchronized))
 
     def problems(self) -> Iterator[Problem]:
-        """Yield a problem if this node's clock is or may be wrong, and one for each older node whose clock is wrong."""
+        """Yield a problem if this node's clock is or may be wrong."""
         self._announce_trust()
         differing = self._trust.differing()
         if not differing:
@@ -123,12 +118,6 @@ class ClockComparison:
         elif here not in right:
             details = f"the clock is {_difference(-readings[min(right)].ahead_s)}"
             yield CLOCK_WRONG("the clock is wrong", SET_CLOCK(), details=details)
-        elif here == min(node for node in right if _reports_itself(self._context, node)):
-            for node in sorted(readings.keys() - right):
-                if not _reports_itself(self._context, node):
-                    details = f"the clock of {node.short} is {_difference(readings[node].ahead_s)}"
-                    summary = f"the clock of {node.short} is wrong"
-                    yield CLOCK_WRONG(summary, f"on {node.short}, {SET_CLOCK()}", details=details, subject=node.short)
 
     def _announce_trust(self) -> None:
         """Wake the checks that have waited for a trusted clock."""
@@ -137,17 +126,11 @@ class ClockComparison:
             self._context.changes.notify()
 
 
-def _reports_itself(context: NodeContext, node: NodeId) -> bool:
-    return node == context.node or context.peers.supports(node, ReadClock)
-
-
 def _difference(ahead_s: float) -> str:
     return f"{format_duration(abs(ahead_s))} {'ahead' if ahead_s > 0 else 'behind'}"
 
 
-def wrong_clocks(context: NodeContext, nodes: Collection[NodeId], reports: Mapping[NodeId, NodeReport]) -> set[NodeId]:
-    """Return those of `nodes` that all of them know to have a wrong clock. An older node knows of none."""
-    if not all(_reports_itself(context, node) for node in nodes):
-        return set()
+def wrong_clocks(nodes: Collection[NodeId], reports: Mapping[NodeId, NodeReport]) -> set[NodeId]:
+    """Return those of `nodes` that all of them know to have a wrong clock."""
     reported = ((node, each) for node in nodes if node in reports for each in reports[node].problems)
-    return {node for node, each in reported if each.kind == CLOCK_WRONG.name and not each.subject}
+    return {node for node, each in reported if each.kind == CLOCK_WRONG.name}

@@ -59,8 +59,6 @@ class ConnectivityApi:
         who, name = str(node), self._names.label(node)
         if why := self._mesh.why_down(node):
             return MemberExamined(who, name, error=self._names.in_text(why))
-        if not self._mesh.supports(node, AskVisit):
-            return MemberExamined(who, name)
         try:
             visited = await self._mesh.call(node, AskVisit(), timeout_s=RESPONSE_TIMEOUT_S)
         except DfsError as error:

@@ -21,16 +21,15 @@ from dfs_core.encoding.admin_messages import (
     NodeBytes,
     PreviewLayout,
 )
-from dfs_core.encoding.commands import AnyCommand, SetMember, SetPresence
+from dfs_core.encoding.commands import AnyCommand, PlaceGroups, SetMember, SetPresence
 from dfs_core.encoding.message_base import CLIENTS
 from dfs_core.encoding.peer_messages import AskChunks
 from dfs_core.errors import DfsError, InvalidInput, NotLeader, Refused, StaleLayout
 from dfs_core.limits import ASK_CHUNKS_MAX, AWAY_S_MAX
-from dfs_core.model.copies.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PLACEMENT_GROUPS, Layout
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, edited_layout, preview
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.members.member import Member, check_state
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.dispatch import answers
@@ -74,7 +73,6 @@ class LayoutApi:
         held_by: HeldBy,
         only_on: OnlyOn,
         removal: RemovalCheck,
-        levels: FeatureLevels,
         held_here: HeldHere,
     ) -> None:
         """`held_by(node)` returns how many referenced chunks that node holds, or -1 if that is unknown.
@@ -90,7 +88,6 @@ class LayoutApi:
         self._held_by = held_by
         self._only_on = only_on
         self._removal = removal
-        self._levels = levels
         self._held_here = held_here
 
     @answers(GetLayout)
@@ -185,8 +182,6 @@ class LayoutApi:
                 at_risk_chunks += lost_chunks
                 lost_chunks = 0
         refusal = rejection_reason(after)
-        if not refusal and switches_to_groups:
-            refusal = await self._why_no_groups()
         lost_files = [item for listing in losses.listings for item in listing.items]
         has_further_pages = any(listing.key for listing in losses.listings)  # `key` begins the next page
         await exchange.respond(
@@ -229,13 +224,6 @@ class LayoutApi:
             if isinstance(error, Refused) and error.reason == SEARCHING:
                 return _Losses([], error.problem, search_progress=str(error))
             return _Losses([], error.problem)
-
-    async def _why_no_groups(self) -> str:
-        """Return which nodes keep the cluster from switching to placement groups, with advice, or ""."""
-        layout, level = await self._levels.read()
-        if level >= LEVEL_PLACEMENT_GROUPS:
-            return ""
-        return self._info.names.in_text(self._levels.why_blocked(layout, LEVEL_PLACEMENT_GROUPS))
 
     def _lacking_for(self, layout: Layout, estimate: Preview) -> dict[str, int]:
         """Return the space that each node lacks for its new copies, if it deletes no old ones in the meantime."""
@@ -312,16 +300,11 @@ class LayoutApi:
             raise InvalidInput(
                 "a layout change cannot remove a node: use 'dfs-core remove', which first checks what would be lost"
             )
-        if any(edit.away_ms or edit.witness for edit in edits.values()):
-            if request.dry_run:
-                await self._levels.check(LEVEL_INTERMITTENT_NODES)
-            else:
-                await self._levels.require(LEVEL_INTERMITTENT_NODES)
         if request.dry_run:  # the preview says whether placement groups are possible
             await catch_up_or_fail(self._consensus)
             return
         if request.placement_groups and not before.placement_groups:
-            await self._levels.place_groups()
+            await self._consensus.propose(PlaceGroups(self._token(16)))
             self._events.record("info", "layout changed: chunks are placed in groups")
         for node, edit in edits.items():
             member = before.member(node)

@@ -13,13 +13,11 @@ from dfs_core.encoding.peer_messages import AskLogPlace
 from dfs_core.errors import LOSES_MAJORITY, InvalidInput, NotAllowed, NotLeader, PeerError, Refused
 from dfs_core.model.audit.replacement_advice import add_instead_of
 from dfs_core.model.audit.single_copies import warnings_before_join
-from dfs_core.model.copies.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.model.unmovable_files import NAMED_MAX, explain_unmovable, name_files
 from dfs_core.problems.advice import DRAIN, FORCE_REMOVE, RETRY_SOON, START, UNDO_DRAIN, Explanation, explained
 from dfs_core.problems.name_lists import some_names
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_admission import WITNESS, Admission
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.dispatch import answers
@@ -168,11 +166,9 @@ class RemovalCheck:
 class ClusterApi:
     """Handle requests to invite and remove members, and a witness's query for the log position, on a full node."""
 
-    def __init__(
-        self, context: FullContext, *, admission: Admission, removal: RemovalCheck, levels: FeatureLevels
-    ) -> None:
+    def __init__(self, context: FullContext, *, admission: Admission, removal: RemovalCheck) -> None:
         self._consensus, self._events, self._members = context.consensus, context.events, context.members
-        self._catalog, self._admission, self._removal, self._levels = context.catalog, admission, removal, levels
+        self._catalog, self._admission, self._removal = context.catalog, admission, removal
 
     @answers(Invite)
     async def _invite(self, exchange: Exchange, request: Invite) -> None:
@@ -180,10 +176,6 @@ class ClusterApi:
             raise NotAllowed("an operator cannot invite full nodes; create the invitation on a full node")
         if request.can and request.role != "operator":
             raise InvalidInput("only operators can have limited permissions: add --role operator")
-        if request.can not in ("", "manage"):  # below this feature level, nodes would ignore the restriction
-            await self._levels.require(LEVEL_PERMISSIONS)
-        if request.role == WITNESS:
-            await self._levels.require(LEVEL_INTERMITTENT_NODES)
         await self._admission.prepare_to_invite()
         invitation = await asyncio.to_thread(
             self._admission.invite,

@@ -36,8 +36,6 @@ class OpenInvitationsApi:
             return NodeInvitations(name, await asyncio.to_thread(self._admission.open_roles))
         if node not in peers.alive():
             return NodeInvitations(name, unchecked="it is offline")
-        if not peers.supports(node, ListInvitations):
-            return NodeInvitations(name, unchecked="it runs dfs 0.15.0 or older")
         try:
             listed = await peers.call(node, ListInvitations(), timeout_s=TIMEOUT_S)
         except DfsError as error:

@@ -15,7 +15,7 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from dfs_core.encoding.control_messages import Load
-from dfs_core.encoding.peer_messages import NodeReport, ReportDelta, ReportNode, ResendReport, Silence
+from dfs_core.encoding.peer_messages import NodeReport, ReportDelta, ResendReport, Silence
 from dfs_core.limits import DOWN_AFTER_S, MIB, RESERVE_BYTES_MIN, SHARE_PACKET_S
 from dfs_core.model.space.fullness import is_full
 from dfs_core.transport.link import Link
@@ -75,9 +75,6 @@ class ReportSender:
 
     def send(self, link: Link, report: NodeReport, within_s: float = SHARE_PACKET_S) -> None:
         """Send `report`. Unless it has news for the peer, it waits up to `within_s` to share a packet."""
-        if not link.supports(ReportDelta):
-            link.notify(ReportNode(report))
-            return
         if self._newest is None or self._newest.report is not report:
             self._newest = _ReportForms(report, msgspec.msgpack.encode(report), _without_drift(report))
         newest, previous = self._newest, self._sent.get(link)
@@ -97,10 +94,8 @@ class ReportReceiver:
     def __init__(self) -> None:
         self._bases: WeakKeyDictionary[Link, bytes] = WeakKeyDictionary()
 
-    def receive(self, link: Link, message: ReportNode | ReportDelta) -> NodeReport | None:
+    def receive(self, link: Link, message: ReportDelta) -> NodeReport | None:
         """Return the report in `message`. Returns None, and requests a whole report, if it cannot be rebuilt."""
-        if isinstance(message, ReportNode):
-            return message.report
         base = b"" if message.whole else self._bases.get(link, b"")
         try:
             encoded = zlib.decompressobj(zdict=base).decompress(message.packed, REPORT_BYTES_MAX)

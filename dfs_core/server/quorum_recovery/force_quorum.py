@@ -70,7 +70,6 @@ from dfs_core.util.format import shell_word
 
 REJOIN_WAIT_S = 30.0
 _NEXT_CATALOG = "tmp/catalog.next.sqlite"
-_REJOINS_SINCE = (0, 9)  # older releases exit instead
 
 Progress = Callable[[int, int], None]
 
@@ -87,7 +86,6 @@ class ForcePlan:
     witnesses: tuple[NodeId, ...] = ()  # voting vaults; they stay members, as their chunks are still valid
     survivors: tuple[NodeId, ...] = ()  # the other full nodes, which stay members and rejoin
     voters: tuple[NodeId, ...] = ()  # the survivors that vote in the old log
-    outdated: tuple[NodeId, ...] = ()  # the survivors that rejoin only after an upgrade
     silent: tuple[NodeId, ...] = ()  # nodes that stay members but did not respond
     running: tuple[NodeId, ...] = ()  # nodes that were named as destroyed but responded
     source: NodeId | None = None  # the survivor whose catalog is used, if it is ahead of this node
@@ -209,7 +207,6 @@ async def make_plan(
         witnesses=tuple(sorted(named.difference(lost))),
         survivors=survivors,
         voters=tuple(node for node in survivors if node in voters),
-        outdated=tuple(node for node in survivors if node in reports and not _can_rejoin(reports[node].version)),
         silent=tuple(node for node in survey.others if node not in reports and node not in named),
         running=tuple(sorted(named.intersection(reports))),
         source=source,
@@ -369,10 +366,6 @@ async def _fetch_newer_catalog(survey: QuorumSurvey, data_dir: Path, source: Nod
     return fetched
 
 
-def _can_rejoin(version: str) -> bool:
-    return tuple(int(part) for part in version.split(".")[:2] if part.isdecimal()) >= _REJOINS_SINCE
-
-
 # -- Carrying out the plan
 
 
@@ -464,14 +457,14 @@ async def await_voters(data_dir: Path, plan: ForcePlan, environment: Environment
     if not plan.voters:
         return ()
     clock, start = environment.clock, environment.clock.now()
-    awaited = tuple(node for node in plan.voters if node not in plan.outdated)
+    awaited = plan.voters
     with suppress(DfsError), _without_lost_links():  # starting the node shows the error
         async with Node(NodeConfig.load(data_dir), replace(environment, local_clients=False)) as node:
             while awaited and clock.now() - start < REJOIN_WAIT_S:
                 await clock.sleep(0.1)
                 rejoined = {each for each, report in node.context.reports.items() if report.log_term}
                 awaited = tuple(each for each in awaited if each not in rejoined)
-    return (*awaited, *(node for node in plan.voters if node in plan.outdated))
+    return awaited
 
 
 @contextmanager

@@ -22,7 +22,6 @@ from dfs_core.encoding.peer_messages import (
     MembersKnown,
     NodeReport,
     ReportDelta,
-    ReportNode,
     ShareAddresses,
 )
 from dfs_core.errors import DfsError, NotAllowed
@@ -123,7 +122,7 @@ class QuorumSurvey:
         return ""
 
     def _notified(self, link: Link, message: msgspec.Struct) -> None:
-        if isinstance(message, ReportNode | ReportDelta) and link.peer is not None:
+        if isinstance(message, ReportDelta) and link.peer is not None:
             if (report := self._report_receiver.receive(link, message)) is not None:
                 self.reports[link.peer] = report
         elif isinstance(message, ShareAddresses):

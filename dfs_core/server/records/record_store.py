@@ -17,7 +17,7 @@ import msgspec
 from blake3 import blake3
 from msgspec.structs import astuple
 
-from dfs_core.encoding.choice_messages import Choice, ChoicesMerged, MergeChoices, MergeRecords, Record, Records
+from dfs_core.encoding.choice_messages import Choice, MergeRecords, Record, Records
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
@@ -126,17 +126,10 @@ class RecordStore(SharedState[Records]):
         self.records_checksum = checksum(self.value.records) if self.value.records else ""
 
     def _differs(self, node: NodeId, report: NodeReport) -> bool:
-        peers = self._context.peers
-        if report.choices != self.choices_checksum:
-            return peers.supports(node, MergeChoices)
-        return report.records != self.records_checksum and peers.supports(node, MergeRecords)
+        return (report.choices, report.records) != (self.choices_checksum, self.records_checksum)
 
     async def _exchange(self, node: NodeId) -> Records:
-        peers = self._context.peers
-        if peers.supports(node, MergeRecords):
-            return await peers.call(node, MergeRecords(self.value), timeout_s=MERGE_TIMEOUT_S)
-        answer = await peers.call(node, MergeChoices(self.value.choices), timeout_s=MERGE_TIMEOUT_S)
-        return Records(answer.choices)
+        return await self._context.peers.call(node, MergeRecords(self.value), timeout_s=MERGE_TIMEOUT_S)
 
     # -- requests of other nodes
 
@@ -144,11 +137,6 @@ class RecordStore(SharedState[Records]):
     async def _merge_records(self, exchange: Exchange, request: MergeRecords) -> None:
         await self._accept(request.records)
         await exchange.respond(self.value)
-
-    @answers(MergeChoices)
-    async def _merge_choices(self, exchange: Exchange, request: MergeChoices) -> None:
-        await self._accept(Records(request.choices))
-        await exchange.respond(ChoicesMerged(self.value.choices))
 
 
 class Topic(Generic[V]):

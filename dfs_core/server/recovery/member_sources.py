@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 
-from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.encoding.peer_messages import AskChunks, AskReceipts, FetchChunk, ReceiptsTold
-from dfs_core.errors import ChunkNotFound, DfsError, PeerError, PeerUnreachable
+from dfs_core.encoding.peer_messages import AskChunks, AskReceipts, FetchChunk
+from dfs_core.errors import ChunkNotFound, DfsError, PeerError
 from dfs_core.limits import REQUEST_TIMEOUT_S, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.recovery.arrival_order import Arrival
-from dfs_core.server.recovery.surviving_nodes import FETCH_TIMEOUT_S, Survivors, arrivals_on
-from dfs_core.server.recovery.vault_sources import MissingDisk, VaultSource
+from dfs_core.server.recovery.surviving_nodes import FETCH_TIMEOUT_S, arrivals_on
+from dfs_core.server.recovery.vault_sources import MissingDisk
 from dfs_core.store.base import ChunkStore
 
 
@@ -71,18 +70,17 @@ class MemberChunks:
         peers = self._context.peers
         if node == self._context.node:
             return await self._store.which([Address(each) for each in addresses])
-        request = AskChunks(b"".join(addresses), with_held=peers.supports(node, AskChunks, "with_held"))
+        request = AskChunks(b"".join(addresses), with_held=True)
         answer = await peers.call(node, request, timeout_s=REQUEST_TIMEOUT_S)
         return answer.held
 
 
-class _MemberVault:
+class MemberVault:
     """The snapshots that have arrived on one vault. Their chunks may be on any node."""
 
-    def __init__(self, context: FullContext, vault: NodeId, chunks: MemberChunks, dialed: Survivors | None) -> None:
+    def __init__(self, context: FullContext, vault: NodeId, chunks: MemberChunks) -> None:
         self._ask = partial(context.peers.call, vault, timeout_s=REQUEST_TIMEOUT_S)
-        self._has_receipts = context.peers.supports(vault, AskReceipts)
-        self._vault, self._chunks, self._dialed = vault, chunks, dialed
+        self._vault, self._chunks = vault, chunks
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray:
         return await self._chunks.fetch(address, self._vault)
@@ -91,29 +89,11 @@ class _MemberVault:
         return await self._chunks.lacking(addresses, set())
 
     async def arrivals(self) -> Sequence[Arrival]:
-        return await (self._dialed.arrivals() if self._dialed else arrivals_on(self._ask))
+        return await arrivals_on(self._ask)
 
     async def receipts(self) -> Sequence[Receipt]:
-        told = await self._ask(AskReceipts()) if self._has_receipts else ReceiptsTold()
+        told = await self._ask(AskReceipts())
         return told.receipts
 
     async def missing_disks(self) -> Sequence[MissingDisk]:
         return ()  # they are a problem of their own in a running cluster
-
-
-@asynccontextmanager
-async def open_member_vault(
-    context: FullContext, vault: NodeId, chunks: MemberChunks, sheet: RecoverySheet
-) -> AsyncIterator[VaultSource]:
-    """Yield a connected vault as a source. Raises PeerUnreachable if it cannot be asked.
-
-    Up to 0.15.0, a vault lists its snapshots only for the holder of the sheet, which needs a connection of its own.
-    """
-    if context.peers.supports(vault, AskChunks, "with_held"):
-        yield _MemberVault(context, vault, chunks, None)
-        return
-    async with Survivors(sheet) as dialed:
-        await dialed.connect(context.addresses_of(vault))
-        if [each.node for each in dialed.found] != [vault]:
-            raise PeerUnreachable(vault.short, "upgrade it, or open its port")
-        yield _MemberVault(context, vault, chunks, dialed)

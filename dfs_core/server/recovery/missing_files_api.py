@@ -112,17 +112,16 @@ class MissingFilesApi:
         running = [vault for vault in vaults if vault in alive]
         unchecked = [] if vaults else ["the files are not checked: the cluster has no vault"]
         found, files = MissingFilesFound(), _FileList()
-        async with self._comparison.reading(running, failed.__setitem__) as snapshots:
-            asked = [vault for vault in running if vault not in failed]
+        async with self._comparison.reading(running) as snapshots:
             try:
-                if asked:
+                if running:
                     state, is_last = await _last_before(snapshots, before_ms)
                     files = await asyncio.to_thread(_FileList, self._changed_since(await snapshots.catalog(state)))
-                    addresses = [address for vault in asked for address in self._context.addresses_of(vault)[:1]]
+                    addresses = [address for vault in running for address in self._context.addresses_of(vault)[:1]]
                     found = MissingFilesFound([], files.count, arrived_ms=state.since_ms, vaults=addresses)
                     unchecked += [] if is_last else [f"the last files before then are not checked: {UNREADABLE}"]
             except DfsError as error:
-                failed |= dict.fromkeys(asked, error)
+                failed |= dict.fromkeys(running, error)
         return replace(found, unchecked=[*(self._not_checked(*each) for each in failed.items()), *unchecked]), files
 
     def _changed_since(self, snapshot: Path) -> Iterator[MissingFile]:

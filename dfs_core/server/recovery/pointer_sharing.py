@@ -22,7 +22,7 @@ class PointerSharing:
         self._context = context
         self._peers = context.peers
         self._pointers = pointers
-        self.backup = VaultBackup(context, receipts, self.newest_snapshot_on)
+        self.backup = VaultBackup(context, receipts)
 
     async def run(self) -> None:
         """Send the pointers until cancelled."""

@@ -197,7 +197,11 @@ class Survivors:
         host, port = split_host_port(address)
         authority = recovery_authority(self._sheet.secrets, epoch)
         hello = Hello.of(
-            HelloFields(), cluster=self._sheet.cluster.digest, node=authority.node_id.digest, purpose="control"
+            HelloFields(),
+            cluster=self._sheet.cluster.digest,
+            node=authority.node_id.digest,
+            purpose="control",
+            protocol_min=1,  # a forgotten vault of any release may hold the last copies
         )
 
         def role_after_handshake(_: NodeId) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
+from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 
@@ -29,7 +29,7 @@ from dfs_core.server.databases.db_repair import CATALOG_NAME
 from dfs_core.server.records.record_store import RecordStore, Topic
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.keyring import Keyring
-from dfs_core.server.recovery.member_sources import MemberChunks, open_member_vault
+from dfs_core.server.recovery.member_sources import MemberChunks, MemberVault
 from dfs_core.server.recovery.snapshot_unpacker import SnapshotUnpacker
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshot, VaultSnapshots, VaultSources
 from dfs_core.util.task_record import TaskRecord
@@ -168,22 +168,12 @@ class VaultComparison:
     async def reading(
         self,
         vaults: Sequence[NodeId],
-        failed: Callable[[NodeId, DfsError], None] | None = None,
         unpacker: SnapshotUnpacker | None = None,
     ) -> AsyncIterator[VaultSnapshots]:
-        """Yield the snapshots of connected `vaults`, not searched yet. `failed` gets those that cannot be asked."""
+        """Yield the snapshots of connected `vaults`, not searched yet."""
         sheet, work_dir = RecoverySheet(self._context.cluster, self._keyring.secrets), self._data_dir / "tmp" / "vaults"
         async with self._reading, AsyncExitStack() as stack:
-            sources = []
-            for vault in vaults:
-                try:
-                    sources.append(
-                        await stack.enter_async_context(open_member_vault(self._context, vault, self._chunks, sheet))
-                    )
-                except DfsError as error:
-                    if failed is None:
-                        raise
-                    failed(vault, error)
+            sources = [MemberVault(self._context, vault, self._chunks) for vault in vaults]
             with translate_os_errors(work_dir):
                 await asyncio.to_thread(work_dir.mkdir, parents=True, exist_ok=True)
             stack.push_async_callback(asyncio.to_thread, shutil.rmtree, work_dir, ignore_errors=True)

@@ -76,7 +76,7 @@ class CopySpace:
 
     async def _held(self, chunks: Iterable[NeededCopies]) -> Held:
         nodes = self._chunks.layout().possible_holders & self._chunks.reachable()
-        return await self._chunks.held_by(sorted({each.address for each in chunks}), nodes, 0, settle=True)
+        return await self._chunks.held_by(sorted({each.address for each in chunks}), nodes, 0)
 
     def _shortages(self, needed: Mapping[NodeId, int]) -> dict[NodeId, int]:
         return lacking_bytes(self._chunks.layout(), self._reports(), needed)

@@ -39,7 +39,6 @@ from dfs_core.errors import (
     NotAllowed,
     NotEnoughCopies,
     PeerError,
-    PeerTooOld,
     StaleLayout,
 )
 from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, REPORT_LAG_S
@@ -246,9 +245,6 @@ class SpaceReservations:
             return size
         try:
             answer = await self._context.peers.call(leader, request, timeout_s=WAIT_S_MAX + REQUEST_TIMEOUT_S)
-        except PeerTooOld:
-            await self._reclaim_if_needed(request)
-            return size
         except (PeerError, NotAllowed, StaleLayout):  # the upload itself will report any real problem
             return size
         return answer.size
@@ -273,24 +269,6 @@ class SpaceReservations:
         # Only a leader reclaims space, so an upload that does not fit waits for one.
         estimate = await self._estimate_for(request)
         return estimate.free_bytes < request.least
-
-    async def _reclaim_if_needed(self, request: PromiseRoom) -> None:
-        """Make all nodes delete the chunks of failed uploads if the upload in `request` needs their space.
-
-        This is normally the leader's job, but a leader that runs an older release does not do it.
-        """
-        cleanup = _CleanupProgress(self._clock)
-        while not cleanup.has_stalled(self._reports(), CLEANUP_WAIT_S):
-            others = (report for node, report in self._reports().items() if node != self._context.node)
-            left_over = self._left_over() + sum(report.left_over for report in others)
-            if not left_over:
-                return
-            estimate = await self._estimate_for(request)
-            # The newest reports of the holders may not count those chunks as used space yet.
-            if estimate.free_bytes - self._outstanding_bytes() - left_over >= request.size:
-                return
-            await self._reclaim_on_all_nodes()
-            await self._clock.sleep(POLL_INTERVAL_S)
 
     async def wait_for_space(self, fits: Callable[[], Awaitable[bool]]) -> None:
         """Make all nodes delete the chunks of failed uploads, until `fits()` or no more space becomes free."""
@@ -386,10 +364,9 @@ class SpaceReservations:
         peers = self._context.peers
         this_node = self._context.node
         full_peers = [node for node in peers.alive() if self._context.members.layout.has_role(node, "full")]
-        called_peers = [node for node in full_peers if peers.supports(node, MakeRoom)]
-        calls = (peers.call(node, MakeRoom(), timeout_s=REQUEST_TIMEOUT_S / 4) for node in called_peers)
+        calls = (peers.call(node, MakeRoom(), timeout_s=REQUEST_TIMEOUT_S / 4) for node in full_peers)
         results = await asyncio.gather(self._reclaim_space(this_node), *calls, return_exceptions=True)
-        nodes = [this_node, *called_peers]
+        nodes = [this_node, *full_peers]
         responded = {node for node, result in zip(nodes, results, strict=True) if not isinstance(result, BaseException)}
         self._grants = [grant for grant in self._grants if grant.node not in responded]
         return len(responded) == len(nodes)

@@ -36,7 +36,6 @@ from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.changes import LogChanges
 from dfs_core.replication.log.consensus import Consensus
-from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.leader_transfer import LeaderTransfer
 from dfs_core.replication.log.lost_member_lists import replace_lost_member_lists
 from dfs_core.replication.log.member_admission import Admission
@@ -112,7 +111,6 @@ class _FileParts:
     """The parts that write, read and describe files."""
 
     settings: _Settings
-    levels: FeatureLevels
     writer: FileWriter
     reader: FileReader
     lookup: Lookup
@@ -216,7 +214,6 @@ class FullParts(_FileParts, _UpkeepParts, _SharedParts, _SpaceParts, _MemberPart
             self.gc.run(),
             self.quota_ceilings.run(),
             self.eraser.purges.run(),
-            self.replica.number_skip.run(),
             replace_lost_member_lists(self.context),
             self.apply_listener.run(),
             VoterManager(self.context, self.apply_listener.reload).run(),
@@ -314,7 +311,6 @@ def _join_parts(
         gc=gc,
         aborted_uploads=gc.aborted_uploads,
         settings=files.settings,
-        levels=files.levels,
         writer=files.writer,
         reader=files.reader,
         lookup=files.lookup,
@@ -368,7 +364,7 @@ def _build_file_parts(
     later_upkeep: Forward[_UpkeepParts],
 ) -> _FileParts:
     context, keyring, chunks = replica.context, replica.keyring, chunk_service.chunks
-    settings, levels = _Settings(chunk_service.agreed), FeatureLevels(context)
+    settings = _Settings(chunk_service.agreed)
     spool_directory = local.data_dir.path / "tmp"
     describer = KeyDescriber(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
@@ -392,14 +388,13 @@ def _build_file_parts(
         chunk_bytes=lambda: settings.chunk_bytes,
         windows=windows,
         leftovers=gc.aborted_uploads,
-        compression=Compression(lambda: settings.compress, levels, reader),
+        compression=Compression(lambda: settings.compress, reader),
         admit=lambda requests: later_space.get().version_admission.admit(requests),  # noqa: PLW0108 - built later
         members_applied=apply_listener.members_applied,
         spool_directory=spool_directory,
     )
     return _FileParts(
         settings=settings,
-        levels=levels,
         writer=writer,
         reader=reader,
         lookup=Lookup(context.consensus, reader),
@@ -427,7 +422,7 @@ def _build_upkeep_parts(
     )
     drill = _build_drill(replica, local, chunk_service) if is_real else None
     returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
-    level_worker = FeatureLevelWorker(context, files.levels, LinkReader(context, files.reader.secrets))
+    level_worker = FeatureLevelWorker(context, replica.base_level, LinkReader(context, files.reader.secrets))
     audit = AuditService(
         context,
         chunk_service=chunk_service,
@@ -493,13 +488,13 @@ def _build_recovery_parts(
     state = RecoveryState(context, keyring, pointers, vault_comparison, abandoned_files)
     rotation = Rotation(context, keyring, state.refresh)
 
-    segments = SegmentMaker(context, files.writer, replica.log, replica.applier, files.levels)
+    segments = SegmentMaker(context, files.writer, replica.log, replica.applier)
     changes = LogChanges(replica.log, replica.applier)
     maker = SnapshotMaker(
         context, data_dir=data_dir, secrets=keyring.for_sealing, writer=files.writer, segments=segments
     )
     offers = RestorePointOffers(context, lambda: replica.applier.collected_ms)
-    receipts = VaultReceipts(context, offers, files.levels, changes)
+    receipts = VaultReceipts(context, offers, changes)
     sharing = PointerSharing(context, pointers, receipts)
     snapshot_worker = SnapshotWorker(
         context,
@@ -563,7 +558,6 @@ def _build_shared_parts(
             writer=files.writer,
             secrets=files.reader.secrets,
             for_sealing=replica.keyring.for_sealing,
-            levels=files.levels,
             request_snapshot=recovery.snapshot_worker.request,
         ),
     )
@@ -582,7 +576,7 @@ def _build_space_parts(
         gc.aborted_uploads.left_over_bytes,
     )
     bucket_settings = BucketSettings(context.consensus, reader)
-    object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=files.levels)
+    object_lock = ObjectLockApi(context, reader=reader, writer=writer)
     quotas = partial(_quotas, replica)
     quota_ceilings = QuotaCeilings(context, quotas, local.state)
     quota_history = QuotaHistory(context, reader, quotas, reports, reservations.reserved_bytes)
@@ -602,7 +596,6 @@ def _build_space_parts(
             context,
             reader=reader,
             writer=writer,
-            levels=files.levels,
             reservations=reservations,
             settings=bucket_settings,
             quotas=quota_check,
@@ -627,7 +620,6 @@ def _build_member_parts(
             issued=local.invitations,
             addresses=announcer.current,
             reload=files.apply_listener.reload,
-            levels=files.levels,
             has_autolock=local.data_dir.slots is not None,
         ),
         removal=RemovalCheck(context, info.names, audit.only_on),

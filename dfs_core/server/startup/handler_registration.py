@@ -110,13 +110,12 @@ def build_dispatcher(
 
 def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     """Return a full node's handlers for files, keys and versions."""
-    context, writer, reader, lookup, levels = full.context, full.writer, full.reader, full.lookup, full.levels
+    context, writer, reader, lookup = full.context, full.writer, full.reader, full.lookup
     buckets = full.bucket_settings
-    renames = BucketRenames(context, reader=reader, writer=writer, copier=full.copier, levels=levels, settings=buckets)
+    renames = BucketRenames(context, reader=reader, writer=writer, copier=full.copier, settings=buckets)
     folder_moves = FolderMovesApi(
         context,
         writer=writer,
-        levels=levels,
         space=full.copy_space,
         running=full.moves.running,
         buckets=buckets,
@@ -125,7 +124,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     )
     return [
         folder_moves,
-        QuotasApi(context, writer, levels, full.quota_check, full.refused_uploads),
+        QuotasApi(context, writer, full.quota_check, full.refused_uploads),
         SyncCheckpointsApi(context.catalog, parts.local.state),
         BasesApi(lookup, reader, parts.network.transfers.places),
         FilesApi(
@@ -136,7 +135,6 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             describer=full.describer,
             transfers=parts.network.transfers,
             count_bytes=parts.storage.chunk_service.count_bytes,
-            levels=levels,
             admission=full.version_admission,
         ),
         KeysApi(
@@ -146,18 +144,16 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             remover=KeyRemover(context, writer),
             describer=full.describer,
             moving_file=folder_moves.moving_file,
-            levels=levels,
             buckets=buckets,
             renames=renames,
         ),
-        BatchCopiesApi(lookup, reader, BatchCopier(reader, writer), levels, buckets),
+        BatchCopiesApi(lookup, reader, BatchCopier(reader, writer), buckets),
         S3Api(
             context,
             lookup=lookup,
             copier=full.copier,
             writer=writer,
             transfers=parts.network.transfers,
-            levels=levels,
             object_lock=full.object_lock,
             buckets=buckets,
             renames=renames,
@@ -174,7 +170,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
 
 def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) -> list[object]:
     """Return a full node's handlers for members, settings, space and recovery."""
-    context, levels = full.context, full.levels
+    context = full.context
     erasures = ErasureRequests(context, full.eraser)
     survey = SpaceSurvey(
         context,
@@ -194,16 +190,15 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
     board = parts.storage.chunk_service.health_board
     return [
         survey,
-        LinksApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets, levels=levels),
+        LinksApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets),
         AccessApi(
             context,
             writer=full.writer,
             secrets=lambda: full.replica.keyring.secrets,
-            levels=levels,
             buckets=full.bucket_settings,
         ),
-        SettingsApi(context, full.writer, full.apply_listener.reload, levels),
-        ClusterApi(context, admission=full.admission, removal=full.removal, levels=levels),
+        SettingsApi(context, full.writer, full.apply_listener.reload),
+        ClusterApi(context, admission=full.admission, removal=full.removal),
         MissingFilesApi(
             context,
             parts.local.info.names,
@@ -221,13 +216,11 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             full.audit.audit.held_by,
             full.audit.only_on,
             full.removal,
-            levels,
             parts.local.chunk_store.which,
         ),
         ReclaimApi(
             context,
             reader=full.reader,
-            levels=levels,
             gc=full.gc,
             return_grace=full.returns,
             survey=survey,
@@ -237,7 +230,6 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         FolderCopiesApi(
             context,
             full.copy_space,
-            levels,
             parts.storage.chunk_service.chunks,
             board.current,
             board.expect_missing_copies,

@@ -26,12 +26,11 @@ import errno
 import os
 import re
 import secrets
-import shutil
 import struct
 import sys
 import threading
 from bisect import bisect_right
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -738,31 +737,6 @@ class Packs:
                 }
                 for digest, _, size in self._index.chunks_in(pack.number):
                     self._remove_from_index(pack, digest, size)
-
-    def unpack_all(self, write_chunk: Callable[[Address, bytes], None], flush: Callable[[], None]) -> None:
-        """Pass every chunk to `write_chunk`, then delete all packs and their directory.
-
-        `flush` is called before each pack is deleted, and must make its chunks durable. On error, the remaining packs
-        are kept.
-        """
-        if not presence.is_dir(self._directory):
-            return
-        with self._write_lock:
-            self._finish_pack()
-            for pack in list(self._packs.values()):
-                live = self._live_entries(pack)
-                for entry in live:
-                    write_chunk(Address(entry.digest), _read(pack.path, entry.size, entry.offset))
-                flush()
-                with self._index_lock:
-                    for entry in live:
-                        self._remove_from_index(pack, entry.digest, entry.size)
-                self._remove(pack)
-            self._deletions.close()
-            shutil.rmtree(os.path.realpath(self._directory))
-            with contextlib.suppress(FileNotFoundError):  # a symlink to another disk
-                self._disk.unlink(self._directory)
-            self._disk.fsync_directory(os.path.dirname(self._directory))
 
     # -- compaction
 

@@ -4,8 +4,6 @@ import asyncio
 
 import pytest
 
-from dfs_core.encoding.control_messages import ReportTheft
-from dfs_core.errors import PeerTooOld
 from dfs_core.problems.kinds import FOLLOW_UP_KINDS
 from dfs_core.server.creation.cluster_join import join
 from tests.cluster.problems.cluster_setup import (
@@ -86,18 +84,6 @@ async def test_a_plain_removal_has_no_steps_until_it_is_reported_and_the_owner_c
         assert (await world.run("dismiss", "theft", "--undo"))[0] == 2
         await succeed(world, "dismiss", "theft")
         assert await steps_on(world.node) == []
-
-
-async def test_a_node_that_cannot_remember_the_steps_still_locks_the_machine_out(own_world, monkeypatch):
-    vault = await own_world.join("vault")
-
-    async def too_old(*_, **__):
-        raise PeerTooOld("the node")
-
-    monkeypatch.setattr(type(own_world.client), "report_theft", too_old)
-    code, output = await own_world.run("remove", vault.node_id.short, "--stolen", "--force")
-    assert code == 0 and "follow emergencies.md" in output
-    assert len(await own_world.client.peers()) == 1 and not own_world.asked(ReportTheft)
 
 
 async def test_the_steps_of_a_recovery_come_before_the_lift_and_outlast_it(own_world):

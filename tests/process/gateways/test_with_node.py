@@ -13,7 +13,7 @@ import pytest
 from dfs_core.client import Client
 from dfs_core.local.process import start_mark
 from dfs_core.server.config import NodeConfig
-from dfs_core.server.s3_process import s3_gateway
+from dfs_core.server.s3_process import GatewayProcess
 from tests.support.cli import Cli, draw_base_port
 from tests.support.waiting import eventually, eventually_sync
 
@@ -119,7 +119,9 @@ async def test_a_node_reports_why_its_gateway_fails_until_the_gateway_runs(make_
 )
 async def test_the_alarm_of_a_gateway_names_the_wrong_setting(tmp_path, settings, reason):
     alarms: asyncio.Queue[str] = asyncio.Queue()
-    async with s3_gateway(NodeConfig(data_dir=tmp_path, **{"s3": "127.0.0.1:0", **settings}), alarms.put_nowait):
+    async with GatewayProcess(NodeConfig(data_dir=tmp_path, **{"s3": "127.0.0.1:0", **settings})).running(
+        alarms.put_nowait
+    ):
         assert reason in await alarms.get()
 
 
@@ -129,7 +131,7 @@ async def test_a_frozen_gateway_ends_with_its_node_and_frees_its_port(tmp_path):
     alarms: asyncio.Queue[str] = asyncio.Queue()
     children = Path(f"/proc/self/task/{os.getpid()}/children")
     before = set(children.read_text().split())
-    async with s3_gateway(NodeConfig(data_dir=tmp_path, s3="127.0.0.1:0"), alarms.put_nowait):
+    async with GatewayProcess(NodeConfig(data_dir=tmp_path, s3="127.0.0.1:0")).running(alarms.put_nowait):
         await alarms.get()  # it runs, and finds no node
         (pid,) = map(int, set(children.read_text().split()) - before)
         os.kill(pid, signal.SIGSTOP)

@@ -12,7 +12,6 @@ from dfs_core.model.audit.health_finding import HealthFinding, as_finding
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
-from dfs_core.problems import wordings
 from dfs_core.problems.advice import START, with_advice
 from dfs_core.problems.cluster_kinds import NODE_FULL, UNREACHABLE
 from dfs_core.problems.health_kinds import FEW_COPIES, NO_MAJORITY
@@ -30,7 +29,7 @@ from dfs_tui.nodes.state import shared_disk_note
 from dfs_tui.repair.render import UnderReplicatedKeys
 from dfs_tui.space.render import summary_lines
 from dfs_tui.widgets.cells import ASCII, text_of
-from tests.tui.values import replace, worker_of
+from tests.tui.values import replace
 from tests.tui.worlds import IDS, healthy, local, picture_of, report, view_of
 
 COUNTED = {"keys": 20_101, "health_age_s": 0.1, "recovery_confirmed": True}
@@ -84,13 +83,6 @@ def test_what_a_connected_node_reports_about_itself_is_shown_once(reaches_leader
     view = reporting(problems=own if reaches_leader else [])
     view = reduce(view, events.NodeReported("n2", replace(report("n2"), problems=own)), 1.0)
     assert health(view)[1:] == [f"! {own[0].summary}"]
-
-
-def test_the_alarms_of_an_older_node_are_shown_and_its_paused_worker_once():
-    view = reporting(alarms=["the drive is down", wordings.paused_worker("resync").text])
-    view = reduce(view, events.WorkersReported("n1", (worker_of("resync", "paused", paused=True),)), 1.0)
-    said = [line.partition(" →")[0] for line in health(view, 200, most=9)[1:]]
-    assert said == ["! the drive is down", "! on n1: the worker resync is paused"]
 
 
 def test_a_local_node_that_has_failed_is_a_problem_until_it_runs():

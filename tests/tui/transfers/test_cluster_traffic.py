@@ -13,14 +13,11 @@ from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.clock import SystemClock
 from dfs_core.server.api.jobs import SHARED_MAX
 from dfs_tui.app.event_bridge import Bridge
-from dfs_tui.cluster import events
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.state import node_names
 from dfs_tui.transfers.render import dock_lines, transfer_cells, unseen_note
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.support.virtual_time import advance, advance_until
-from tests.tui.values import replace, transfer_of
-from tests.tui.worlds import report
 
 
 @asynccontextmanager
@@ -146,17 +143,3 @@ async def test_the_job_of_a_dead_node_stops_and_can_go_on_through_another(world,
     (await world.client_of(other)).jobs.add(job, "command line")
     job.end()
     assert (await row_of(bridge, "film", "done")).job.node == str(other.node_id)
-
-
-async def test_the_requests_of_an_older_node_are_counted_by_the_dashboard():
-    clock = SystemClock()
-    bridge = Bridge(LiveSource(clock, ""), clock)
-    request = transfer_of("t", "store", "film", "active", 0, 100, source="S3")
-    done = replace(request, state="done", bytes_done=100)
-    for each in (request, done, done):  # copies are reported late
-        bridge.receive(events.TransferReported("n1", each))
-    bridge.receive(events.NodeReported("n1", report("n1")))
-    bridge.pump()
-    assert [(row.name, row.job.current) for row in bridge.transfers.values()] == [("S3", "film")]
-    assert [each.stored_bytes for each in bridge.client_traffic.counters.values()] == [100]
-    assert len(bridge.client_traffic.unseen_nodes(bridge.view)) == 2

@@ -17,7 +17,7 @@ from dfs_core.server.databases import catalog_migration
 from tests.support.autolock import also_with_encrypted_databases
 from tests.support.crash_disk import on_disk, power_cuts, recorded_sqlite
 from tests.support.lost_cluster import LostCluster
-from tests.support.virtual_time import advance, advance_until
+from tests.support.virtual_time import advance_until
 from tests.world import own_world  # noqa: F401
 
 from .conftest import rows_of
@@ -111,15 +111,6 @@ def test_it_continues_after_a_kill_or_a_power_cut(begun, tmp_path, tmp_path_fact
             with closing(Applier(path)) as applier:
                 finish(applier)
             assert has_rowid(path) and rows_of(path) == expected
-
-
-async def test_a_node_migrates_by_itself_once_it_has_many_versions(monkeypatch, own_world):  # noqa: F811
-    path = own_world.node.full.replica.catalog_path
-    await own_world.put(*"abc")
-    await advance(3)
-    assert not has_rowid(path), "a small cluster can still be downgraded"
-    monkeypatch.setattr(totals, "HEAD_ROWID_VERSIONS_MIN", 3)
-    await advance_until(lambda: has_rowid(path))
 
 
 def heads_by_table(path):

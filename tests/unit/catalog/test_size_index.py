@@ -9,7 +9,6 @@ from dfs_core.catalog import physical_size, size_index
 from dfs_core.catalog.query import totals
 from dfs_core.catalog.schema import open_catalog
 from dfs_core.encoding.commands import EndVersion
-from dfs_core.model.copies.layout import LEVEL_INDEXES
 from dfs_core.model.ids import FOLDER_PART
 from tests.support.virtual_time import advance
 from tests.world import own_world  # noqa: F401
@@ -103,7 +102,6 @@ async def test_an_idle_cluster_counts_its_catalog_once_it_is_large(small_batches
     for number in range(20):
         await own_world.put(f"{number}")
     await advance(2)
-    assert catalog.level() < LEVEL_INDEXES, "a small cluster can still be downgraded"
     monkeypatch.setattr(totals, "INDEXED_ROWS_MIN", 20)
     assert catalog.lacks_indexes()
     await advance(2)

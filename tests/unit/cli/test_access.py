@@ -52,17 +52,6 @@ async def test_a_presigned_url_points_to_a_gateway_that_other_machines_can_reach
         assert "must be a URL like https://" in (await share([], "b/k", "--endpoint", wrong)).err
 
 
-async def test_a_top_level_file_is_not_shared_through_a_gateway_of_an_older_release(own_at, own_world):
-    status = await own_world.client.status()
-    (own,) = status.peers
-    old = replace(own, gateways=["https://10.0.0.5:7480"], version="0.9.0")
-    await own_world.client.store("top", b"x")
-    own_world.answers[GetStatus] = replace(status, peers=[old])
-    assert "dfs 0.10 or later" in (await own_at("share", "top")).err
-    own_world.answers[GetStatus] = replace(status, peers=[old, replace(own, gateways=["http://127.0.0.1:1"])])
-    assert (await own_at("share", "top")).out.startswith("http://127.0.0.1:1/")
-
-
 async def test_an_empty_bucket_is_not_reported_as_missing(own_at, own_world):
     await own_world.client.store(f"empty/{FOLDER_PART}", b"")
     for bucket in ("empty", "missing"):

@@ -5,15 +5,13 @@ import json
 import re
 import shutil
 from random import Random
-from unittest.mock import patch
 
 import pytest
 
 from dfs_core.client import FileVersion, MemberChange, NotEnoughCopies, PeerUnreachable, Refused
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.encoding.control_messages import CopyKey
-from dfs_core.encoding.folder_move_messages import CopyKeys, EndFolderMove, PrepareFolderCopy
-from dfs_core.errors import PeerTooOld
+from dfs_core.encoding.folder_move_messages import CopyKeys, EndFolderMove
 from dfs_core.limits import MIB
 from dfs_core.model.ids import FOLDER_PART
 from dfs_tui.app.event_bridge import Bridge
@@ -153,17 +151,6 @@ async def test_a_move_is_not_successful_if_a_file_has_arrived_in_the_old_folder(
     assert (await at("mv", "-r", "--give-up", world.key("a"), world.key("b"))).code == 0
     assert (await numbers(world), await unfinished(world)) == ({"a": 4, "b": 4}, [])
     assert (await at("mv", "-r", "--give-up", world.key("a"), world.key("b"))).code == 3
-
-
-async def test_through_an_older_node_a_folder_is_moved_and_the_lower_number_is_reported(at, world):
-    await world.put("a/1")
-    await set_numbers(world, {"a": 4})
-    with patch.object(PrepareFolderCopy, "protocol", 99), patch.object(EndFolderMove, "protocol", 99):
-        with pytest.raises(PeerTooOld):
-            await world.client.end_folder_move("a", "b")
-        ended = await at("mv", "-r", world.key("a"), world.key("b"))
-    assert ended.code == 0 and "a target of 3 copies instead of 4" in ended.err
-    assert await world.names() == ["b/1"]
 
 
 async def test_the_dashboard_moves_numbers_with_a_folder_and_back_with_its_undo(world):

@@ -15,8 +15,7 @@ from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.encoding.control_messages import StoreFiles
-from dfs_core.encoding.job_messages import JobReported, ReportJobs
-from dfs_core.transport.link import Link
+from dfs_core.encoding.job_messages import JobReported
 from tests.support.damaged_files import unlistable
 from tests.support.virtual_time import advance, advance_until
 
@@ -160,12 +159,3 @@ async def test_the_first_request_belongs_to_the_job_and_a_closed_pipe_is_no_fail
     await advance(0.1)
     assert [one.job for one in seen.transfers.values()] == [job.id]
     assert seen.jobs[job.id].state == "cancelled"
-
-
-async def test_an_older_node_gets_no_reports(at, world, photos, monkeypatch):
-    supports = Link.supports
-    monkeypatch.setattr(
-        Link, "supports", lambda link, kind, *field: kind is not ReportJobs and supports(link, kind, *field)
-    )
-    assert (await at("put", "-r", str(photos))).code == 0
-    assert not world.asked(ReportJobs)

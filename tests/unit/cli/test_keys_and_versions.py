@@ -67,15 +67,6 @@ async def test_listings_of_several_pages_are_read_to_their_end_and_marked_once_i
     assert (ended.code, ended.err) == (0, f"dfs-core: {STALE}\n")
 
 
-async def test_at_is_refused_if_an_older_node_would_ignore_it(at, world, monkeypatch):
-    monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 2)
-    await store(world, "a/new")
-    for words in (("ls",), ("ls", "-l"), ("retrieve", "-r", "a")):
-        refused = await at(*words, "--at", "1h")
-        assert (refused.code != 0, refused.out) == (True, "")
-        assert "this node runs an older dfs" in refused.err
-
-
 async def test_a_move_succeeds_although_the_node_is_lost_right_after_it(at, world, monkeypatch):
     async def lost(*_, **__):
         raise PeerUnreachable("the node", "it was killed")

@@ -4,19 +4,12 @@ import io
 import shutil
 import socket
 import sys
-from contextlib import closing
 
 import pytest
 
-from dfs_core.catalog.apply import Applier
 from dfs_core.crypto.invitation import Invitation
-from dfs_core.encoding.commands import RaiseLevel, encode_batch, encode_command
-from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
-from dfs_core.model.copies.layout import LEVEL_PERMISSIONS, LEVEL_S3
 from dfs_core.model.ids import NodeId
-from dfs_core.server.creation.cluster_init import init
 from dfs_core.store.data_dir import DataDir
-from tests.unit.catalog.drafts import Drafts
 
 
 def test_init_prints_the_recovery_sheet_and_the_next_steps(run, tmp_path):
@@ -64,20 +57,3 @@ def test_a_capacity_beyond_the_disk_is_noticed(run, tmp_path, monkeypatch, answe
     assert "900 PiB is more than the size of the disk" in ended.err
     if code == 0:
         assert DataDir.open(tmp_path / "data").marker.capacity <= shutil.disk_usage(tmp_path).free
-
-
-@pytest.mark.parametrize(
-    ("level", "code", "said"),
-    [
-        (0, 0, "can be used by dfs 0.2.0 and 0.1.0\n"),
-        (LEVEL_S3, 0, "can be used by dfs 0.2.0\n"),
-        (LEVEL_PERMISSIONS, 2, "dfs 0.2.0 and 0.1.0 cannot use"),
-    ],
-)
-def test_downgrade_names_the_releases_that_can_read_the_catalog(run, tmp_path, level, code, said):
-    init(tmp_path / "data", capacity=2**30)
-    with closing(Applier(tmp_path / "data" / "catalog.sqlite")) as applier:
-        for index, command in enumerate((Drafts().found(), RaiseLevel(bytes(16), level, 1)), 1):
-            applier.apply([LogEntry(index, 1, COMMAND, encode_batch(0, [encode_command(command)]))])
-    ended = run("downgrade", "--data-dir", str(tmp_path / "data"))
-    assert (ended.code, said in ended.out + ended.err) == (code, True)

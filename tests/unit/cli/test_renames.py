@@ -8,12 +8,12 @@ from unittest.mock import patch
 import pytest
 
 from dfs_core.client import KeyNotFound
-from dfs_core.client.api.trash_fallback import list_deleted
 from dfs_core.encoding.commands import PurgePlanned
 from dfs_core.encoding.control_messages import RemoveKeys
 from dfs_core.encoding.trash_messages import PlanRemoval
 from dfs_core.model.copies.layout import LEVEL_PLANNED_PURGES
 from dfs_core.model.ids import FOLDER_PART
+from tests.support.trash_listing import list_deleted
 
 from .moments import now
 

@@ -8,8 +8,8 @@ import pytest
 from dfs_core.client import IfExists, retrieve_folder, root_of, store_roots
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.encoding.control_messages import (
     FilesRetrieved,
     RetrieveFile,

@@ -12,9 +12,9 @@ import pytest
 from dfs_core.client import retrieve_folder, root_of, store_roots
 from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.state import stat_cache
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import upload_sources
 from dfs_core.client.local_files.substitute_names import substitute_name

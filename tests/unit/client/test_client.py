@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from dfs_core.client import Client, InvalidInput, KeyNotFound, NodeNotRunning, PeerUnreachable, Refused, StatusReported
+from dfs_core.client import Client, InvalidInput, KeyNotFound, NodeNotRunning, PeerUnreachable, StatusReported
 from dfs_core.client.connections.connection import label_link_errors
 from dfs_core.encoding.control_messages import GetHistory, KeyEntry, KeyPage, ListKeys, Watch
 from dfs_core.encoding.message_base import Done
@@ -54,14 +54,6 @@ async def test_watch_yields_events_until_the_node_ends_it(world):
     assert type(await anext(world.client.watch(interval_s=60))) is StatusReported
     world.answers[Watch] = Done()
     assert [event async for event in world.client.watch()] == []
-
-
-async def test_watching_since_a_version_is_refused_by_an_older_node(world, monkeypatch):
-    monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 5)
-    async with Client.connect(world.control) as client:
-        assert await anext(client.watch())
-        with pytest.raises(Refused, match="older dfs"):
-            await anext(client.watch(since=1))
 
 
 async def test_a_client_can_be_entered_awaited_or_used_as_a_coroutine(world):

@@ -14,11 +14,9 @@ from dfs_core.client.transfers import delta_upload, upload
 from dfs_core.client.tree import STATE_DIR
 from dfs_core.encoding.control_messages import FileVersion, SmallFile
 from dfs_core.encoding.delta_messages import FindBases
-from dfs_core.encoding.message_base import protocol_of
 from dfs_core.limits import KIB, MIB
 from dfs_core.paths import home
 from dfs_core.server.creation.cluster_join import join
-from dfs_core.transport.link import Link
 from tests.support.edits import edited, text
 from tests.support.virtual_time import advance
 from tests.sync_model.commands import run_command
@@ -294,12 +292,6 @@ async def test_an_interrupted_download_resumes_with_its_base(world, laptop, file
     file.write_bytes(b"tag" + content)
     assert await laptop.cost(laptop.client.retrieve_path(world.key("a"), file)) < 40 * KIB
     assert file.read_bytes() == content and not partial.exists()
-
-
-async def test_an_older_node_gets_the_whole_file(world, laptop, file, monkeypatch):
-    monkeypatch.setattr(Link, "supports", lambda _, kind, field="": protocol_of(kind, field) <= 11)
-    assert await laptop.cost(laptop.client.store_path(file, world.key("a"))) > SIZE
-    assert await laptop.cost(laptop.client.retrieve_path(world.key("a"), file)) > SIZE
 
 
 async def test_a_local_client_looks_up_no_base(world, file):

@@ -27,7 +27,7 @@ from dfs_core.client.folders.execute import delete_propagation as remove
 from dfs_core.client.folders.execute import executor
 from dfs_core.client.folders.execute.readonly_dirs import ReadOnlyDirs
 from dfs_core.client.folders.observe.observation import Observation
-from dfs_core.client.folders.plan import SyncOptions, missing_disks, safe_replace
+from dfs_core.client.folders.plan import missing_disks, safe_replace
 from dfs_core.client.folders.plan.decision import draft_steps
 from dfs_core.client.folders.plan.planner import Planner
 from dfs_core.client.folders.record.recorder import Recorder
@@ -36,6 +36,7 @@ from dfs_core.client.folders.state.stat_cache import StatCache
 from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import safe_renames, upload_sources

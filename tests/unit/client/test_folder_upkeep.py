@@ -10,8 +10,8 @@ import pytest_asyncio
 
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.sync_service.add import add, examine, new_synced_folder
 from dfs_core.client.sync_service.config import edit_folders, load_folders
 from dfs_core.client.sync_service.move import move

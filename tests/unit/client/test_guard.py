@@ -8,8 +8,9 @@ import pytest
 
 from dfs_core.client.folders.comparison_policy import sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.plan import SyncOptions, guard_rules
+from dfs_core.client.folders.plan import guard_rules
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.errors import Unconfirmed
 from tests.support.programs import found
 

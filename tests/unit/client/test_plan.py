@@ -9,7 +9,8 @@ from dfs_core.client.folders.change_detection import ContentMatch, compare
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.content_comparison import compare_contents
 from dfs_core.client.folders.merge_join import Pair
-from dfs_core.client.folders.plan import SyncAction, decide
+from dfs_core.client.folders.plan.decision import decide
+from dfs_core.client.folders.plan.steps import SyncAction
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.model.history.file_version import VersionsLost

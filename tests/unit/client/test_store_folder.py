@@ -3,7 +3,6 @@ rest.
 """
 
 import asyncio
-import contextlib
 import os
 import shutil
 import tempfile
@@ -11,7 +10,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock, call
+from unittest.mock import Mock, call
 
 import pytest
 from blake3 import blake3
@@ -27,7 +26,7 @@ from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files import upload_sources
 from dfs_core.client.operations.restore import removed_below, restore_all
 from dfs_core.encoding.control_messages import GetHistory, StoreFile, StoreFiles, VersionPage
-from dfs_core.errors import FileUnusable, InvalidInput, NoMajority, NotEnoughCopies, NotFound
+from dfs_core.errors import FileUnusable, InvalidInput, NoMajority, NotFound
 from dfs_core.limits import FILES_IN_FLIGHT, MIB
 from tests.support.virtual_time import advance
 
@@ -335,27 +334,6 @@ async def test_folders_and_links_are_stored_as_such(client, world, tmp_path):
     assert (await client.stat("t/private/‛folder")).entry.mode == 0o040755
 
 
-async def test_links_are_not_sent_to_an_older_node(client, tmp_path, monkeypatch):
-    monkeypatch.setattr(client, "node_version", AsyncMock(return_value="0.1.0"))
-    with pytest.raises(InvalidInput, match="upgrade it"):
-        await store_roots(client, [Root(str(tmp_path), "t", True)], Watcher(), keep_links=True)
-
-
-async def test_an_upload_is_retried_if_an_older_node_lost_its_peers(client, world, each_version, tmp_path):
-    """It was stopped for a minute, say. A newer one has waited for them itself."""
-    (tmp_path / "a").write_bytes(b"x" * 100_000)
-
-    def short_at_first(_):
-        del world.answers[StoreFile]
-        raise NotEnoughCopies(2, 1, {"ab" * 32: "Broken pipe"})
-
-    world.answers[StoreFile] = short_at_first
-    watcher, is_old = Watcher(), each_version == "0.1.0"
-    with contextlib.nullcontext() if is_old else pytest.raises(NotEnoughCopies):
-        await store_roots(client, [Root(str(tmp_path / "a"), "a", False)], watcher)
-    assert watcher.done == ["a"] * is_old
-
-
 async def test_a_tree_is_not_written_through_a_link(client, put, tmp_path):
     await put("t/link/passwd", b"root::0:0")
     (tmp_path / "outside").mkdir()
@@ -392,17 +370,6 @@ async def test_all_keys_removed_below_a_folder_are_restored_and_failures_reporte
     assert sorted(watcher.done) == [key for key in removed if key != "d/0007"]
     assert [(problem.name, type(problem.error)) for problem in watcher.problems] == [("d/0007", NotFound)]
     assert set(await names(client)) == {*watcher.done, "d/there"}
-
-
-async def test_an_older_node_that_lists_existing_keys_restores_none(client, put, monkeypatch):
-    await put("d/there", b"x")
-    page = await client.page_keys("d/")
-
-    async def answered(*_, **__):
-        return page
-
-    monkeypatch.setattr(client, "page_keys", answered)
-    assert [each async for each in removed_below(client, "d")] == []
 
 
 async def test_an_error_leaves_the_caller_able_to_wait():

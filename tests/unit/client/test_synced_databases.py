@@ -16,8 +16,8 @@ from dfs_core.client import IfExists, Root, store_roots
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.local_files.sqlite_files import JOURNAL_MAGIC
 from dfs_core.client.sync_service.conflicts import resolve_conflict
 from dfs_core.client.sync_service.status_text import database_advice

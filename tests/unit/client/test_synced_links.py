@@ -11,8 +11,8 @@ import pytest
 from dfs_core.client import IfExists, Root, retrieve_folder, store_roots
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.observe import observation
-from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.sync_service.add import new_synced_folder
 
 from .conftest import Watcher, fill, refusing, write

@@ -29,7 +29,6 @@ from dfs_core.encoding.control_messages import (
     StoreFiles,
     StoreFileWith,
 )
-from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
 from dfs_core.errors import OutcomeUnknown, Unconfirmed
 from dfs_core.limits import CLIENT_BLOCK_BYTES
 from dfs_core.model.s3.object_acl import ACL
@@ -85,16 +84,6 @@ async def test_unchanged_files_follow_the_cluster_without_a_history(world, folde
     write(folder / "edited", "EDITED")
     await synchronise(world, folder, direction, delete=True)
     assert on_disk(folder) == {"changed": b"newer", "edited": b"EDITED", "other": b"other"}
-
-
-async def test_a_node_without_checkpoints_deletes_no_file_that_it_may_have_lost(world, folder, monkeypatch):
-    fill(folder, "lost", "replaced", "other")
-    await both(world, folder)
-    await purge(world, "lost", "replaced")
-    await put(world, "replaced", b"older")
-    monkeypatch.setattr(GetSyncCheckpoint, "protocol", 1000)
-    await synchronise(world, folder, BOTH, delete=True)
-    assert set(on_disk(folder).values()) == {b"lost", b"replaced", b"older", b"other"}
 
 
 @pytest.mark.slow

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import sys
 from pathlib import Path
 
 import pytest
@@ -16,15 +15,12 @@ from dfs_core.client import (
     NodeNotRunning,
     NotEnoughCopies,
     SmallFile,
-    VersionLock,
     repeated_requests,
 )
-from dfs_core.client.api import upload_calls
 from dfs_core.client.connections import connection
 from dfs_core.client.local_files.upload_sources import open_file, open_found
 from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.client.tree import Walked, stat_path
-from dfs_core.encoding.admin_messages import LockKeyVersion
 from dfs_core.encoding.control_messages import FilesStored, SettleStore, StatKey, StoreFile, StoreFiles
 from dfs_core.errors import FileDamaged, NoMajority, OutcomeUnknown, PeerUnreachable, StoreFull
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB
@@ -280,14 +276,3 @@ async def test_an_upload_that_cannot_reconnect_reports_that_the_file_was_not_sto
         with repeated_requests(), pytest.raises(PeerUnreachable, match="was not stored") as raised:
             await stranded.store_path(path, "k")
     assert isinstance(raised.value.__cause__, NodeNotRunning)
-
-
-@pytest.mark.parametrize(("is_older", "hold", "requests"), [(True, True, 1), (True, False, 0), (False, True, 0)])
-async def test_only_an_older_node_gets_the_lock_of_an_upload_in_a_second_request(
-    own_world, monkeypatch, is_older, hold, requests
-):
-    if is_older:
-        monkeypatch.setattr(upload_calls, "NODE_LOCKS_PROTOCOL", sys.maxsize)
-    stored = await own_world.client.store("k", b"x", lock=VersionLock(hold=hold))
-    assert len(own_world.asked(LockKeyVersion)) == requests
-    assert (await own_world.client.find_lock(stored.version)).hold == hold

@@ -17,8 +17,8 @@ from dfs_core.client import FileUnusable, KeyNotFound
 from dfs_core.client.folders import watch as watching_module
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.pending_changes import PendingChanges
-from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.tree import Root
 from dfs_core.disk import mounts

@@ -13,10 +13,9 @@ from dfs_core.catalog import link_rule
 from dfs_core.client import Client, KeyNotFound
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.plan import replaced_paths
+from dfs_core.encoding.commands import Tick
 from dfs_core.gateway.drive.link_visits import ENDED
-from dfs_core.model.copies.layout import LEVEL_LINK_STATES
 from dfs_core.model.s3.s3_versioning import CREATED, STATUS
-from dfs_core.replication.log.feature_level import FeatureLevels
 from tests.support.drive import Visitor, new_link, opened
 from tests.support.virtual_time import advance, advance_until
 
@@ -242,7 +241,7 @@ async def test_the_history_decides_about_the_links_of_an_older_release(world, da
     world.pause("level")
     for number, (path, before, after, _) in enumerate(chosen):
         story = Story(world, dav, f"{box}/{number}")
-        with patch.object(FeatureLevels, "has_reached", lambda _, level: level < LEVEL_LINK_STATES):
+        with patch("dfs_core.server.api.shared_links.TrackLink", lambda id_, *_, **__: Tick(id_)):
             link_ids.append(await story.share(path, before))
         await story.run(after)
     catalog = world.node.full.catalog

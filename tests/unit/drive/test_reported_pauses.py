@@ -11,8 +11,8 @@ import pytest
 from dfs_core.client import Client
 from dfs_core.client.api.link_pauses import reporting_paused_links
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.encoding.control_messages import RemoveKeys
 from dfs_core.encoding.link_messages import ListPausedLinks
 from dfs_core.errors import NotAllowed

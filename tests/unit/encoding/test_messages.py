@@ -14,7 +14,7 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.messages import ALL_MESSAGES, BY_TAG, senders_of, tag_of
 from dfs_core.encoding.peer_messages import CHUNK_HELD, PARTITION_SUM, HoldSecret, LaneOffered, SecretTold
-from dfs_core.limits import BAN_S_DEFAULT, BAN_S_MAX, MESSAGE_BYTES_MAX, OWE_CHUNKS_MAX, PARTITION_PAGE_MAX
+from dfs_core.limits import BAN_S_DEFAULT, BAN_S_MAX, MESSAGE_BYTES_MAX, PARTITION_PAGE_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address
 
 
@@ -50,7 +50,6 @@ def test_optional_request_fields_have_harmless_defaults():
 def test_a_whole_inventory_and_a_full_page_fit_a_message():
     assert PARTITION_SUM.size * PARTITION_COUNT < MESSAGE_BYTES_MAX // 2
     assert CHUNK_HELD.size * PARTITION_PAGE_MAX < MESSAGE_BYTES_MAX // 2
-    assert Address.size * OWE_CHUNKS_MAX < MESSAGE_BYTES_MAX // 2
 
 
 def test_the_repr_of_a_message_hides_secrets():

@@ -5,7 +5,6 @@ from random import Random
 
 import pytest
 
-from dfs_core.encoding.admin_messages import HealthReport
 from dfs_core.model.audit.health import (
     AT_RISK,
     DEGRADED,
@@ -21,7 +20,6 @@ from dfs_core.model.audit.health import (
     expected_copies,
     restorable,
 )
-from dfs_core.model.audit.health_finding import as_finding, findings_of
 from dfs_core.model.audit.partition_audit import audit_partition, check_releases
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders, ranked
@@ -36,7 +34,6 @@ from dfs_core.model.ids import (
     sum_of,
 )
 from dfs_core.model.members.member import Member
-from dfs_core.model.storage_state import FAILED, Storage
 from dfs_core.problems.health_kinds import DATA_LOST, NO_MAJORITY
 
 NODES = [NodeId(bytes([number]) * 32) for number in range(1, 5)]
@@ -481,10 +478,3 @@ def test_the_bounds_of_a_partition_enclose_exactly_its_addresses(bucket):
     if before is not None:
         assert before.partition == bucket - 1
         assert int.from_bytes(before.digest, "big") + 1 == int.from_bytes(first, "big")
-
-
-def test_the_findings_of_a_released_node_are_those_that_a_new_node_sends():
-    totals = Totals(failed={NODES[0]: Storage(FAILED, "it is gone")})
-    _, found = cluster_health(totals, LAYOUT, NODES[:3], NODES[:3])
-    assert [(each.kind, each.nodes) for each in found] == [("storage_failed", NAMES[:1]), ("unreachable", NAMES[3:])]
-    assert findings_of(HealthReport(reasons=[each.text for each in found])) == [as_finding(each) for each in found]

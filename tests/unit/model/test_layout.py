@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
-from dfs_core.model.copies.layout import LEVEL_VAULT_COPIES, Layout, members_below, needed_level
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 
@@ -70,16 +70,3 @@ def test_a_member_listed_twice_is_refused():
 
 
 FULL, VAULT, OUT = member(1), member(2, role="vault"), member(3, state="out")
-
-
-def test_a_feature_level_needs_support_by_every_node_including_those_that_are_out():
-    made = layout(FULL, VAULT, OUT, member(4, state="removed"), member(5, role="operator"))
-    full, vault, out = FULL.node, VAULT.node, OUT.node
-    assert members_below(made, 1, {}) == (full, vault, out)
-    assert members_below(made, 1, {full: 1, vault: 0, out: 2}) == (vault,)
-    assert members_below(made, 1, {full: 1, vault: 1, out: 1}) == ()
-
-
-@pytest.mark.parametrize(("state", "level"), [("joined", LEVEL_VAULT_COPIES), ("removed", 0)])
-def test_only_a_cluster_with_a_vault_needs_chunks_placed_on_vaults(state, level):
-    assert needed_level(layout(FULL, VAULT.with_state(state))) == level

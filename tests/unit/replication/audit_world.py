@@ -10,11 +10,9 @@ from dfs_core.encoding.peer_messages import (
     AskBucket,
     AskInventory,
     AskRepairs,
-    OweChunks,
-    ReleaseChunks,
     RepairsDue,
 )
-from dfs_core.errors import PeerUnreachable, StaleLayout
+from dfs_core.errors import PeerUnreachable
 from dfs_core.limits import GIB
 from dfs_core.model.audit.expected_summary import UNREFERENCED, SummaryCodec
 from dfs_core.model.audit.surplus_copies import GracePeriod
@@ -97,13 +95,8 @@ class Shelf:
             await settle()
 
     def take(self, notice: Message) -> None:
-        if isinstance(notice, RepairsDue):
-            self.backlog = {each.priority: each.chunks for each in notice.backlog}
-            return
-        assert isinstance(notice, OweChunks | ReleaseChunks) and self.is_old
-        if self.behind:
-            raise StaleLayout
-        (self.owed if isinstance(notice, OweChunks) else self.released).extend(_addresses(notice.addresses))
+        assert isinstance(notice, RepairsDue)
+        self.backlog = {each.priority: each.chunks for each in notice.backlog}
 
 
 def _addresses(packed: bytes) -> list[Address]:

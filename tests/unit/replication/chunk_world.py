@@ -134,6 +134,9 @@ class Peers:
     def why_down(self, node: NodeId) -> str:
         return "switched off"
 
+    def is_linked(self, node: NodeId) -> bool:
+        return True
+
     def supports(self, node: NodeId, kind: type[Message], field: str = "") -> bool:
         return self.protocols.get(node, PROTOCOL_MAX) >= protocol_of(kind, field)
 

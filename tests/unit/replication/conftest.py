@@ -68,6 +68,9 @@ class DirectPeers:
     def why_down(self, node: NodeId) -> str:
         return "" if self._reaches(node) else "cut off by the test"
 
+    def is_linked(self, node: NodeId) -> bool:
+        return self._reaches(node)
+
     def supports(self, node: NodeId, kind: type, field: str = "") -> bool:
         return self._reaches(node)
 

@@ -23,7 +23,7 @@ DISTANCES = {VAULT: 0.01, NEAR: 0.001, FAR_LEARNER: 0.03, FARTHER: 0.04, OLD: 0.
 
 
 def passing() -> EntryForwarder:
-    peers = SimpleNamespace(supports=lambda node, kind: node != OLD, distance_s=DISTANCES.get)
+    peers = SimpleNamespace(is_linked=lambda node: node != OLD, distance_s=DISTANCES.get)
     seals = SimpleNamespace(is_vault=lambda node: node == VAULT.digest)
     return EntryForwarder(node_id(9), peers, seals, lambda: 0)
 

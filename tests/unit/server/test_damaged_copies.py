@@ -5,10 +5,8 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from dfs_core.encoding.peer_messages import AskChunks
 from dfs_core.limits import KIB, MIB
 from dfs_core.model.ids import Address
-from dfs_core.transport.mesh import Mesh
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.contents import inserted, noise, text
 from tests.support.virtual_time import advance_until, settle
@@ -80,17 +78,6 @@ async def test_a_version_has_as_many_intact_copies_as_its_upload_reports(cluster
     stored = await cluster.client.store(key, content)
     assert await fewest_intact(cluster, key) >= stored.copies >= 2
     assert await cluster.client.retrieve(key) == content
-
-
-async def test_holders_of_older_releases_verify_their_copies_too(cluster, monkeypatch):
-    supports = Mesh.supports
-    monkeypatch.setattr(Mesh, "supports", lambda *given: given[2] is not AskChunks and supports(*given))
-    content = noise(2 * CHUNK, "older")
-    await cluster.client.store("older", content)
-    await damage(cluster, "older", [1])
-    stored = await cluster.client.store("older 2", content)
-    assert stored.sent_bytes < 3 * CHUNK, "intact copies are not sent again"
-    assert await fewest_intact(cluster, "older 2") == 3
 
 
 async def test_chunks_of_a_deleted_pack_are_sent_again(cluster):

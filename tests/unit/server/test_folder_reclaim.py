@@ -4,11 +4,8 @@ import os
 
 import pytest
 
-from dfs_core.encoding.space_messages import FreeSpace
-from dfs_core.errors import InvalidInput, Refused
+from dfs_core.errors import InvalidInput
 from dfs_core.model.space import folder_history
-from dfs_core.server.log_replica import LogReplica
-from tests.support.virtual_time import advance_until
 from tests.world import CHUNK
 
 HISTORY = ["removed", "versions"]
@@ -67,20 +64,6 @@ async def test_freeing_a_folder_spares_other_folders_locks_and_later_changes(own
 async def test_a_request_that_would_reach_beyond_a_folder_is_refused(world, kind, folder):
     with pytest.raises(InvalidInput):
         await world.client.free(kind, folder=folder)
-
-
-@pytest.mark.parametrize("is_stalled", [False, True])
-async def test_an_older_leader_never_gets_a_request_for_one_folder(own_world, monkeypatch, is_stalled):
-    version = await removed(own_world.client, "one/a")
-    with monkeypatch.context() as older:
-        older.setattr("dfs_core.transport.hello.PROTOCOL_MAX", FreeSpace.field_protocols["folder"] - 1)
-        older.setattr(LogReplica, "is_stalled", lambda _: is_stalled)
-        follower = await own_world.join("full")
-        await advance_until(lambda: follower.full.context.consensus.leader)
-    client = await own_world.client_of(follower)
-    with pytest.raises(Refused, match="leader"):
-        await client.free(HISTORY, folder="one")
-    assert await own_world.client.retrieve("one/a", version=version) == b"x"
 
 
 def test_among_too_many_folders_the_small_ones_count_for_their_parent(monkeypatch):

@@ -12,7 +12,6 @@ from blake3 import blake3
 from dfs_core.client import IfExists, VersionChanged
 from dfs_core.client.transfers.batch import FIND_CONTENT_BYTES_MAX
 from dfs_core.client.transfers.upload import new_upload_id
-from dfs_core.encoding.batch_lookup_messages import FindFiles
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.control_messages import ChunkHolders, FileVersion, KeyDetail, KeyEntry, SmallFile
 from dfs_core.errors import InvalidInput, KeyNotFound, NoMajority, Refused
@@ -29,7 +28,6 @@ from dfs_core.server.api import file_transfers as files_api
 from dfs_core.server.api import key_listings, key_operations
 from dfs_core.server.files import key_describer, prepared_pages
 from dfs_core.server.files.key_describer import CHUNKS_LISTED_MAX, HISTORY_MAX, UNKNOWN
-from dfs_core.transport.hello import PROTOCOL_MAX
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK
 
@@ -364,7 +362,7 @@ async def test_if_both_normal_forms_exist_each_is_taken_literally_even_when_a_re
         assert await removed(key, prefix=True, purge=True) == [f"{key}/1"]
 
 
-async def test_concurrent_small_calls_are_batched(own_world, monkeypatch):
+async def test_concurrent_small_calls_are_batched(own_world):
     """And each caller gets its own answer, or its own error."""
     client, numbers = own_world.client, range(1, 41)
     await client.gather()
@@ -384,8 +382,6 @@ async def test_concurrent_small_calls_are_batched(own_world, monkeypatch):
         await client.find("a//b")
     with pytest.raises(KeyNotFound):
         await client.find("k7")
-    monkeypatch.setattr(FindFiles, "protocol", PROTOCOL_MAX + 1)  # an older node
-    assert (await client.find("k8"))[1] == b""
 
 
 @pytest.mark.slow

@@ -33,7 +33,7 @@ from dfs_core.encoding.peer_messages import (
     Stored,
 )
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, DfsError, FenceBehind, InvalidInput, ProtocolError, StaleLayout
-from dfs_core.limits import ASK_CHUNKS_MAX, CONFIRM_CHUNKS_MAX, OWE_CHUNKS_MAX, SEALED_BYTES_MAX
+from dfs_core.limits import ASK_CHUNKS_MAX, CONFIRM_CHUNKS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.replication.chunks import arrivals
 from dfs_core.transport.mesh import send_bytes
@@ -198,7 +198,7 @@ async def test_missing_and_misplaced_copies_are_noted_before_the_node_answers(wo
 
 
 async def test_inconsistent_requests_are_refused_and_nothing_is_stored(world, store):
-    too_many = bytes(32) * (max(ASK_CHUNKS_MAX, OWE_CHUNKS_MAX, CONFIRM_CHUNKS_MAX) + 1)
+    too_many = bytes(32) * (max(ASK_CHUNKS_MAX, CONFIRM_CHUNKS_MAX) + 1)
     refused: dict[type[DfsError], list[tuple[Message, bytes | None]]] = {
         ChunkCorrupt: [(StoreChunk(TEA.digest, 3), b"rot"), (StoreChunks(BOTH, [3, 4], 7), b"rotmilk")],
         FenceBehind: [

@@ -12,8 +12,7 @@ from msgspec.structs import replace
 from dfs_core.client import Client, MemberChange
 from dfs_core.encoding.commands import Abandon, Refer, SetMember
 from dfs_core.encoding.control_messages import SmallFile
-from dfs_core.encoding.space_messages import FreeSpace
-from dfs_core.errors import DfsError, NotEnoughCopies, Refused
+from dfs_core.errors import DfsError, NotEnoughCopies
 from dfs_core.gateway.s3.request import s3_error
 from dfs_core.limits import MIB
 from dfs_core.model.ids import UPLOADS
@@ -450,24 +449,6 @@ async def test_an_upload_waits_for_the_space_that_deleted_chunks_still_occupy_in
         storing = asyncio.create_task(own_world.client.store("film", os.urandom(18 * MIB)))
         await advance(reservations.WAIT_S)
     await storing
-
-
-async def test_next_to_an_older_leader_free_names_it_and_a_cancelled_upload_frees_its_space(own_world, monkeypatch):
-    follower = await own_world.join("full")
-    client = await own_world.client_of(follower)
-    await client.change_layout(MemberChange(str(follower.node_id), capacity=WITH_SNAPSHOT_ROOM))
-    await fill(own_world)
-    await advance_until(client.status, lambda status: 0 < status.room.free_bytes <= CAPACITY)
-    leader = follower.full.context.peers.link(own_world.node.node_id)
-    monkeypatch.setattr(leader.connection, "hello", replace(leader.hello, protocol_max=FreeSpace.protocol - 1))
-    with pytest.raises(Refused, match=r"only the leader can free space, but node .* runs an older dfs.*upgrade it"):
-        await client.free()
-    storing = asyncio.create_task(client.store_stream(parts(CAPACITY * 3 // 4), "film"))
-    await advance_until(lambda: chunks(own_world) >= CAPACITY // MIB // 2)
-    storing.cancel()
-    await advance_until(lambda: follower.full.aborted_uploads.left_over_bytes() > 0)
-    await client.store("photo", os.urandom(CAPACITY * 3 // 4))
-    assert not leader.ended
 
 
 async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world):

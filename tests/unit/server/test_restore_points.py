@@ -11,7 +11,7 @@ from blake3 import blake3
 from dfs_core.catalog.query import GenerationRecord
 from dfs_core.client import Client
 from dfs_core.encoding.commands import DropSnapshot, SetMember
-from dfs_core.encoding.peer_messages import AskReceipts, OfferRestorePoint, ReplaceListed, SupersedeRestorePoints
+from dfs_core.encoding.peer_messages import OfferRestorePoint, ReplaceListed, SupersedeRestorePoints
 from dfs_core.errors import Refused, StoreFull
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.copies.placement import holders
@@ -21,13 +21,11 @@ from dfs_core.replication import restore_point_offer
 from dfs_core.replication.restore_point_offer import RestorePointOffers
 from dfs_core.server.maintenance import restore_points
 from dfs_core.server.recovery.restore import drill
-from dfs_core.server.status import status_source
 from dfs_core.store.hold.deletion_hold import CHECK_INTERVAL_S
 from dfs_core.store.hold.deletion_hold_index import HELD_NAME
 from dfs_core.store.hold.restore_point_index import read_receipts
 from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance, advance_until
-from tests.world import World
 
 HOLD_S = 2 * CHECK_INTERVAL_S
 
@@ -85,18 +83,6 @@ async def test_status_and_doctor_quote_the_receipt_and_its_age(cluster):
     quote = f"(under a minute ago, receipt from {(await cluster.vault.status()).name})"
     for command in ("status", "doctor"):
         assert quote in (await cluster.run(command))[1]
-
-
-@pytest.mark.real_time  # the description is built in a thread
-async def test_a_vault_of_an_older_release_counts_as_complete_without_a_receipt(tmp_path, monkeypatch):
-    monkeypatch.setattr(status_source, "FEATURE_LEVEL", 9)
-    monkeypatch.setattr(AskReceipts, "protocol", 99)
-    async with World.running(tmp_path) as world:
-        world.resume("resync", "rebalance")
-        await world.join()
-        await world.node.full.recovery.snapshot_worker.take()
-        found = await advance_until(world.node.status, lambda found: found.vaults.restorable)
-        assert not found.vaults.receipts
 
 
 async def test_a_vault_looks_for_its_chunks_only_in_the_partitions_that_have_changed(cluster, monkeypatch):

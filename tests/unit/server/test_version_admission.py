@@ -1,10 +1,8 @@
 """The lock and the inherited attributes of a new version, whichever request creates it."""
 
-from datetime import UTC, datetime
 from stat import S_IFLNK
 
 import pytest
-from msgspec.structs import replace
 
 from dfs_core.client import FileVersion, VersionLock
 from dfs_core.encoding.commands import LockVersion
@@ -63,22 +61,6 @@ async def test_an_upload_may_name_its_lock(own_world):
     ):
         found = await client.find_lock((await client.store("ledger/a", b"x", lock=lock)).version)
         assert (found.mode, found.hold) == expected
-
-
-async def test_an_older_gateway_still_sets_the_lock_itself_and_an_older_program_gets_the_default(
-    own_world, monkeypatch
-):
-    client = own_world.client
-    await client.store("ledger/‛folder", b"", attributes=LOCKING)
-    monkeypatch.setattr(own_world.link.connection, "hello", replace(own_world.link.hello, protocol_max=13))
-    by_gateway = await client.store("ledger/a", b"x", attributes={"etag": "0" * 32})
-    assert not (await client.find_lock(by_gateway.version)).mode
-    stored = await client.store("ledger/b", b"x", attributes={"content-type": "text/plain"})
-    lock = await client.find_lock(stored.version)
-    assert lock.mode == "governance"
-    # The upload may have been a gateway's after all, which computed the default retention a moment earlier.
-    await client.lock(stored.key, stored.version, lock.mode, datetime.fromtimestamp(lock.until_ms / 1000 - 1, UTC))
-    assert await client.find_lock(stored.version) == lock
 
 
 async def test_a_file_stays_private_and_keeps_its_mode_unless_the_upload_names_others(own_world):

@@ -11,7 +11,6 @@ import pytest
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.store.data_dir import DataDir, Marker
-from dfs_core.store.downgrade import downgrade
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.hold.deletion_hold import DeletionHoldStore
 from dfs_core.store.hold.deletion_hold_index import HELD_NAME, DeletionHoldIndex
@@ -210,13 +209,11 @@ async def test_an_unreadable_copy_is_missing_until_it_is_read_replaced_or_delete
 
 
 @pytest.mark.parametrize("after", [0, 100])
-async def test_read_errors_during_a_start_or_a_downgrade_cost_no_chunk(tmp_path, after):
+async def test_read_errors_during_a_start_cost_no_chunk(tmp_path, after):
     with DataDir.create(tmp_path) as folder:
         folder.commit(Marker(ClusterId(b"c" * 16), NodeId(b"n" * 32), "full", 1 << 40))
     await (await filled(tmp_path, packed_bytes=100)).close()
     with failing_reads(tmp_path, after=after):
-        with pytest.raises(StoreError, match="cannot be read"):
-            downgrade(tmp_path)
         store = await FileChunkStore.open(tmp_path)
         await store.reclaim()
         with pytest.raises(StoreError, match="cannot be read"):

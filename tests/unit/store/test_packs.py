@@ -14,8 +14,7 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.store import directory_usage
-from dfs_core.store.data_dir import FORMAT_PACKED, FORMAT_PLAIN, DataDir, Marker
-from dfs_core.store.downgrade import downgrade
+from dfs_core.store.data_dir import DataDir, Marker
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local import pack_deletions, pack_index_cache, packs
 from dfs_core.store.local.local_backend import FileChunkStore
@@ -467,32 +466,6 @@ def node_folder(tmp_path):
 def format_of(folder):
     with DataDir.open(folder) as opened:
         return opened.marker.format
-
-
-async def test_older_releases_refuse_a_folder_with_packs_until_it_is_downgraded(node_folder):
-    store = await FileChunkStore.open(node_folder)
-    assert format_of(node_folder) == FORMAT_PLAIN
-    await store.put_many(list(CHUNKS.items()))
-    large = bytes(PACKED_BYTES_MAX + 1)
-    await store.put(Address.of(large), large)
-    assert format_of(node_folder) == FORMAT_PACKED
-    chunks_on_disk(node_folder)[str(TEA)].write_bytes(b"mud" * 4)
-    await store.close()
-
-    assert downgrade(node_folder) == 4
-    assert format_of(node_folder) == FORMAT_PLAIN
-    assert not (node_folder / "packs").exists()
-    held = {path.name: path.read_bytes() for path in node_folder.glob("chunks/???/*")}
-    assert held == {str(Address.of(chunk)): chunk for chunk in (*list(CHUNKS.values())[1:], large)}
-    assert (node_folder / "quarantine" / str(TEA)).read_bytes() == b"mud" * 4
-    assert downgrade(node_folder) == 0
-
-    again = await FileChunkStore.open(node_folder)
-    assert (await again.usage()).chunks == 4
-    assert await again.put(TEA, CHUNKS[TEA]) is True
-    assert await again.put(MILK, CHUNKS[MILK]) is False, "small files of older releases stay where they are"
-    assert format_of(node_folder) == FORMAT_PACKED
-    await again.close()
 
 
 async def test_a_start_reads_the_indexes_of_many_packs_from_one_file_that_may_be_damaged(tmp_path, monkeypatch):

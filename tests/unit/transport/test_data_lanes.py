@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from dfs_core.encoding.peer_messages import AskLane, ChunkFollows, FetchChunk, StoreChunk, StoreChunks, Stored
-from dfs_core.errors import ChunkNotFound, NotAllowed, NotEnoughCopies, PeerTooOld, PeerUnreachable
+from dfs_core.encoding.peer_messages import AskLane, ChunkFollows, FetchChunk, StoreChunk, Stored
+from dfs_core.errors import ChunkNotFound, NotAllowed, NotEnoughCopies, PeerUnreachable
 from dfs_core.limits import LANES_PER_LINK, MIB
 from dfs_core.transport.data_lanes import TOKEN_BYTES, Lane, LaneLost, LanePool, _set_timeout
 from dfs_core.util import cipher_speed
@@ -210,24 +210,6 @@ async def test_the_number_of_lanes_is_limited():
             await link.call(AskLane(), timeout_s=60)
         with pytest.raises(NotAllowed):
             await link.call(AskLane(), timeout_s=60)
-
-
-async def test_no_lane_is_requested_from_a_peer_without_lane_support(monkeypatch):
-    monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 1)
-    async with meshed(ANN, BEN) as (ann, ben):
-        link = await only_link(ann, ben)
-        await store(ann, ben.id)
-        assert not link.lanes
-        assert AskLane() not in ben.answers.started
-
-
-async def test_a_lane_carries_no_request_that_the_peer_does_not_know(monkeypatch):
-    monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", StoreChunks.protocol - 1)
-    async with meshed(ANN, BEN) as (ann, ben):
-        link = await laned(ann, ben)
-        with pytest.raises(PeerTooOld):
-            await ann.mesh.send_bytes(ben.id, StoreChunks(bytes(32), [1], 1), b"x", timeout_s=60)
-        assert link.lanes and not any(lane.lost for lane in link.lanes)
 
 
 async def test_a_removed_member_loses_its_lanes_with_its_links():

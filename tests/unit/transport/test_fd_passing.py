@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.errors import FileUnusable, InvalidInput
-from dfs_core.transport import fd_passing, hello
+from dfs_core.transport import fd_passing
 from dfs_core.transport.fd_passing import MARK, TOKEN_BYTES, PassedFiles, pass_file
 from tests.support.full_paths import open_paths
 from tests.support.virtual_time import advance_until, settle
@@ -144,15 +144,6 @@ async def test_an_unusable_descriptor_is_closed(files, file, tmp_path):
     for descriptors in unusable.values():
         for descriptor in descriptors:
             os.close(descriptor)
-
-
-async def test_an_older_node_gets_no_open_files(files, link, file):
-    older = hello.Hello(protocol_max=1)
-    link.connection.hello = older
-    with file.open("rb") as mine:
-        async with pass_file(link, mine.fileno(), file) as token:
-            assert not token
-            assert opened(file) == 1
 
 
 async def test_a_node_that_accepts_no_files_refuses_immediately(file, tmp_path):

@@ -12,7 +12,7 @@ CHUNKS = {"store_chunk", "store_chunks", "fetch_chunk", "fetch_chunks", "ask_chu
 VAULT = (
     CHUNKS
     | {"hurry_repair", "ask_repairs", "ask_lane", "relay", "ask_relied", "offer_chunks", "read_clock"}
-    | {"ask_members", "ask_visit", "share_addresses", "report_node", "report_delta", "resend_report", "ask_verdicts"}
+    | {"ask_members", "ask_visit", "share_addresses", "report_delta", "resend_report", "ask_verdicts"}
     | {"ask_log_place", *(tag_of(kind) for kind in RAFT_MESSAGES)}  # of witnesses; full nodes ignore other vaults
 )
 SECRETS = {"hold_secret", "ask_secret", "share_recovery", "offer_unlock_key", "drop_unlock_key", "waive_unlock_rules"}

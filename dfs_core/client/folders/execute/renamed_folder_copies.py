@@ -19,7 +19,7 @@ from dfs_core.client.folders.plan.steps import Step, SyncAction, basic_steps
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.operations.folder_transfer import copies_changes, numbers_of_copies
 from dfs_core.client.operations.quota_lookup import quotas_by_folder
-from dfs_core.errors import InvalidInput, NotAllowed, NotEnoughCopies, PeerTooOld, Refused
+from dfs_core.errors import InvalidInput, NotAllowed, NotEnoughCopies, Refused
 from dfs_core.model.folder_move import copies_at
 
 _VANISHED = (SyncAction.REMOVE, SyncAction.KEEP)
@@ -60,7 +60,7 @@ class RenamedFolderCopies:
     async def _begin_move(self, folder: str, target: str) -> None:
         try:
             await self._run.client.prepare_folder_copy(folder, target, move=True)
-        except (PeerTooOld, InvalidInput, NotEnoughCopies):
+        except (InvalidInput, NotEnoughCopies):
             return  # each file checks the space again when it is moved, and reports the error
         except NotAllowed as error:
             self._run.report.noted(str(self._run.seen.folder), f"{error.problem}; its settings stay at that name")

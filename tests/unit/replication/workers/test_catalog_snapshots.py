@@ -199,7 +199,7 @@ class Bench:
         return self.newest_version() - self.newest_version(at)
 
     def counts(self):
-        return SimpleNamespace(keys=9, files=7, versions=len(self.versions))
+        return SimpleNamespace(keys=9, files=7, versions=len(self.versions), chunks=0)
 
     def snapshots(self):
         return self.kept
@@ -253,7 +253,7 @@ async def test_the_first_file_is_in_a_snapshot_within_a_minute():
     assert [each.number for each in bench.kept] == [1, 2]
 
 
-@pytest.mark.parametrize("why", ["older vault", "lost chunk", "purged rows"])
+@pytest.mark.parametrize("why", ["lost chunk", "purged rows"])
 async def test_a_cluster_without_changes_gets_two_snapshots_and_a_daily_one_only_for_a_reason(why):
     bench = Bench()
     bench.log_ms = FIRST_AFTER_MS

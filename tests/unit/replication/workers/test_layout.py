@@ -1,6 +1,5 @@
 """The leader's workers for the layout: marking nodes out, the feature level, and copies on vaults."""
 
-import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
@@ -9,17 +8,17 @@ from typing import Any
 import pytest
 
 from dfs_core.catalog.query import ClusterInfo
-from dfs_core.encoding.commands import AnyCommand, Outcome, PlaceOnVaults, RaiseLevel, SetMember
+from dfs_core.encoding.commands import AnyCommand, Outcome, RaiseLevel, SetMember
 from dfs_core.encoding.peer_messages import NodeReport, Silence
-from dfs_core.errors import NoMajority, Refused
+from dfs_core.errors import NoMajority
 from dfs_core.limits import GIB
-from dfs_core.model.copies.layout import FEATURE_LEVEL, LEVEL_VAULT_COPIES, Layout
+from dfs_core.model.copies.layout import FEATURE_LEVEL, Layout
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.liveness import HELD_FACTOR
 from dfs_core.model.members.member import Member, State
 from dfs_core.model.settings import SETTINGS
 from dfs_core.replication.files.link_reader import LinkReader
-from dfs_core.replication.log.feature_level import POLL_S, REPORT_WAIT_S, FeatureLevels
+from dfs_core.replication.log.base_level import BaseLevel
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.replication.workers.feature_level import FeatureLevelWorker, copies_on_vaults
 from dfs_core.replication.workers.mark_out import MarkOutWorker
@@ -214,7 +213,7 @@ class LevelBench:
         here = context(
             node=ME, consensus=self, catalog=self, peers=self, reports=self.reports, token=bytes, clock=self.clock
         )
-        self.levels = FeatureLevels(here)
+        self.levels = BaseLevel(self, self.propose, bytes)
         self.worker = FeatureLevelWorker(here, self.levels, LinkReader(here, secrets=None))
 
     def layout(self):
@@ -253,69 +252,6 @@ class LevelBench:
         return Outcome()
 
 
-async def test_once_every_member_knows_the_level_it_is_raised_and_copies_are_placed_on_vaults():
-    bench = LevelBench()
-    bench.reports[VAULT] = report(0)
-    assert not await bench.worker.step()
-    assert VAULT.short in bench.worker.stats.detail
-    bench.reports[VAULT] = report(FEATURE_LEVEL)
-    assert await bench.worker.step()
-    assert bench.worker.stats.detail == ""
-    assert await bench.worker.step()
-    assert bench.proposed == [RaiseLevel(bytes(16), LEVEL_VAULT_COPIES, 7), PlaceOnVaults(bytes(16), 2)]
-    bench.layout_now = Layout(8, bench.layout_now.members, 3, 2)
-    assert not await bench.worker.step()
-
-
-async def test_a_node_that_went_back_to_an_older_release_is_named():
-    bench = LevelBench(level_now=FEATURE_LEVEL, layout_now=Layout(8, LevelBench().layout_now.members, 3, 2))
-    bench.reports[VAULT] = report(0)
-    del bench.reports[OTHER]
-    assert not await bench.worker.step()
-    assert VAULT.short in bench.worker.stats.detail
-    assert OTHER.short not in bench.worker.stats.detail, "it may only be away"
-
-
-async def test_the_level_is_raised_only_by_the_leader_with_a_vault_and_reports_of_all_nodes():
-    silent = LevelBench()
-    del silent.reports[OTHER]
-    for bench in (silent, LevelBench(leads=False), LevelBench(Layout(7, (member(ME), member(OTHER))))):
-        assert not await bench.worker.step()
-
-
-async def test_raising_the_level_is_repeated_if_the_members_changed():
-    bench = LevelBench(changes=1)
-    await bench.levels.require(FEATURE_LEVEL)
-    assert [command.revision for command in bench.proposed] == [7, 8]
-    await bench.levels.require(FEATURE_LEVEL)
-    assert len(bench.proposed) == 2, "asked once"
-
-
-async def test_a_member_of_an_older_release_is_named_at_once():
-    bench = LevelBench()
-    bench.reports[OTHER] = report(FEATURE_LEVEL - 1)
-    with pytest.raises(Refused, match=OTHER.short) as refused:
-        await bench.levels.require(FEATURE_LEVEL)
-    assert (refused.value.reason, bench.proposed, bench.clock.now()) == ("level", [], 0.0)
-
-
-@pytest.mark.parametrize("has_just_started", [True, False])
-async def test_raising_the_level_waits_briefly_for_a_member_that_has_not_reported(has_just_started):
-    bench = LevelBench()
-    told = bench.reports.pop(OTHER)
-    reaching = asyncio.create_task(bench.levels.require(FEATURE_LEVEL))
-    await bench.clock.sleeping()
-    if has_just_started:
-        bench.reports[OTHER] = told
-        bench.clock.advance(POLL_S)
-        await reaching
-        assert bench.level_now == FEATURE_LEVEL
-    else:
-        bench.clock.advance(REPORT_WAIT_S)
-        with pytest.raises(Refused, match=OTHER.short):
-            await reaching
-
-
 @pytest.mark.parametrize(
     ("capacities", "now", "stored", "wanted"),
     [
@@ -332,3 +268,10 @@ def test_vaults_keep_two_copies_while_they_have_space(capacities, now, stored, w
     vaults = [member(node, "vault", size * GIB) for node, size in zip((VAULT, SECOND), capacities, strict=False)]
     layout = Layout(1, (member(ME), member(OTHER), *vaults), 3, now)
     assert copies_on_vaults(layout, stored * GIB) == wanted
+
+
+async def test_the_level_is_raised_although_the_members_change_and_a_vault_is_silent():
+    bench = LevelBench(changes=2)
+    del bench.reports[VAULT]
+    await bench.levels.reach()
+    assert (bench.level_now, len(bench.proposed)) == (FEATURE_LEVEL, 3)

@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from dfs_core.encoding.peer_messages import SURPLUS, AskInventory, AskRepairs, OweChunks
+from dfs_core.encoding.peer_messages import SURPLUS, AskInventory, AskRepairs
 from dfs_core.errors import NotLeader, StaleLayout
 from dfs_core.model.audit.surplus_copies import GracePeriod
 from dfs_core.model.copies.placement import holders
@@ -91,15 +91,6 @@ async def test_a_restarted_node_gets_its_work_again(world):
     await world.shelves[EMPTY].count()
     await world.rest(SETTLE_S + 2)
     assert sorted(world.shelves[EMPTY].owed) == addresses(world, [*TWICE, *ONCE])
-
-
-async def test_a_node_of_an_older_release_is_sent_the_addresses(world, monkeypatch):
-    monkeypatch.setattr(repair_backlog, "OWE_CHUNKS_MAX", 16)
-    world.shelves[EMPTY].is_old = True
-    await world.rest(AGAIN_S - 1)
-    assert world.shelves[EMPTY].owed == addresses(world, ONCE) + addresses(world, TWICE)
-    copies = [request.copies for request in world.asked if isinstance(request, OweChunks)]
-    assert copies == [bytes([1] * 6), bytes([2] * 16), bytes([2] * 4)]
 
 
 async def test_a_surplus_copy_comes_with_the_target_number_of_its_chunk(world):

@@ -1,4 +1,4 @@
-"""List the deleted files of a node before 0.9.0, which does not know `ListDeleted`, from its list of removed keys."""
+"""List deleted files from the list of removed keys, for the generated cluster and as an oracle."""
 
 from __future__ import annotations
 
