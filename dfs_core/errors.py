@@ -71,7 +71,7 @@ from dfs_core.problems.advice import (
     it,
 )
 from dfs_core.problems.name_lists import some_names
-from dfs_core.problems.released_texts import STALE_MARK
+from dfs_core.problems.text_parsers import STALE_MARK
 
 
 class DfsError(Exception):

@@ -125,7 +125,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
     "Other names": OTHER_NAMES,
 }
 # All commands by name. Tests import this table under earlier releases too, so it keeps its name.
-VERBS: dict[str, CommandEntry] = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
+COMMANDS: dict[str, CommandEntry] = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 
 # `--help` has to fit 80x24, so it has these commands in two columns. `help --all` has all of them.
 EVERYDAY = (
@@ -152,10 +152,10 @@ class LazyCommandGroup(click.Group):
     """A click group that imports a command's module only when the command is run or its help is shown."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(VERBS)
+        return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        entry = VERBS.get(cmd_name)
+        entry = COMMANDS.get(cmd_name)
         if entry is None:
             return None
         command = getattr(importlib.import_module(f"dfs_core.cli.{entry.module}"), entry.name)
@@ -173,7 +173,7 @@ class LazyCommandGroup(click.Group):
 
         options = click.Command.shell_complete(self, ctx, incomplete)
         commands = [
-            CompletionItem(name, help=entry.help) for name, entry in VERBS.items() if name.startswith(incomplete)
+            CompletionItem(name, help=entry.help) for name, entry in COMMANDS.items() if name.startswith(incomplete)
         ]
         return [*commands, *options]
 
@@ -182,7 +182,7 @@ class LazyCommandGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Resolve a command name. Raises UsageError if it is unknown."""
         word = args[0]
-        if not (word in VERBS or word.startswith("-")):
+        if not (word in COMMANDS or word.startswith("-")):
             raise click.UsageError(f"unknown command {word!r}", ctx)
         ctx.meta[TYPED_WORDS] = args[1:]
         if not ctx.resilient_parsing:
@@ -267,7 +267,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             from dfs_core.cli.habits import add_meant_commands  # only needed after a mistake
 
             if words and not hasattr(error, "__notes__"):
-                add_meant_commands(error, words, list(VERBS), _context_for)
+                add_meant_commands(error, words, list(COMMANDS), _context_for)
             raise
 
     code = run_command(command)

@@ -20,7 +20,7 @@ from dfs_core.problems.advice import (
 )
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem, condensed
-from dfs_core.problems.released_texts import decode_refusal
+from dfs_core.problems.text_parsers import decode_refusal
 from dfs_core.problems.wordings import unreachable_node
 from dfs_core.util.format import counted, format_duration, short_id
 

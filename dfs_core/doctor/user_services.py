@@ -22,7 +22,7 @@ from dfs_core.problems.advice import (
     explained,
 )
 from dfs_core.problems.problem import WARNING
-from dfs_core.problems.released_texts import decode_message
+from dfs_core.problems.text_parsers import decode_message
 
 if TYPE_CHECKING:
     from dfs_core.client.sync_service.state import FolderState

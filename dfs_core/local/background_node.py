@@ -17,7 +17,7 @@ from dfs_core.limits import NODE_START_TIMEOUT_S
 from dfs_core.local import process
 from dfs_core.local.state import is_node_running
 from dfs_core.paths import home, local_cluster_of
-from dfs_core.problems.released_texts import child_error
+from dfs_core.problems.text_parsers import child_error
 from dfs_core.transport.control_socket import find_control_socket
 from dfs_core.transport.sockets import peer_pid
 from dfs_core.util.child_python import python_environment

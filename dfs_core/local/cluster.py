@@ -44,7 +44,7 @@ from dfs_core.local.state import (
 )
 from dfs_core.paths import DATA_NAME, local_root
 from dfs_core.problems.advice import with_labels
-from dfs_core.problems.released_texts import WAS_REMOVED
+from dfs_core.problems.text_parsers import WAS_REMOVED
 from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.store.disks.disk_list import added_disks, delete_readme_beside
 from dfs_core.util.format import short_id

@@ -28,7 +28,7 @@ from dfs_core.machine.rejection_mark import why_rejected
 from dfs_core.machine.system_node import may_use, system_node_in
 from dfs_core.paths import record_naming
 from dfs_core.problems.advice import FORCE_FIRST
-from dfs_core.problems.released_texts import decode_message, decode_refusal, says_no_marker
+from dfs_core.problems.text_parsers import decode_message, decode_refusal, says_no_marker
 
 ANSWER_S = 5.0
 VACANT = (State.NO_NODE, State.UNFINISHED)  # the states in which nothing stands in the way of a new node

@@ -26,7 +26,7 @@ from dfs_core.local.stall_timeout import last_write_ns, stall_timeout
 from dfs_core.local.state import HOST, NodeRecord, choose_port, port_was_in_use
 from dfs_core.machine.rejection_mark import why_rejected
 from dfs_core.problems.advice import STOP_AS, Explanation, with_advice
-from dfs_core.problems.released_texts import WAS_REMOVED, child_error
+from dfs_core.problems.text_parsers import WAS_REMOVED, child_error
 from dfs_core.store.data_dir import marker_of
 from dfs_core.transport.control_socket import find_control_socket
 from dfs_core.transport.link import connect_local

@@ -26,7 +26,7 @@ from dfs_core.errors import NodeFailed
 from dfs_core.limits import NODE_LOG_BYTES_MAX, NODE_START_TIMEOUT_S
 from dfs_core.local.stall_timeout import last_write_ns, stall_timeout
 from dfs_core.paths import DATA_NAME
-from dfs_core.problems.released_texts import child_error
+from dfs_core.problems.text_parsers import child_error
 from dfs_core.util.child_python import python_command, python_environment
 from dfs_core.util.shield import shield
 

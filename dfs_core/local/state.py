@@ -27,7 +27,7 @@ from dfs_core.limits import CAPACITY_BYTES_MAX, CHUNK_BYTES_MAX
 from dfs_core.local import process
 from dfs_core.local.process import OWN_NAMES, wait_until
 from dfs_core.paths import CLUSTER_NAME, DATA_NAME, read_cluster, surviving_nodes
-from dfs_core.problems.released_texts import says_port_in_use
+from dfs_core.problems.text_parsers import says_port_in_use
 from dfs_core.store.data_dir import IGNORED_NAMES, MARKER_NAME
 from dfs_core.transport.control_socket import find_control_socket
 

@@ -22,7 +22,7 @@ from dfs_core.problems.advice import (
     REJOIN_HERE,
     with_advice,
 )
-from dfs_core.problems.released_texts import decode_message, decode_refusal
+from dfs_core.problems.text_parsers import decode_message, decode_refusal
 from dfs_core.util.format import shell_word
 
 REJECTED_NAME = "rejected"

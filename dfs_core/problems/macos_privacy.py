@@ -11,8 +11,8 @@ import errno
 import os
 import sys
 
-from dfs_core.problems.released_texts import DISK_ACCESS as DISK_ACCESS
-from dfs_core.problems.released_texts import LOCAL_NETWORK as LOCAL_NETWORK
+from dfs_core.problems.text_parsers import DISK_ACCESS as DISK_ACCESS
+from dfs_core.problems.text_parsers import LOCAL_NETWORK as LOCAL_NETWORK
 
 
 def applies() -> bool:

@@ -17,8 +17,8 @@ from dfs_core.problems.advice import (
 from dfs_core.problems.cluster_kinds import MOVE_INTERRUPTED, SHEET_UNCONFIRMED, SNAPSHOT_STUCK, UNREACHABLE
 from dfs_core.problems.node_kinds import DAMAGED_COPIES, PEER_BANNED, WORKER_PAUSED
 from dfs_core.problems.problem import ERROR, WARNING, Problem
-from dfs_core.problems.released_texts import decode_message, reworded
 from dfs_core.problems.suggestion_kinds import RELAXED_DURABILITY
+from dfs_core.problems.text_parsers import decode_message, reworded
 from dfs_core.util.format import counted, escaped, format_duration, format_size, format_wall, shell_word, short_id
 
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.members.member import check_listen
 from dfs_core.problems.node_kinds import GATEWAY_DOWN
 from dfs_core.problems.problem import Problem
-from dfs_core.problems.released_texts import reworded
+from dfs_core.problems.text_parsers import reworded
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.writer import BytesSource, WriteRequest
 from dfs_core.replication.log.node_context import NodeContext

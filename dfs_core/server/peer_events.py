@@ -25,7 +25,7 @@ from dfs_core.encoding.peer_messages import (
 from dfs_core.model.consensus.raft_types import RaftMessage
 from dfs_core.model.ids import NodeId
 from dfs_core.model.storage_state import FAILED
-from dfs_core.problems.released_texts import LOST_LINK
+from dfs_core.problems.text_parsers import LOST_LINK
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.witness import Witness

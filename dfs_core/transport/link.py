@@ -39,7 +39,7 @@ from dfs_core.limits import (
     SEND_QUEUE_BYTES_MAX,
 )
 from dfs_core.model.ids import NodeId
-from dfs_core.problems.released_texts import GOODBYE
+from dfs_core.problems.text_parsers import GOODBYE
 from dfs_core.transport.exchange import Exchange, Handler, Responder, Signal, failure
 from dfs_core.transport.hello import CODECS as CODEC_NAMES
 from dfs_core.transport.hello import Hello, HelloFields

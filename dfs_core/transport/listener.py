@@ -36,7 +36,7 @@ from dfs_core.limits import (
 )
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import split_host_port
-from dfs_core.problems.released_texts import (
+from dfs_core.problems.text_parsers import (
     PORT_IN_USE,
     decode_refusal,
     reworded,

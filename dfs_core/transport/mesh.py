@@ -37,7 +37,7 @@ from dfs_core.limits import (
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.members.liveness import Liveness, PeerState
 from dfs_core.model.members.member import Member, split_host_port
-from dfs_core.problems.released_texts import OTHER_RESTORE, REMOVED, decode_refusal, names_privacy_setting
+from dfs_core.problems.text_parsers import OTHER_RESTORE, REMOVED, decode_refusal, names_privacy_setting
 from dfs_core.transport.data_lanes import Lane, LaneLost, LanePool, LaneServer
 from dfs_core.transport.dial_slots import DialSlots
 from dfs_core.transport.exchange import Buffer, Handler

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.natural_order import sorted_naturally
-from dfs_core.problems.released_texts import decode_event, says_invited
+from dfs_core.problems.text_parsers import decode_event, says_invited
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.widgets import format as fmt

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import NodeStatus
 from dfs_core.natural_order import sorted_naturally
-from dfs_core.problems.released_texts import LoggedEvent, decode_event
+from dfs_core.problems.text_parsers import LoggedEvent, decode_event
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, ConnectionState, node_names

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import LayoutPreviewed, MemberChange
 from dfs_core.client.texts.removal_preview import RemovalPreview, preview_removal
-from dfs_core.problems.released_texts import decode_message
+from dfs_core.problems.text_parsers import decode_message
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.shared_value_types import Level

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import DiskReport, Load, NodeStatus, PeerStatus, RunningDrive
 from dfs_core.natural_order import natural_key
-from dfs_core.problems.released_texts import without_subject
+from dfs_core.problems.text_parsers import without_subject
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, LocalNode, NewNode, ProcessState, address_of, with_defaults
 from dfs_tui.cluster.state import ClusterView, ConnectionState, Link, ReceivedReport
 from dfs_tui.cluster.trends import CounterId

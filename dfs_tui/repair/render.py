@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client import NodeStatus, PeerStatus, Repair
 from dfs_core.problems.advice import ARROW
 from dfs_core.problems.name_lists import some_names
-from dfs_core.problems.released_texts import decode_message
+from dfs_core.problems.text_parsers import decode_message
 from dfs_tui.cluster.trends import CounterId
 from dfs_tui.files.key_row import KeyRow
 from dfs_tui.nodes.state import GONE, NodeRow, count_writable, node_rows

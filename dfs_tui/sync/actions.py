@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, cast
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder
 from dfs_core.problems.cluster_kinds import FOLDER_WAITING
 from dfs_core.problems.problem import Problem
-from dfs_core.problems.released_texts import decode_sync_text
+from dfs_core.problems.text_parsers import decode_sync_text
 from dfs_core.util.format import shell_line, short_id, tilde
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller

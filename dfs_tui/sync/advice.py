@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfs_core.problems.advice import Explanation
-from dfs_core.problems.released_texts import decode_sync_text
+from dfs_core.problems.text_parsers import decode_sync_text
 from dfs_tui.key_names import KEY_OF
 
 _BY_KIND = {

@@ -6,7 +6,7 @@ The Sync view knows only the sync service of this machine, and neither `sync --w
 from __future__ import annotations
 
 from dfs_core.client import WatchedFolder
-from dfs_core.problems.released_texts import without_subject
+from dfs_core.problems.text_parsers import without_subject
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.transfers.render import STATE_FILTERS
 from dfs_tui.widgets import format as fmt

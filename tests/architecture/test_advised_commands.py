@@ -8,7 +8,7 @@ import click
 import pytest
 
 from dfs_core.cli.habits import SYNONYMS
-from dfs_core.cli.main import VERBS, dfs_core_command
+from dfs_core.cli.main import COMMANDS, dfs_core_command
 from dfs_core.server.status.metrics import METRICS
 
 from .source_tree import ROOT, sources, sources_with
@@ -63,7 +63,7 @@ def test_hints_and_help_advise_put_and_get():
     }
     assert found == set()
     assert {"store", "retrieve"}.isdisjoint(SYNONYMS.values())
-    assert list(VERBS)[:2] == ["put", "get"]
+    assert list(COMMANDS)[:2] == ["put", "get"]
 
 
 def test_commands_of_the_manual_exist():

@@ -7,7 +7,7 @@ import pytest
 
 from tests.architecture.source_tree import sources
 
-DECODER = "dfs_core/problems/released_texts.py"
+DECODER = "dfs_core/problems/text_parsers.py"
 # The number of expressions in each module that only look like parsers of our messages.
 EXCEPTIONS = {
     # the messages of other programs and libraries

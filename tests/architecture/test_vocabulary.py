@@ -26,7 +26,7 @@ WRONG_TERMS = {  # a pattern, and what to write instead
 CHECKED_PAGES = re.compile(r"README\.md|docs/(?!internals/|glossary).*")
 UNCHECKED_SOURCES = {
     "dfs_tui/app/action_search.py",  # users may search for any word
-    "dfs_core/problems/released_texts.py",  # these are the texts of older releases
+    "dfs_core/problems/text_parsers.py",  # these are the texts of older releases
 }
 
 

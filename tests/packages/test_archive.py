@@ -21,7 +21,7 @@ import pytest
 from packaging.utils import canonicalize_name
 
 from dfs_core import __version__
-from dfs_core.cli.main import VERBS
+from dfs_core.cli.main import COMMANDS
 from tests.support.cli import draw_base_port
 from tools.packages.project import LOCK, ROOT, SITE_PACKAGES, native_architecture, requirements
 
@@ -178,7 +178,7 @@ def test_completion_man_pages_and_licences_are_included(user, tree):
     for shell, pattern in zip(("bash", "zsh", "fish"), completions, strict=True):
         assert next((tree / "share").glob(pattern)).read_text() == run(user, "dfs-core", "completion", shell)
     pages = {path.name.removesuffix(".1.gz"): path for path in (tree / "share/man/man1").iterdir()}
-    assert set(pages) == {"dfs-core", "dfs-tui", *(f"dfs-core-{name}" for name in VERBS)}
+    assert set(pages) == {"dfs-core", "dfs-tui", *(f"dfs-core-{name}" for name in COMMANDS)}
     for page, command in (("dfs-tui", ["dfs-tui"]), ("dfs-core-service", ["dfs-core", "service", "install"])):
         text = gzip.decompress(pages[page].read_bytes()).decode().replace("\\-", "-")
         assert all(option in text for option in re.findall(r"--[a-z]+", run(user, *command, "--help")))

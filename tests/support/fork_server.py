@@ -184,9 +184,9 @@ def _serve(control: socket.socket) -> tuple[dict[str, Any], list[int]] | None:
 
 def _prepare() -> None:
     """Import modules and build message classes once, so that the forked processes need not."""
-    from dfs_core.cli.main import VERBS
-
-    modules = ["server.process", *(f"cli.{verb.module}" for verb in VERBS.values())]
+    main = import_module("dfs_core.cli.main")
+    commands = getattr(main, "VERBS", None) or main.COMMANDS  # this also runs in the trees of 0.17.0 and older
+    modules = ["server.process", *(f"cli.{command.module}" for command in commands.values())]
     for module in ("uvloop", "psutil", "difflib", "encodings.idna", *(f"dfs_core.{name}" for name in modules)):
         import_module(module)
     if Path(dfs_core.__file__).parents[1] != ROOT:

@@ -14,7 +14,7 @@ import click
 
 from dfs_core import __version__
 from dfs_core.cli.commands.help_version import full_help
-from dfs_core.cli.main import VERBS, dfs_core_command
+from dfs_core.cli.main import COMMANDS, dfs_core_command
 from dfs_core.cli.run import MEANINGS
 from dfs_tui.__main__ import options_of
 
@@ -29,12 +29,12 @@ def pages(date: str) -> dict[str, str]:
     )
     exit_codes = [line for code, meaning in MEANINGS.items() for line in (".TP", f".B {code}", _escaped(meaning))]
     main = [*_converted(full_help(root), ".SH"), '.SH "EXIT STATUS"', *exit_codes]
-    commands = [f"dfs-core-{name}" for name in VERBS]
+    commands = [f"dfs-core-{name}" for name in COMMANDS]
     found = {
         "dfs-core": ("Store files on several of your own machines", main, ["dfs-tui", *commands]),
         "dfs-tui": ("Show and control a dfs cluster", list(_converted(_dashboard_help(), ".SH")), ["dfs-core"]),
     }
-    for name, entry in VERBS.items():
+    for name, entry in COMMANDS.items():
         found[f"dfs-core-{name}"] = (entry.help.rstrip("."), list(_command(root, name, ".SH")), ["dfs-core"])
     return {name: _page(name, date, *parts) for name, parts in found.items()}
 

@@ -45,7 +45,7 @@ from dfs_core.local.queued_jobs import (
 )
 from dfs_core.machine.system_node import is_administrator, system_node_in
 from dfs_core.paths import home, meant_node, operator_dir
-from dfs_core.problems.released_texts import child_error
+from dfs_core.problems.text_parsers import child_error
 from dfs_core.util.child_python import python_command, python_environment
 from dfs_core.util.format import format_wall, shell_line
 

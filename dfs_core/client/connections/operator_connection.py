@@ -32,7 +32,7 @@ from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAdmitted, Pe
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import check_addresses, split_host_port
 from dfs_core.problems.advice import Explanation
-from dfs_core.problems.released_texts import decode_refusal
+from dfs_core.problems.text_parsers import decode_refusal
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.link_state_machine import Timing

@@ -43,7 +43,7 @@ from dfs_core.errors import (
     RemoteProtocolError,
 )
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S, SETTLE_TIMEOUT_S
-from dfs_core.problems.released_texts import reworded
+from dfs_core.problems.text_parsers import reworded
 from dfs_core.transport.fd_passing import pass_file
 
 if TYPE_CHECKING:

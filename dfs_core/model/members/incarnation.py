@@ -23,7 +23,7 @@ from dataclasses import dataclass, replace
 from dfs_core.model.consensus.raft_types import TERMS_SKIPPED
 from dfs_core.model.ids import NodeId
 from dfs_core.problems.advice import FORCE_FIRST, REJOIN, REJOIN_HERE, RESTORE, SAME_ROLE, with_advice
-from dfs_core.problems.released_texts import COPIED, ORIGINAL_RUNS, REFUSED
+from dfs_core.problems.text_parsers import COPIED, ORIGINAL_RUNS, REFUSED
 
 # A `log_end` that means: the node knows that it lost entries, and will not help to elect a leader that may lack them.
 KNOWN_LOSS = 2**62

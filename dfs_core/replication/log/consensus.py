@@ -94,7 +94,7 @@ from dfs_core.problems.advice import (
     it,
     no_majority_summary,
 )
-from dfs_core.problems.released_texts import decode_refusal
+from dfs_core.problems.text_parsers import decode_refusal
 from dfs_core.replication.log.follower_relay import EntryCipher, EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
 from dfs_core.replication.log.proposals import EXTRA_SUBMITTERS, Proposals

@@ -11,7 +11,7 @@ from collections.abc import Collection
 from dfs_core.model.ids import NodeId
 from dfs_core.problems.advice import AWAIT_REJOIN, FORCE_THERE, REJOIN_HERE, RESTORE, START, Explanation, explained
 from dfs_core.problems.name_lists import some_names
-from dfs_core.problems.released_texts import GIVEN_UP, decode_refusal
+from dfs_core.problems.text_parsers import GIVEN_UP, decode_refusal
 from dfs_core.replication.log.node_context import NodeContext
 
 

@@ -32,7 +32,7 @@ from dfs_core.problems.problem import SUGGESTION
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.alerts.courier import Courier
 from dfs_core.server.alerts.delivery import TEXT_BYTES_MAX
-from dfs_core.server.alerts.older_nodes import OlderNodes
+from dfs_core.server.alerts.list_migration import AlertListMigration
 from dfs_core.server.alerts.receivers import MAIL, SENT_MAX, Receivers
 from dfs_core.server.alerts.records import AlertRecords, Delivery
 from dfs_core.server.dispatch import answers
@@ -55,19 +55,19 @@ class AlertRequests:
         receivers: Receivers,
         records: AlertRecords,
         courier: Courier,
-        older: OlderNodes,
+        migration: AlertListMigration,
         problems: ProblemList,
     ) -> None:
         self._context = context
         self._receivers = receivers
         self._records = records
         self._courier = courier
-        self._older = older
+        self._migration = migration
         self._problems = problems
 
     def deliveries(self) -> list[Delivery]:
         """Return the most recent alerts, oldest first."""
-        deliveries = [*map(Delivery, self._older.sent()), *self._records.sent()]
+        deliveries = [*map(Delivery, self._migration.sent()), *self._records.sent()]
         return sorted(deliveries, key=lambda delivery: delivery.alert.at_ms)[-SENT_MAX:]
 
     @answers(AddAlert)

@@ -23,11 +23,11 @@ from dfs_core.model.incidents import SAVE_AFTER_S, Incident, IncidentTimer, Obse
 from dfs_core.problems.advice import ADD_ALERTS, ADD_HEARTBEAT, TEST_ALERTS
 from dfs_core.problems.cluster_kinds import ALERT_UNDELIVERED
 from dfs_core.problems.problem import Problem
-from dfs_core.problems.released_texts import decode_refusal
 from dfs_core.problems.suggestion_kinds import NO_ALERTS, NO_HEARTBEAT
+from dfs_core.problems.text_parsers import decode_refusal
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.alerts.courier import Courier, Send, couriers
-from dfs_core.server.alerts.older_nodes import OlderNodes
+from dfs_core.server.alerts.list_migration import AlertListMigration
 from dfs_core.server.alerts.outbox import NO_MACHINE, Outbox
 from dfs_core.server.alerts.receivers import HEARTBEAT, MAIL, Receivers
 from dfs_core.server.alerts.records import AlertRecords
@@ -67,9 +67,9 @@ class Alerts:
         self.records = AlertRecords(context, store)
         self._receivers = Receivers(context, state, store)
         self._courier = Courier(context, self._receivers, send, self._is_waking)
-        self._older = OlderNodes(context, state, self._receivers, self.records)
+        self._migration = AlertListMigration(context, state, self._receivers, self.records)
         self._outbox = Outbox(context, self._receivers, self.records, self._courier, self._situation)
-        self._requests = AlertRequests(context, self._receivers, self.records, self._courier, self._older, problems)
+        self._requests = AlertRequests(context, self._receivers, self.records, self._courier, self._migration, problems)
         self._watch = context.watch(CHECK_INTERVAL_S)
         self._timer = IncidentTimer()
         self._seen: Observation | None = None  # only on the coordinator
@@ -116,7 +116,7 @@ class Alerts:
     async def run(self) -> None:
         """Check for problems and send alerts until cancelled."""
         with suppress(DfsError):  # at worst, the receivers get the notice again
-            await self._older.discard_queue()
+            await self._migration.discard_queue()
         due_at = math.inf
         try:
             while True:
@@ -146,7 +146,7 @@ class Alerts:
             self._timer = IncidentTimer()
             return settled_at if self._checked_at < settled_at else math.inf
         now_ms = int(self._checked_wall * 1000)
-        self._older.read_list(now_ms)
+        self._migration.read_list(now_ms)
         observer, self._seen = self._observe(health)
         incidents = self.records.incidents.all()
         changes = self._timer.advance(incidents, self._seen, passed_s, now_ms)

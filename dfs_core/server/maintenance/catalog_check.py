@@ -35,7 +35,7 @@ from dfs_core.problems.advice import SEE_TWO_HISTORIES, with_advice
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.node_kinds import CATALOG_DIFFERS
 from dfs_core.problems.problem import Problem
-from dfs_core.problems.released_texts import decode_message
+from dfs_core.problems.text_parsers import decode_message
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.saved_document import SavedDocument

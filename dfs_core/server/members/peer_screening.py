@@ -27,7 +27,7 @@ from dfs_core.model.members.incarnation import KNOWN_LOSS, clone_refusal
 from dfs_core.problems.advice import STOP_CLONE
 from dfs_core.problems.node_kinds import CLONED
 from dfs_core.problems.problem import Problem
-from dfs_core.problems.released_texts import WAIT, decode_refusal
+from dfs_core.problems.text_parsers import WAIT, decode_refusal
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.saved_document import SavedDocument
 from dfs_core.transport.hello import Hello

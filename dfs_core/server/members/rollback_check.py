@@ -39,7 +39,7 @@ from dfs_core.problems import node_kinds
 from dfs_core.problems.advice import AWAIT_REJOIN, REJOIN_HERE, with_advice
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.problem import Problem
-from dfs_core.problems.released_texts import (
+from dfs_core.problems.text_parsers import (
     GIVEN_UP,
     OTHER_RESTORE,
     REFUSED,

@@ -15,7 +15,7 @@ from dfs_core.model.space.fullness import is_full
 from dfs_core.problems.advice import FREE_SPACE, START
 from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, LINK_BROKEN, NEARLY_FULL, UNREACHABLE
 from dfs_core.problems.problem import Problem
-from dfs_core.problems.released_texts import decode_refusal
+from dfs_core.problems.text_parsers import decode_refusal
 from dfs_core.problems.wordings import unreachable_node
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import FullContext, NodeContext

@@ -50,7 +50,7 @@ from dfs_core.model.consensus.raft_types import COMMAND, CONFIGURATION, Configur
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.node_names import resolve_node
-from dfs_core.problems.released_texts import decode_event
+from dfs_core.problems.text_parsers import decode_event
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import members_in
 from dfs_core.replication.log.rollback_detection import StartCounter

@@ -30,7 +30,7 @@ from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.members.incarnation import KNOWN_LOSS
 from dfs_core.model.members.member import check_listen
-from dfs_core.problems.released_texts import STOPPED, decode_refusal
+from dfs_core.problems.text_parsers import STOPPED, decode_refusal
 from dfs_core.replication.log.member_list import member_of
 from dfs_core.replication.log.snapshots import INCOMING_NAME, SnapshotTransfer
 from dfs_core.server.config import NodeConfig

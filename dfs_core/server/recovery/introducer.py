@@ -26,7 +26,7 @@ from dfs_core.encoding.peer_messages import (
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import split_host_port
-from dfs_core.problems.released_texts import decode_refusal
+from dfs_core.problems.text_parsers import decode_refusal
 from dfs_core.replication.log.member_list import is_restored, is_shut_out
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.recovery.keyring import Keyring

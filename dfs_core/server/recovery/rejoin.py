@@ -37,7 +37,7 @@ from dfs_core.machine.rejection_mark import REJOINING_NAME, rejection_reason
 from dfs_core.model.members.member import check_zone
 from dfs_core.model.members.node_names import check_name
 from dfs_core.paths import expand_path
-from dfs_core.problems.released_texts import decode_refusal
+from dfs_core.problems.text_parsers import decode_refusal
 from dfs_core.server.config import IDENTITY_NAME, OBJECTS_NAME, NodeConfig
 from dfs_core.server.creation.cluster_join import JoinAttempt, check_away, join_request, redeem, write_member_files
 from dfs_core.server.databases.db_repair import STATE_NAME

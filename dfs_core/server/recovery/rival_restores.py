@@ -17,7 +17,7 @@ from dfs_core.model.audit.health import vault_of_other_restore
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.problems.advice import explained
-from dfs_core.problems.released_texts import OTHER_RESTORE
+from dfs_core.problems.text_parsers import OTHER_RESTORE
 from dfs_core.replication.log.member_list import is_restored
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.records.record_store import RecordStore, Topic

@@ -13,7 +13,7 @@ import click
 import pytest
 
 import dfs_core
-from dfs_core.cli.main import EVERYDAY, EXAMPLES, VERBS, dfs_core_command
+from dfs_core.cli.main import COMMANDS, EVERYDAY, EXAMPLES, dfs_core_command
 
 
 def commands(group, *words):
@@ -26,12 +26,12 @@ def commands(group, *words):
             yield from commands(found, *words, name)
 
 
-COMMANDS = dict(commands(dfs_core_command))
+ALL_COMMANDS = dict(commands(dfs_core_command))
 
 
-@pytest.mark.parametrize("words", COMMANDS, ids=" ".join)
+@pytest.mark.parametrize("words", ALL_COMMANDS, ids=" ".join)
 def test_every_command_and_option_has_a_help_text(run, words, monkeypatch):
-    command = COMMANDS[words]
+    command = ALL_COMMANDS[words]
     # click caches the help option with the names of the first context, which another test may have made without -h.
     monkeypatch.setattr(command, "_help_option", None, raising=False)
     assert command.help and command.help[0].isupper()
@@ -51,7 +51,7 @@ def test_the_help_fits_one_screen_and_help_all_has_every_command(run, monkeypatc
     assert [line.split()[0] for line in lines[first : first + 2]] == ["put", "get"]
     named = {name for row in EVERYDAY for name, _ in row} | {example.split()[1] for example, _ in EXAMPLES}
     listed = {line.split()[0] for line in run("help", "--all").out.splitlines() if line.startswith("  ")}
-    assert named < {*VERBS} <= listed
+    assert named < {*COMMANDS} <= listed
 
 
 @pytest.mark.parametrize("group", ["", "local", "recovery"])
@@ -134,7 +134,7 @@ NEED_NO_HOME = (("help",), ("version",), ("shared-address", "uninstall"), ("serv
     "words",
     [
         words
-        for words, command in COMMANDS.items()
+        for words, command in ALL_COMMANDS.items()
         if not isinstance(command, click.Group) and words not in NEED_NO_HOME
     ],
 )
@@ -147,7 +147,7 @@ def test_without_a_home_directory_each_command_gives_advice_in_one_line(run, wor
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "stdin", io.StringIO())
     monkeypatch.setattr("dfs_core.local.service.has_service_manager", lambda: True)  # its absence is reported first
-    needed = [each for each in COMMANDS[words].params if each.required]
+    needed = [each for each in ALL_COMMANDS[words].params if each.required]
     given = [[each.opts[0], "abc"][isinstance(each, click.Argument) :] for each in needed]
     ended = run(*words, *chain(*given))
     assert ended.code != 0

@@ -25,7 +25,7 @@ from dfs_core.cli.options import (
 from dfs_core.errors import InvalidInput
 from dfs_core.util.format import counted, format_duration, format_size, format_wall
 
-from .test_main import COMMANDS
+from .test_main import ALL_COMMANDS
 
 
 @click.command()
@@ -70,7 +70,7 @@ def test_an_invalid_value_is_refused_with_an_example(parse, example, texts):
 def test_every_path_option_expands_a_tilde():
     """A shell does not expand it in --data-dir=~/node."""
     options = [
-        (words, each) for words, command in COMMANDS.items() for each in command.params if each.opts[0] != each.name
+        (words, each) for words, command in ALL_COMMANDS.items() for each in command.params if each.opts[0] != each.name
     ]
     named = [(words, each) for words, each in options if each.metavar in ("DIR", "PATH", "FILE", "SOCKET")]
     assert len(named) > 50

@@ -17,7 +17,7 @@ import pytest
 import pytest_asyncio
 from aiohttp.test_utils import RawTestServer
 
-from dfs_core.cli.main import OTHER_NAMES, VERBS
+from dfs_core.cli.main import COMMANDS, OTHER_NAMES
 from dfs_core.client.connections import connection
 from dfs_core.client.transfers import batch, upload
 from dfs_core.gateway.s3.server import S3Gateway
@@ -97,7 +97,7 @@ WITHOUT_ROW = """
 
 
 def test_each_command_has_a_row_or_needs_none():
-    assert {row.words.split()[0] for row in TABLE} == VERBS.keys() - OTHER_NAMES.keys() - {*WITHOUT_ROW.split()}
+    assert {row.words.split()[0] for row in TABLE} == COMMANDS.keys() - OTHER_NAMES.keys() - {*WITHOUT_ROW.split()}
 
 
 class Scene:

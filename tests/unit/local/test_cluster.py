@@ -17,7 +17,7 @@ from dfs_core.local.cluster import SHEET_NAME
 from dfs_core.local.nodes import NodeProcesses
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.model.ids import NodeId
-from dfs_core.problems.released_texts import PORT_IN_USE
+from dfs_core.problems.text_parsers import PORT_IN_USE
 from dfs_core.server.creation import cluster_init
 
 

@@ -32,7 +32,7 @@ from dfs_core.machine.rejection_mark import mark_rejected, rejection_message
 from dfs_core.machine.system_node import system_node
 from dfs_core.mount import mount_point
 from dfs_core.paths import meant_node, record_node
-from dfs_core.problems.released_texts import GIVEN_UP, WAS_REMOVED
+from dfs_core.problems.text_parsers import GIVEN_UP, WAS_REMOVED
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.recovery.restore import RestoreResult, SnapshotSummary
 from dfs_core.store.data_dir import DataDir

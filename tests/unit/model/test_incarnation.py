@@ -4,7 +4,7 @@ import pytest
 
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.incarnation import Incarnation, Incarnations
-from dfs_core.problems.released_texts import REMOVED, decode_refusal
+from dfs_core.problems.text_parsers import REMOVED, decode_refusal
 
 NODE, OTHER = NodeId(b"n" * 32), NodeId(b"o" * 32)
 MET = Incarnation(boot=7, nonce=b"a", term=3, log_end=100)

@@ -12,7 +12,7 @@ from dfs_core.clock import SystemClock
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Met
 from dfs_core.errors import StoreFull
 from dfs_core.model.ids import NodeId
-from dfs_core.problems.released_texts import GIVEN_UP, OTHER_RESTORE, REMOVED, STILL_MEMBER, TWICE, decode_refusal
+from dfs_core.problems.text_parsers import GIVEN_UP, OTHER_RESTORE, REMOVED, STILL_MEMBER, TWICE, decode_refusal
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.members.rollback_check import CHECK_INTERVAL_S, EXPELLED_CHECKS, SAVE_PERIOD_S, RollbackCheck
 from dfs_core.server.members.surplus_copy_grace import DOCUMENT, OFTEN_RETURNS, ReturnGrace

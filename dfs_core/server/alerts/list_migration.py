@@ -35,7 +35,7 @@ class _Progress(msgspec.Struct, frozen=True):
     added: list[int] = []  # the numbers of the alerts that newer nodes have added
 
 
-class OlderNodes:
+class AlertListMigration:
     """Translate between the shared records and the list of the older nodes."""
 
     def __init__(self, context: FullContext, state: NodeState, receivers: Receivers, records: AlertRecords) -> None:
