@@ -108,7 +108,6 @@ tests/unit/replication/test_rollback_detection.py::test_without_each_rule_of_the
 tests/cluster/test_lost_entries.py::test_without_each_rule_a_version_number_is_used_twice
     lost entries: a leader skips version numbers if a majority may have lost entries
     lost entries: a witness leaves the skip to the next leader
-    lost entries: the feature levels of offline members are saved
 tests/cluster/test_lost_entries.py::test_a_vault_prefers_the_snapshots_and_members_from_after_a_rollback
     lost entries: snapshot numbers skip those that a vault knows
     lost entries: the member list gets a higher revision than the one on a vault

@@ -137,14 +137,25 @@ class World:
     async def running(cls, folder: Path):
         """Create and run a one-node cluster in `folder`."""
         world = cls(folder)
-        world.founded = await asyncio.to_thread(
-            init, folder / "n1", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=CHUNK
-        )
-        async with world._stack as stack:
-            world.node = await world._start("n1")
-            world.client = await stack.enter_async_context(Client.connect(world.control))
-            await advance_until(lambda: world.node.full.writer.chunk_bytes() == CHUNK)  # wait for the settings to load
+        async with world._stack:
+            await world._found()
             yield world
+
+    async def _found(self, **options: Any) -> None:
+        self.founded = await asyncio.to_thread(
+            init, self.place / "n1", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=CHUNK, **options
+        )
+        self.node = await self._start("n1")
+        self.client = await self._stack.enter_async_context(Client.connect(self.control))
+        await advance_until(lambda: self.node.full.writer.chunk_bytes() == CHUNK)  # wait for the settings to load
+
+    async def found_again(self, **options: Any) -> None:
+        """Replace the cluster, which must still be as it was created, by one for which `init` gets `options`."""
+        await self.client.close()
+        await self.stop(self.node)
+        del self.chunks[self.node.node_id], self._stores["n1"]
+        shutil.rmtree(self.place / "n1")
+        await self._found(**options)
 
     async def _start(self, name: str) -> Node:
         if name in self.three_disks and not isinstance(self._stores.get(name), RealDisks):

@@ -16,12 +16,10 @@ from pathlib import Path
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
-from dfs_core.catalog.query import CatalogReader
 from dfs_core.client.transfers.upload import new_upload_id
-from dfs_core.encoding.commands import AnyCommand, Commit, ManifestPage, RaiseLevel, encode_batch, encode_command
+from dfs_core.encoding.commands import AnyCommand, Commit, ManifestPage, encode_batch, encode_command
 from dfs_core.limits import MIB
 from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
-from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local.packs import Packs
@@ -46,9 +44,6 @@ def fill(nodes: Sequence[Path], files: int) -> None:
         longest = max(logs, key=lambda log: log.last_index)
         while applier.applied_index < longest.last_index:
             applier.apply(longest.read(applier.applied_index + 1, longest.last_index, MIB))
-        with closing(CatalogReader(first / "catalog.sqlite")) as reader:
-            if reader.level() < FEATURE_LEVEL:
-                _apply(applier, [RaiseLevel(new_upload_id(), FEATURE_LEVEL, reader.layout().revision)])
         step = FILES_IN_ENTRY * ENTRIES_IN_TRANSACTION
         for start in range(0, files, step):
             commits = []

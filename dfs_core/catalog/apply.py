@@ -221,6 +221,7 @@ class Applier:
     - `digest`: the hash of all rows.
     - `condemned_at`: the log index of the newest deletion record (a row that lets nodes delete a chunk).
     - `horizon`: the log index up to which deletion records have been dropped.
+    - `level`: the cluster's feature level.
     - `chooses_copies`: whether any folder has its own number of copies.
     - `quotas`: the quota and the use of each folder that has one.
     - `deleted_versions`: how many versions and tombstones have ever been purged or have expired.
@@ -288,6 +289,7 @@ class Applier:
         # Set these before `applied_index`: a reader that sees the new index must also see its deletion records.
         self.condemned_at = self._rows.counter("condemned_at")
         self.horizon = self._rows.counter("horizon")
+        self.level = self._rows.counter("level")
         self.chooses_copies = self._rows.counter("folder_copies") + self._rows.counter("chunk_copies") > 0
         self.quotas: Quotas = self._rows.quotas.copy()
         self.applied_index = self._rows.applied_index

@@ -86,9 +86,8 @@ class NodeId(_Id, frozen=True):
 class ClusterId(_Id, frozen=True):
     """The id of a cluster, chosen at random when the cluster is created.
 
-    The id also records two defaults of a new cluster, each as a checksum of the preceding bytes: placement groups in
-    bytes 8 to 11, and compression in the last four. The log cannot record them, because a node of an older release may
-    still join the new cluster, and must apply the log with the same result.
+    The id also records defaults of the cluster, each as a checksum of the preceding bytes: compression in the last four
+    bytes, and in the ids that 0.13.0 to 0.17.0 have created, placement groups in bytes 8 to 11.
     """
 
     size: ClassVar[int] = 16
@@ -103,15 +102,10 @@ class ClusterId(_Id, frozen=True):
         """Whether the setting `compress` is on in this cluster until somebody changes it."""
         return self == self.with_compression()
 
-    def with_placement_groups(self) -> ClusterId:
-        """Return an id like this one for which `groups_by_default` is true. Call this before `with_compression`."""
-        start = self.digest[:8]
-        return ClusterId(start + blake3(b"dfs groups" + start).digest(4) + self.digest[12:])
-
     @property
     def groups_by_default(self) -> bool:
         """Whether this cluster turns on placement groups by itself."""
-        return self == self.with_placement_groups()
+        return self.digest[8:12] == blake3(b"dfs groups" + self.digest[:8]).digest(4)
 
 
 class VersionId(_Id, frozen=True):

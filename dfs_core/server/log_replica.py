@@ -21,11 +21,11 @@ from dfs_core.encoding.peer_messages import FetchSnapshot, NodeReport
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.chunks.expected_summaries import ExpectedSummaries
 from dfs_core.replication.chunks.expected_summary_file import EXPECTED_NAME
-from dfs_core.replication.log.base_level import BaseLevel
+from dfs_core.replication.log.base_level import reach_base_level
 from dfs_core.replication.log.compaction import LogCompactor
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.node_context import FullContext, NodeContext
-from dfs_core.replication.log.number_skip import NumberSkip
+from dfs_core.replication.log.number_skip import number_skip_entry
 from dfs_core.replication.log.refusing_voters import why_refused
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.snapshots import SnapshotFetcher, SnapshotSource
@@ -39,7 +39,6 @@ from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.node_facts import LogFacts
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.space.log_space import LogSpace
-from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
 
@@ -61,7 +60,6 @@ class LogReplica:
         context: NodeContext,
         *,
         data_dir: Path,
-        state: NodeState,
         start_counter: StartCounter,
         keyring: Keyring,
         disk_full: Callable[[], object],
@@ -77,7 +75,6 @@ class LogReplica:
         self.keyring, self.catalog_path = keyring, data_dir / "catalog.sqlite"
         self._observers: list[CatalogObserver] = []
         full_nodes = [member.node for member in context.members.layout.members if member.holds_secrets]
-        self.number_skip = NumberSkip(context)
         self.had_power_cut = was_open_at_power_cut(self.catalog_path)
         log, applier = open_log_and_catalog(data_dir, full_nodes, start_counter)
         fetcher = SnapshotFetcher(
@@ -92,8 +89,7 @@ class LogReplica:
         self.admission: LogAdmission = LogAdmission(
             context, reports, lambda: self.consensus.configuration.voters, self.is_stalled
         )
-        self.base_level: BaseLevel = BaseLevel(catalog, lambda command: consensus.propose(command), context.token)  # noqa: PLW0108 - built later
-        consensus: Consensus = Consensus(
+        consensus = Consensus(
             node=context.node,
             log=log,
             applier=applier,
@@ -104,7 +100,7 @@ class LogReplica:
             applied=self._applied,
             snapshots=fetcher,
             on_disk_full=disk_full,
-            loss_command=self.number_skip.entry,
+            loss_command=partial(number_skip_entry, context),
             why_voters_wait=partial(why_voters_wait, context),
             why_refused=partial(why_refused, context),
             admit=self._admit,
@@ -178,7 +174,7 @@ class LogReplica:
     async def _admit(self, commands: Sequence[AnyCommand]) -> None:
         await self.admission.admit_commands(commands)
         if not any(isinstance(each, RaiseLevel) for each in commands):
-            await self.base_level.reach()
+            await reach_base_level(self.context, self.applier)
 
     def _applied(self, results: Sequence[ApplyResult]) -> None:
         for observer in self._observers:

@@ -21,7 +21,7 @@ DECISIONS = {
         ClockComparison:run RivalRestores:run db_repair:watch_for_damage
     """,
     "it survives only a full disk": """
-        Consensus:_apply Consensus:_write GatewayReach:run NumberSkip:run TimedInvitations:run
+        Consensus:_apply Consensus:_write GatewayReach:run TimedInvitations:run
     """,
     "its caller gets the error": """
         BatchReplication:run ChunkCensus:run EarlierVersionSearch:run InlineRunner:run LaneServer:serve_if_lane

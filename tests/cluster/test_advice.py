@@ -41,7 +41,7 @@ from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.machine.rejection_mark import REJOINING_NAME, mark_rejected, why_rejected
 from dfs_core.model.audit import locked_findings
 from dfs_core.model.audit.health import STATES
-from dfs_core.model.ids import Address, ClusterId
+from dfs_core.model.ids import Address
 from dfs_core.paths import record_node
 from dfs_core.problems import advice
 from dfs_core.problems.advice import Advice
@@ -53,7 +53,6 @@ from dfs_core.server.config import NodeConfig
 from dfs_core.server.databases import db_repair
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.startup import open_data_dir
-from dfs_core.server.status import status_source
 from dfs_core.store.base import Usage
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.hold.deletion_hold import DeletionHoldStore
@@ -411,8 +410,8 @@ async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
 
 
 @covers(advice.USE_GROUPS)
-async def test_an_older_cluster_is_advised_to_use_placement_groups_from_twelve_nodes_on(own_world, monkeypatch):
-    monkeypatch.setattr(ClusterId, "groups_by_default", False)
+async def test_an_older_cluster_is_advised_to_use_placement_groups_from_twelve_nodes_on(own_world):
+    await own_world.found_again(placement_groups=False)
     for role in ["full"] * 2 + ["vault"] * 8:
         await own_world.join(role)
     await own_world.put("a", data=FILES["file 1"])
@@ -622,18 +621,6 @@ async def test_an_upload_succeeds_when_the_other_node_is_back(own_world):
     await run_command(own_world, allow)
     await until_output(own_world, "HEALTHY")
     await run_command(own_world, f"dfs-core put {source} --key k")
-
-
-@covers(advice.START)
-async def test_a_joined_node_must_start_before_the_feature_level_can_rise(own_world):
-    invitation = await run_command(own_world, "dfs-core invite")
-    await run_command(
-        own_world, f"dfs-core join {token_of(invitation)} --capacity 1G --listen 127.0.0.1:0", folder="n2"
-    )
-    await until_advice(own_world, advice.START, "invite", "--role", "witness")
-    await own_world.start("n2")
-    await advance_until(lambda: len(own_world.node.full.context.reports) == 1)
-    await run_command(own_world, "dfs-core invite --role witness")
 
 
 @covers(advice.RESUME)
@@ -900,23 +887,12 @@ async def test_a_node_that_cannot_follow_a_leader_does_not_advise_waiting(own_wo
     await until_advice(own_world, advice.SEE_TWO_HISTORIES, *shlex.split(doctor)[1:])
 
 
-@covers(advice.AWAIT_LEADER, advice.FREE_DISK, advice.UPGRADE, advice.FREE_SPACE)
+@covers(advice.AWAIT_LEADER, advice.FREE_DISK, advice.FREE_SPACE)
 async def test_a_node_recovers_when_a_temporary_problem_ends(own_world, monkeypatch):
     other = await own_world.join("full")
-
-    def reported_levels() -> list[int]:
-        return [report.level for report in own_world.node.full.context.reports.values()]
-
     with monkeypatch.context() as patch:
         patch.setattr(Consensus, "leader", None)
         await until_advice(own_world, advice.AWAIT_LEADER)
-    with monkeypatch.context() as patch:
-        patch.setattr(status_source, "FEATURE_LEVEL", 0)  # as if the other node ran an older dfs
-        await until_output(own_world, "2 of 2 voters up", "status")
-        await advance_until(lambda: reported_levels() == [0])
-        await until_advice(own_world, advice.UPGRADE, "invite", "--role", "witness")
-    await advance_until(lambda: reported_levels() == [status_source.FEATURE_LEVEL])
-    await run_command(own_world, "dfs-core invite --role witness")
     await run_command(own_world, "dfs-core settings copies 2")
     await own_world.put("a", data=FILES["file 1"])
     store = own_world.chunks[other.node_id]

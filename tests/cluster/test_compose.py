@@ -7,7 +7,6 @@ from random import Random
 import pytest
 
 from dfs_core.errors import KeyNotFound
-from dfs_core.model.copies.layout import LEVEL_S3
 from dfs_core.model.ids import VersionId
 from dfs_core.replication.files import version_operations
 from dfs_core.replication.files.version_operations import KeyRemover
@@ -37,7 +36,6 @@ async def killed_while_composing(cluster: SimCluster, seed: int) -> str:
     composing, other, third = rng.sample(cluster.nodes, 3)
     for number, content in enumerate(contents):
         await cluster.ask(other, other.ready.store(f"‛uploads/1/{number}", content))
-    await cluster.ask(composing, composing.ready.full.levels.require(LEVEL_S3))
     version_id = VersionId(rng.randbytes(VersionId.size))
     work = asyncio.create_task(cluster.ask(composing, compose(composing, version_id)))
     await asyncio.sleep(rng.uniform(0.0, 0.9))  # composing takes about 0.6 virtual seconds

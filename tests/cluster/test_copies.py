@@ -8,7 +8,6 @@ import pytest
 
 from dfs_core.encoding.commands import Commit, SetCopies
 from dfs_core.limits import CHUNK_BYTES_MIN
-from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES
 from dfs_core.model.ids import Address
 from dfs_core.replication.files.previous_version import CopyCounter
 from dfs_core.replication.workers import resync
@@ -24,7 +23,6 @@ Race = Callable[[RaceSteps], Awaitable[None]]
 async def set_copies(steps: RaceSteps, path: str, copies: int) -> None:
     """Set the target number of copies for `path`, and wait until the catalog has recounted its references."""
     full = steps.cluster.nodes[0].ready.full
-    await steps.cluster.ask(steps.cluster.nodes[0], full.levels.require(LEVEL_FOLDER_COPIES))
     command = SetCopies(steps.cluster.random.randbytes(16), path, copies)
     await steps.cluster.ask(steps.cluster.nodes[0], full.consensus.propose(command))
     await steps.cluster.until(lambda: not full.catalog.is_recounting(), "all references are counted", 30.0)

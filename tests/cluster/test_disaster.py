@@ -10,7 +10,6 @@ import pytest
 from dfs_core.catalog.log import LogStore
 from dfs_core.encoding.commands import Condemn, Remove, SetMember, SetPresence, SetSetting
 from dfs_core.errors import InvalidInput, StoreError
-from dfs_core.model.copies.layout import LEVEL_INTERMITTENT_NODES
 from dfs_core.replication.log.voters import VoterManager
 from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.quorum_recovery.force_quorum import NEXT_LOG_NAME, force_quorum
@@ -99,7 +98,6 @@ def test_vaults_with_too_little_space_for_two_copies_keep_one_of_everything(tmp_
 async def set_witness(cluster: SimCluster, vault: SimNode, votes: bool) -> None:
     """Make `vault` a witness or not, as `dfs-core layout set` does, and wait until the voters have changed."""
     first = cluster.nodes[0]
-    await cluster.ask(first, first.ready.full.levels.require(LEVEL_INTERMITTENT_NODES))
     mark = SetPresence(cluster.random.randbytes(16), vault.node_id.digest, 0, witness=votes)
     await cluster.ask(first, first.ready.full.consensus.propose(mark))
     await cluster.until(lambda: (vault.node_id in first.ready.voters) == votes, "the voters have changed", 20.0)

@@ -12,10 +12,8 @@ from dfs_core.errors import NoMajority
 from dfs_core.model.consensus import raft
 from dfs_core.model.members import incarnation
 from dfs_core.replication.log import lost_member_lists, rollback_detection, snapshots
-from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
 from dfs_core.server.maintenance.catalog_check import CatalogComparison
-from dfs_core.server.status import status_source
 from tests.ablations import with_and_without_rule
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.rollback import restore_files
@@ -30,7 +28,7 @@ WITH_WITNESS = {"nodes": 2, "witness": True, "copies": 2}
 async def store(cluster: SimCluster, node: SimNode, key: str) -> int:
     """Store `key` once `node` has a leader, and return the number of the new version."""
     await cluster.until(lambda: node.ready.full.consensus.leader is not None, "there is a leader", 60.0)
-    await asyncio.sleep(3.0)  # a witness passes the leadership on, and the nodes save each other's reports
+    await asyncio.sleep(3.0)  # a witness passes the leadership on
     await cluster.ask(node, node.ready.store(key, key.encode()))
     return node.ready.full.catalog.newest_version()
 
@@ -102,7 +100,6 @@ def test_version_numbers_jump_if_a_majority_of_the_voters_was_restored(tmp_path,
     [
         ("two of three", raft.Raft, "_majority_is_incomplete", lambda _: False),
         ("both full nodes beside a witness", raft, "LOSS_MARK", b""),
-        ("the only voter", NumberSkip, "run", lambda _: asyncio.sleep(0)),
     ],
 )
 @pytest.mark.ablation
@@ -113,19 +110,14 @@ def test_without_each_rule_a_version_number_is_used_twice(tmp_path, monkeypatch,
     assert new == lost
 
 
-@pytest.mark.parametrize(("restored", "nodes", "level"), [(1, 3, 8), (1, 2, 8), (2, 2, 7)])
-def test_nothing_jumps_if_a_minority_was_restored_or_a_full_node_is_too_old(
-    tmp_path, monkeypatch, restored, nodes, level
-):
-    monkeypatch.setattr(status_source, "FEATURE_LEVEL", level)
-
+@pytest.mark.parametrize(("restored", "nodes"), [(1, 3), (1, 2)])
+def test_nothing_jumps_if_a_minority_was_restored(tmp_path, restored, nodes):
     async def scenario(cluster: SimCluster) -> None:
         one = cluster.nodes[0]
         old = await store(cluster, one, "old")
         back_up(cluster.nodes[:restored])
         await restore(cluster, cluster.nodes[:restored])
         assert await store(cluster, one, "new") == old + 1
-        assert one.ready.full.catalog.level() == 0
 
     run_scenario(1, tmp_path, scenario, nodes=nodes, copies=nodes)
 

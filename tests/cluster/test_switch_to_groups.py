@@ -8,15 +8,14 @@ import pytest_asyncio
 from dfs_core.client import MemberChange
 from dfs_core.limits import KIB
 from dfs_core.model.copies.placement import holders
-from dfs_core.model.ids import ClusterId
 from tests.support.virtual_time import advance, advance_until
 
 FILES = {str(number): Random(number).randbytes(60 * KIB) for number in range(200)}
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def older(own_world, monkeypatch):
-    monkeypatch.setattr(ClusterId, "groups_by_default", False)
+async def older(own_world):
+    await own_world.found_again(placement_groups=False)
     for _ in range(4):
         await own_world.join("full")
     await own_world.client.change_setting("copies", 2)

@@ -22,7 +22,6 @@ from dfs_core.errors import (
     Refused,
 )
 from dfs_core.limits import CHUNK_BYTES_MIN
-from dfs_core.model.copies.layout import LEVEL_MOVES
 from dfs_core.model.ids import VersionId
 from dfs_core.replication.chunks.counted_copies import HOLDER_LEFT
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
@@ -288,8 +287,6 @@ class SimClient:
         began = self._history.now()
         full = node.ready.full
         try:
-            if move:
-                await self._cluster.ask(node, full.levels.raise_if_supported(LEVEL_MOVES))
             opened = await self._cluster.ask(node, full.lookup.find_for_change(source))
         except (KeyNotFound, NoMajority, OutcomeUnknown):
             return

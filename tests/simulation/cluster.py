@@ -315,13 +315,11 @@ class SimCluster:
             copies=self.copies,
             chunk_bytes=self._chunk_bytes,
             settings=self._settings,
-            placement_groups=False,
+            placement_groups=self._placement_groups,
             token=self.random.randbytes,
         )
         self.nodes.append(self._new_node(1, data_dir, NodeId.parse(created.node_id)))
         await self.start(self.nodes[0])
-        if self._placement_groups:
-            await self.ask(self.nodes[0], self.nodes[0].ready.full.levels.place_groups())
         for role, away_ms in self._to_join:
             await self.join(role, away_ms)
         wanted = min(self._always_on_count, 5 if self._always_on_count != 4 else 3)

@@ -12,7 +12,6 @@ from random import Random
 from dfs_core.encoding.commands import SetCopies, SetMember
 from dfs_core.errors import DfsError, Refused
 from dfs_core.limits import CHUNK_BYTES_MIN
-from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES
 from dfs_core.model.ids import VersionId
 from dfs_core.replication.files.writer import BytesSource, WriteRequest
 from tests.simulation.clients import read_range
@@ -50,7 +49,6 @@ class Departure:
             return
         leaving = self._random.choice(others)
         uploader = self._random.choice([node for node in cluster.full_nodes if node is not leaving])
-        await cluster.ask(via, full.levels.require(LEVEL_FOLDER_COPIES))
         await cluster.ask(via, full.consensus.propose(SetCopies(self._random.randbytes(16), "single", 1)))
         async with asyncio.TaskGroup() as group:
             for number in range(UPLOADERS):

@@ -17,7 +17,6 @@ from random import Random
 
 from dfs_core.encoding.commands import SetCopies, SetMember, SetPresence
 from dfs_core.errors import DfsError, NoMajority, OutcomeUnknown, Refused
-from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES, LEVEL_INTERMITTENT_NODES
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.members.member import State
 from tests.simulation.cluster import AWAY_MS, CAPACITY_BYTES, Newcomer, NodeDied, SimCluster, SimNode
@@ -298,7 +297,6 @@ class FaultInjector:
         full = via.instance.full
         command = SetPresence(self._random.randbytes(16), node.node_id.digest, away_ms, witness)
         with suppress(DfsError, NodeDied):
-            await self._cluster.ask(via, full.levels.require(LEVEL_INTERMITTENT_NODES))
             await self._cluster.ask(via, full.consensus.propose(command, timeout_s=2.0))
             self.stats["presence_set"] += 1
 
@@ -312,7 +310,6 @@ class FaultInjector:
             return
         command = SetCopies(self._random.randbytes(16), path, copies)
         with suppress(DfsError, NodeDied):
-            await self._cluster.ask(via, via.instance.full.levels.require(LEVEL_FOLDER_COPIES))
             await self._cluster.ask(via, via.ready.full.consensus.propose(command, timeout_s=2.0))
             self.stats["copies_set"] += 1
 

@@ -126,7 +126,6 @@ class GcSimulation:
         await cluster.found()
         for number in range(self._single):
             full = cluster.nodes[0].ready.full
-            await cluster.ask(cluster.nodes[0], full.levels.require(LEVEL_FOLDER_COPIES))
             command = SetCopies(self.random.randbytes(16), f"key {number}", 1)
             await cluster.ask(cluster.nodes[0], full.consensus.propose(command))
         self.laggard = self.random.choice(cluster.nodes)

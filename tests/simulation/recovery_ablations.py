@@ -13,7 +13,6 @@ from operator import attrgetter
 
 from dfs_core.model.consensus import raft
 from dfs_core.replication.log import snapshots
-from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.voters import VoterManager
 from dfs_core.server.members import abandoned_log
@@ -53,7 +52,6 @@ ABLATIONS = {
     "a clone waits for its original": (PeerScreening, "_refuse_newcomer", lambda *_: ""),
     "a copied directory is detected": (StartCounter, "_was_copied", lambda _: False),
     "version numbers jump after a loss": (raft.Raft, "_majority_is_incomplete", lambda _: False),
-    "the levels of offline members are saved": (NumberSkip, "run", lambda _: asyncio.sleep(0)),
     "a learner that has just died is not promoted": (VoterManager, "_outdated_learners", lambda _: set()),
     "an import supplies missing chunks": (ChunkImportApi, "_under_replicated", lambda *_: asyncio.sleep(0, set())),
     "a restore looks for incomplete files": (restore, "lost_versions", lambda *_: asyncio.sleep(0, ())),

@@ -41,7 +41,7 @@ from random import Random
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.schema import open_catalog, recompute
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.encoding.commands import LiftHold, SetSetting
+from dfs_core.encoding.commands import LiftHold, PlaceGroups, SetSetting
 from dfs_core.errors import ChunkNotFound, DfsError, Refused
 from dfs_core.limits import (
     ASSUMED_CHUNK_BYTES,
@@ -51,7 +51,6 @@ from dfs_core.limits import (
     LOG_KEPT_BYTES,
     SEAL_OVERHEAD_BYTES,
 )
-from dfs_core.model.copies.layout import LEVEL_COMPRESSION
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import Address, NodeId
@@ -291,7 +290,7 @@ class Simulation:
             watching.cancel()
         await self._settle_open_attempts()
         if self._switches_to_groups:  # if the faults have prevented or undone the switch, it happens now
-            await self.cluster.ask(self.cluster.nodes[0], self.cluster.nodes[0].ready.full.levels.place_groups())
+            await self._place_groups(self.cluster.nodes[0])
         await self._check()
         if await self.storage_failures.check_one():
             await self.cluster.until(self._is_healed, "the cluster has healed after failed storage", HEALED_WITHIN_S)
@@ -337,7 +336,6 @@ class Simulation:
             node = self.random.choice(self.cluster.full_nodes)
             command = SetSetting(self.random.randbytes(16), "compress", value)
             with suppress(DfsError, NodeDied):
-                await self.cluster.ask(node, node.ready.full.levels.require(LEVEL_COMPRESSION))
                 await self.cluster.ask(node, node.ready.full.consensus.propose(command, timeout_s=2.0))
                 self.faults.stats["compress_set"] += 1
 
@@ -348,10 +346,13 @@ class Simulation:
         while self.cluster.loop.time() < end:
             node = self._groups_random.choice(self.cluster.full_nodes)
             with suppress(DfsError, NodeDied):
-                await self.cluster.ask(node, node.ready.full.levels.place_groups())
+                await self._place_groups(node)
                 self.faults.stats["groups_set"] += 1
                 return
             await asyncio.sleep(FAULT_EVERY_S)
+
+    async def _place_groups(self, node: SimNode) -> None:
+        await self.cluster.ask(node, node.ready.full.consensus.propose(PlaceGroups(self._groups_random.randbytes(16))))
 
     async def _watch_bounds(self) -> None:
         while True:

@@ -163,8 +163,8 @@ class Raft:
         `chain(nodes)` is given the members that need the same large message, and returns those that should forward it
         to each other, in order. It may be wrong, too, since messages that do not arrive are sent again.
 
-        `loss_command()` returns the command with which a leader begins if acknowledged entries may be lost, or b"" for
-        none. A witness cannot create commands and passes None; it leaves that command to the next leader.
+        `loss_command()` returns the command with which a leader begins if acknowledged entries may be lost. A
+        witness cannot create commands and passes None; it leaves that command to the next leader.
         """
         self.node = node
         self._hard_state = hard_state
@@ -847,8 +847,7 @@ class Raft:
             return NOOP, b""
         if self._loss_command is None:
             return NOOP, LOSS_MARK
-        data = self._loss_command()
-        return COMMAND if data else NOOP, data
+        return COMMAND, self._loss_command()
 
     def _majority_is_incomplete(self) -> bool:
         """Return whether the voters that may have lost entries are a majority, which may have committed them alone."""

@@ -3,12 +3,10 @@
 The layout is one immutable value with everything that placement needs. Nodes that have applied the same entries have
 equal layouts, and therefore place every chunk on the same nodes. `revision` is the log index of the last change.
 
-**Feature levels.** During an upgrade, nodes of several releases run in one cluster, and all must apply each log entry
-in the same way. Commands and placement rules that an older release does not know belong to a feature level.
-`FEATURE_LEVEL` is the newest level that this release supports, and each node reports its own. The leader raises the
-cluster's level once every member supports it and the cluster needs it (`replication/workers/feature_level.py`). From
-that log entry on, older releases cannot join, apply the log or open the catalog. A cluster that does not need the level
-can still be downgraded.
+**Feature levels.** All nodes must apply each log entry in the same way, whichever release they run. Each addition to
+the commands and placement rules therefore belongs to a feature level, which the log records. A running cluster is at
+`BASE_LEVEL` (`replication/log/base_level.py`). Only the catalog knows the lower levels, because stored logs and the
+segments on vaults have their entries.
 """
 
 from __future__ import annotations
@@ -166,29 +164,28 @@ class Layout:
 
 
 LEVEL_VAULT_COPIES = 1  # the log sets how many copies of a chunk belong on vaults
-LEVEL_S3 = 2  # versions with attributes or several parts, and access keys; raised on first use
+LEVEL_S3 = 2  # versions with attributes or several parts, and access keys
 LEVEL_PERMISSIONS = 3  # operators and access keys with limited permissions, and who created them
-LEVEL_INTERMITTENT_NODES = 4  # intermittent nodes and witnesses; raised on first use
+LEVEL_INTERMITTENT_NODES = 4  # intermittent nodes and witnesses
 LEVEL_OBJECT_LOCK = 5  # object lock, and tombstones for keys that do not exist
-LEVEL_FOLDER_COPIES = 6  # folders with their own number of copies; raised on first use
-LEVEL_IMPORTED_SECRETS = 7  # access keys whose secret was imported from another service; raised on first use
-LEVEL_MOVES = 8  # the catalog links the two keys of a move; raised by the first move if all nodes support it
+LEVEL_FOLDER_COPIES = 6  # folders with their own number of copies
+LEVEL_IMPORTED_SECRETS = 7  # access keys whose secret was imported from another service
+LEVEL_MOVES = 8  # the catalog links the two keys of a move
 LEVEL_SKIPPED_NUMBERS = 8  # `SkipNumbers`, which raises the level itself
-LEVEL_FOLDER_MOVES = 8  # the record of unfinished folder moves; raised on first use
-LEVEL_QUORUM_AFTER_PURGE = 8  # a stricter `had_smaller_quorum`; raised, if possible, when a folder's copies are set
-LEVEL_COMPRESSION = 9  # the setting `compress`, and manifest pages with compressed chunks; raised on first use
-LEVEL_ACCESS_RULES = 9  # access keys with several buckets, write-only keys, and key policies; raised on first use
-LEVEL_LOCKED_COMMITS = 9  # `CommitLocked`; raised, if possible, by the first upload that comes with a lock
-LEVEL_RECEIPTS = 10  # the log records the vaults' receipts; raised, if possible, by the first one
-LEVEL_LOG_SEGMENTS = 10  # snapshots made of a base and log entries; raised, if possible, by the first one
-LEVEL_INDEXES = 10  # derived tables, which older releases refuse in a snapshot; raised, if possible, by a large catalog
-LEVEL_PLANNED_PURGES = 10  # `PurgePlanned`; below this level, only the node that proposes a purge checks its plan
-LEVEL_HEAD_ROWID = 11  # the table `head` gets a rowid; raised, if possible, by a catalog with many versions
-LEVEL_PLACEMENT_GROUPS = 12  # `PlaceGroups`; raised on first use
-LEVEL_UNLOCK_SETTINGS = 12  # the settings `unlock_within` and `unlock_from`; raised on first use
-LEVEL_LINKS = 12  # the drive's links, among the access keys; raised on first use
-LEVEL_QUOTAS = 13  # folders with a quota; raised on first use
-LEVEL_LINK_STATES = 14  # the catalog tracks which links are paused; raised, if possible, by a cluster with links
-LEVEL_SHARED_ADDRESS = 15  # the shared address and its authorities; raised on first use
-FEATURE_LEVEL = LEVEL_SHARED_ADDRESS
-BASE_LEVEL = LEVEL_SHARED_ADDRESS  # every release that can connect supports it; lower levels only occur in stored data
+LEVEL_FOLDER_MOVES = 8  # the record of unfinished folder moves
+LEVEL_QUORUM_AFTER_PURGE = 8  # a stricter `had_smaller_quorum`
+LEVEL_COMPRESSION = 9  # the setting `compress`, and manifest pages with compressed chunks
+LEVEL_ACCESS_RULES = 9  # access keys with several buckets, write-only keys, and key policies
+LEVEL_LOCKED_COMMITS = 9  # `CommitLocked`
+LEVEL_RECEIPTS = 10  # the log records the vaults' receipts
+LEVEL_INDEXES = 10  # derived tables
+LEVEL_PLANNED_PURGES = 10  # `PurgePlanned`
+LEVEL_HEAD_ROWID = 11  # the table `head` gets a rowid
+LEVEL_PLACEMENT_GROUPS = 12  # `PlaceGroups`
+LEVEL_UNLOCK_SETTINGS = 12  # the settings `unlock_within` and `unlock_from`
+LEVEL_LINKS = 12  # the drive's links, among the access keys
+LEVEL_QUOTAS = 13  # folders with a quota
+LEVEL_LINK_STATES = 14  # the catalog tracks which links are paused
+LEVEL_SHARED_ADDRESS = 15  # the shared address and its authorities
+BASE_LEVEL = LEVEL_SHARED_ADDRESS  # every release that can connect supports it
+FEATURE_LEVEL = LEVEL_SHARED_ADDRESS  # the highest that this release supports

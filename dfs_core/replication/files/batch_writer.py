@@ -159,9 +159,7 @@ class _FileBatch:
         compression = self._writer.compression
         if compression is None or not self.sealed_bytes:
             return
-        self._default_encoding = await compression.default_encoding(
-            file.memory[: file.request.size] for file in self._files
-        )
+        self._default_encoding = compression.default_encoding()
         files = [(file.request.key, file.request.size) for file in self._files]
         self._encoders = await compression.encoders(self._writer, files, self._epoch, needed, copies)
         choosing = (self._choose_for_file(at, encoder, batch) for at, encoder in self._encoders.items())

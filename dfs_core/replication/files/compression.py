@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Protocol
 
@@ -39,13 +39,9 @@ class Compression:
         self.is_enabled, self._reader = is_enabled, reader
         self._memory = Budget(CANDIDATES_WINDOW_BYTES)
 
-    async def default_encoding(self, contents: Iterable[memoryview]) -> Encoding:
-        """Return the encoding for these contents if they have no previous version."""
+    def default_encoding(self) -> Encoding:
+        """Return the encoding for contents that have no previous version."""
         return COMPRESSED if self.is_enabled() else PLAIN
-
-    async def allows_deltas(self) -> bool:
-        """Return whether deltas may be stored."""
-        return self.is_enabled()
 
     async def encoder(
         self, writer: _SealingWriter, key: str, size: int, epoch: int, needed: int, copies: int
@@ -97,7 +93,7 @@ class _FirstVersion:
         self._compression = compression
 
     async def encoding_of(self, offset: int, content: memoryview) -> Encoding:
-        return await self._compression.default_encoding([content])
+        return self._compression.default_encoding()
 
     def release(self) -> None:
         """Do nothing, since no chunk was pinned."""

@@ -127,7 +127,6 @@ class WriteRequest:
     - `confirm` is called with the content hash before the commit. If it raises, nothing is stored.
     - `expects` is the version number that the key must currently have: 0 if it must not exist, -1 for no condition.
     - `attributes()` returns the version's attributes, such as S3 metadata. It is called at the end of the stream.
-      Attributes require the feature level LEVEL_S3.
     - `content_hash` is used only by `FileCopier.compose`, and is empty unless the client knows the hash.
     - `lock` is the S3 Object Lock of the new version.
     - `source` is the original version, if the new version is a copy of it with the same attributes.

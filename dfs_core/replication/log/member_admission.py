@@ -340,7 +340,6 @@ class Admission:
         """End the invitations of all nodes, also of those that are offline.
 
         The command admits this node again with a made-up invitation, which changes nothing but the list of spent ones.
-        Nodes of 0.15.0 apply that too, whereas a new command would have to wait until all members support it.
         """
         me = (await asyncio.to_thread(self._catalog.layout)).member(self._identity.node_id)
         assert me is not None, "a node that has caught up is in its catalog"

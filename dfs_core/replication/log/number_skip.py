@@ -14,17 +14,11 @@ from dfs_core.replication.log.node_context import NodeContext
 _log = logging.getLogger(__name__)
 
 
-class NumberSkip:
-    """Builds the `SkipNumbers` entry."""
-
-    def __init__(self, context: NodeContext) -> None:
-        self._context = context
-
-    def entry(self) -> bytes:
-        """Return the data of a log entry with the command `SkipNumbers`."""
-        context = self._context
-        others = [each for each in context.members.layout.members if each.is_node and each.node != context.node]
-        fact = "acknowledged changes may be missing, because the log was copied, restored from a backup or damaged"
-        _log.warning("%s. Version numbers jump, so that 'dfs-core sync' stores the missing files again", fact)
-        command = SkipNumbers(context.token(16), pause_gc=bool(others))
-        return encode_batch(0, [encode_command(command)])
+def number_skip_entry(context: NodeContext) -> bytes:
+    """Return the data of a log entry with the command `SkipNumbers`."""
+    has_others = any(each.is_node and each.node != context.node for each in context.members.layout.members)
+    _log.warning(
+        "acknowledged changes may be missing, because the log was copied, restored from a backup or damaged. Version"
+        " numbers jump, so that 'dfs-core sync' stores the missing files again"
+    )
+    return encode_batch(0, [encode_command(SkipNumbers(context.token(16), pause_gc=has_others))])

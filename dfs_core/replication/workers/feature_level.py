@@ -1,30 +1,26 @@
 """The leader's worker that raises the cluster's feature level and sets how many copies belong on vaults.
 
-It also turns on placement groups in a new cluster, drives the recount of chunk references after a folder's number of
-copies changes (`catalog/folder_target_copies.py`), and has the catalog track the links that older releases have made.
+It also drives the recount of chunk references after a folder's number of copies changes
+(`catalog/folder_target_copies.py`), and brings a cluster that an older release has created up to date: its placement
+groups, the states of its links, and the derived tables of its catalog.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
 from dataclasses import replace
 
-from dfs_core.encoding.commands import PlaceOnVaults, Recount, Tick, TrackLink
+from dfs_core.catalog.apply import Applier
+from dfs_core.encoding.commands import PlaceGroups, PlaceOnVaults, Recount, Tick, TrackLink
 from dfs_core.model.copies.capacity import capacities, estimate_capacity
-from dfs_core.model.copies.layout import (
-    Layout,
-)
+from dfs_core.model.copies.layout import Layout
 from dfs_core.replication.files.link_reader import LinkReader
-from dfs_core.replication.log.base_level import BaseLevel
+from dfs_core.replication.log.base_level import reach_base_level
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.log.placement_groups import place_groups_if_due
 from dfs_core.replication.workers.worker import WorkerStats
 
-_log = logging.getLogger(__name__)
-
-
 CHECK_INTERVAL_S = 1.0  # matches the interval of node reports
+GROUPS_BY_CHUNKS = 1000  # with so many chunks, the switch to groups is left to the owner if data would move
 
 VAULT_COPIES = 2
 
@@ -40,8 +36,8 @@ class FeatureLevelWorker:
 
     name = "level"
 
-    def __init__(self, context: FullContext, level: BaseLevel, links: LinkReader) -> None:
-        self._context, self._consensus, self._level = context, context.consensus, level
+    def __init__(self, context: FullContext, applier: Applier, links: LinkReader) -> None:
+        self._context, self._consensus, self._applier = context, context.consensus, applier
         self._links = links
         self._watch = context.watch(CHECK_INTERVAL_S)
         self.stats = WorkerStats()
@@ -52,23 +48,37 @@ class FeatureLevelWorker:
 
     async def step(self) -> bool:
         """Propose the next change that is due, if there is one. Return whether a change was committed."""
-        self.stats.detail = ""
         if not self._consensus.leads:
             return False
-        await self._level.reach()
-        await place_groups_if_due(self._context)
+        await reach_base_level(self._context, self._applier)
         layout = await asyncio.to_thread(self._context.catalog.layout)
-        proposed = await self._place(layout) or await self._track_link() or await self._recount() or await self._index()
+        proposed = (
+            await self._place_groups(layout)
+            or await self._place_on_vaults(layout)
+            or await self._track_link()
+            or await self._recount()
+            or await self._index()
+        )
         if proposed is None:
             return False
         outcome = await self._consensus.propose(proposed)
         self.stats.done += not outcome.reason
         return not outcome.reason
 
-    async def _place(self, layout: Layout) -> PlaceOnVaults | None:
-        if not layout.vault_copies and not any(
-            each.role in ("vault", "operator") and each.listed for each in layout.members
-        ):
+    async def _place_groups(self, layout: Layout) -> PlaceGroups | None:
+        """Return the switch to placement groups if the cluster's id asks for them, and little or no data moves."""
+        if layout.placement_groups or not self._context.cluster.groups_by_default:
+            return None
+        catalog = self._context.catalog
+
+        def moves_little() -> bool:
+            is_mirrored = len(layout.possible_holders) <= layout.copies and not catalog.folder_copies()
+            return is_mirrored or catalog.counts().chunks < GROUPS_BY_CHUNKS
+
+        return PlaceGroups(self._context.token(16)) if await asyncio.to_thread(moves_little) else None
+
+    async def _place_on_vaults(self, layout: Layout) -> PlaceOnVaults | None:
+        if not layout.vault_copies and not any(each.role == "vault" and each.listed for each in layout.members):
             return None
         counts = await asyncio.to_thread(self._context.catalog.counts)
         target = copies_on_vaults(layout, counts.chunk_bytes + counts.unreferenced_bytes)

@@ -21,7 +21,16 @@ from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.disk import presence
-from dfs_core.encoding.commands import AnyCommand, FoundCluster, SecretEpoch, SetSetting, encode_batch, encode_command
+from dfs_core.encoding.commands import (
+    AnyCommand,
+    FoundCluster,
+    PlaceGroups,
+    RaiseLevel,
+    SecretEpoch,
+    SetSetting,
+    encode_batch,
+    encode_command,
+)
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import (
     InvalidInput,
@@ -30,6 +39,7 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import CHUNK_BYTES_DEFAULT, COPIES_DEFAULT, GIB, MIB, RESERVE_BYTES_MIN, RESERVE_FILE_BYTES
 from dfs_core.model.consensus.raft_types import COMMAND, Configuration, HardState, LogEntry
+from dfs_core.model.copies.layout import BASE_LEVEL
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.members.member import check_zone
 from dfs_core.model.members.node_names import check_name
@@ -148,7 +158,7 @@ def init(
     `capacity` is in bytes and defaults to 90% of the free disk space. `chunks` is a URL in object storage at which to
     keep the chunks instead of in `data_dir` (see `NodeConfig.chunks`); it requires `capacity`. `settings` are the
     cluster settings that differ from the defaults. `name` is the node's name and defaults to the host name. If
-    `placement_groups` is false, the cluster does not turn them on by itself, like one that an older release created.
+    `placement_groups` is false, the cluster has no placement groups, like one that an older release created.
     `token` generates the random bytes for all secrets and ids. With `autolock`, a `passphrase` or a `key_file`, the
     directory is encrypted from the start, and stays unlocked until the machine is switched off.
 
@@ -170,8 +180,6 @@ def init(
     identity = Identity.from_seed(token(SEED_BYTES))
     secrets = ClusterSecrets.generate(token)
     cluster = ClusterId(token(ClusterId.size))
-    if placement_groups:
-        cluster = cluster.with_placement_groups()
     if cluster_settings.pop("compress", 1):
         cluster = cluster.with_compression()
     with DataDir.create(data_dir) as directory, claim_object_storage(directory, config.chunks, identity.node_id):
@@ -192,11 +200,14 @@ def init(
             addresses=[],
         )
         commands: list[AnyCommand] = [FoundCluster(token(16), cluster.digest, founder, copies, chunk_bytes)]
-        commands.append(_first_epoch(secrets, token(16)))
+        commands += [RaiseLevel(token(16), BASE_LEVEL, FIRST_ENTRY_INDEX), _first_epoch(secrets, token(16))]
+        if placement_groups:
+            commands.append(PlaceGroups(token(16)))
         commands += [SetSetting(token(16), name, value) for name, value in cluster_settings.items()]
         _write_first_entry(directory.path / "log.sqlite", identity.node_id, commands)
         # Lets the node place chunks before it has applied the log.
-        save_members(directory.path, MembersKnown(FIRST_ENTRY_INDEX, copies, [_joined(founder)]))
+        members = MembersKnown(FIRST_ENTRY_INDEX, copies, [_joined(founder)], placement_groups=placement_groups)
+        save_members(directory.path, members)
         directory.commit(Marker(cluster, identity.node_id, founder.role, founder.capacity))
     sheet = RecoverySheet(cluster, secrets).text()
     return InitResult(str(identity.node_id), str(cluster), str(data_dir), sheet, capacity)

@@ -422,7 +422,7 @@ def _build_upkeep_parts(
     )
     drill = _build_drill(replica, local, chunk_service) if is_real else None
     returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
-    level_worker = FeatureLevelWorker(context, replica.base_level, LinkReader(context, files.reader.secrets))
+    level_worker = FeatureLevelWorker(context, replica.applier, LinkReader(context, files.reader.secrets))
     audit = AuditService(
         context,
         chunk_service=chunk_service,

@@ -578,7 +578,6 @@ def _open_replica(
         return LogReplica(
             context,
             data_dir=local.data_dir.path,
-            state=local.state,
             start_counter=local.start_counter,
             keyring=local.keyring,
             disk_full=disk_full,

@@ -14,7 +14,6 @@ from dfs_core.db import page_checksums
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.local import disk_checks
 from dfs_core.model import folder_records
-from dfs_core.model.ids import ClusterId
 from dfs_core.problems import advice
 from dfs_core.server.members import surplus_copy_grace
 from dfs_core.server.members.port_mapping import PortMapping
@@ -166,7 +165,7 @@ async def returning_node(world, monkeypatch):
 
 @row("no_placement_groups", advice.USE_GROUPS)
 async def grown_cluster_of_an_older_release(world, monkeypatch):
-    monkeypatch.setattr(ClusterId, "groups_by_default", False)
+    await world.found_again(placement_groups=False)
     monkeypatch.setattr(suggestions, "GROUPS_FROM_NODES", 2)
     yield Caused(seen_on=await world.join("full"))
 

@@ -10,8 +10,6 @@ import pytest
 from dfs_core.client import KeyNotFound
 from dfs_core.encoding.commands import PurgePlanned
 from dfs_core.encoding.control_messages import RemoveKeys
-from dfs_core.encoding.trash_messages import PlanRemoval
-from dfs_core.model.copies.layout import LEVEL_PLANNED_PURGES
 from dfs_core.model.ids import FOLDER_PART
 from tests.support.trash_listing import list_deleted
 
@@ -178,21 +176,9 @@ async def test_a_purge_deletes_no_version_that_its_plan_does_not_list(own_world,
     with patch.object(full.consensus, "propose_all", propose_all if "request" in moment else propose_late):
         if "request" in moment:
             world.meanwhile[RemoveKeys] = arrive
-        else:
-            await full.levels.require(LEVEL_PLANNED_PURGES)
         code, said = await world.run("rm", "--purge", world.key("a"))
     assert code and "was changed in the meantime" in said
     assert len([entry async for entry in world.client.history(world.key("a"))]) == 3
-
-
-async def test_a_node_that_cannot_plan_still_removes_and_purges(world):
-    await world.put("old/a", "old/b", "c")
-    await world.client.move(world.key("old/a"), world.key("new/a"))
-    with patch.object(PlanRemoval, "protocol", 99):
-        assert (await world.run("rm", world.key("c"), world.key("none")))[0] == 3
-        code, said = await world.run("rm", "-r", "--purge", world.key("old"), world.key("c"))
-    assert code == 0 and "purged 2 keys" in said and "remain" in said
-    assert await world.names() == ["new/a"] and not await trash(world)
 
 
 async def test_the_advice_after_a_move_onto_a_file_gives_both_files_their_name_and_history_back(world):

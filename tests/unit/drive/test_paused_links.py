@@ -219,6 +219,23 @@ async def test_a_link_in_a_synced_folder_works_only_for_what_was_shared(
 
 
 @pytest.mark.slow
+async def test_a_sync_pauses_the_link_of_a_replaced_directory_after_the_node_has_restarted(own_world, tmp_path):
+    folder = tmp_path / "synced"
+    folder.mkdir()
+
+    async def change(command: str) -> None:
+        await asyncio.to_thread(subprocess.run, ["sh", "-ec", command], cwd=folder, check=True)
+        assert (await own_world.run("sync", str(folder), "box", "--both", "--delete", "--yes"))[0] == 0
+
+    await change("echo 1 > other; mkdir b; echo shared > b/plan")
+    link = (await own_world.client.share_path("box/b/", 3600)).link
+    async with own_world.stopped():
+        pass
+    await change("rm -r b; mkdir b; echo private > b/passport")
+    assert await state_of(own_world.client, link.id) == "resumable"
+
+
+@pytest.mark.slow
 async def test_a_link_to_a_bucket_resumes_when_that_returns(world, box):
     """The node itself stores the entry of such a folder, before the first file arrives."""
     await world.client.store(folder_key(box), b"", attributes={CREATED: "1", STATUS: "Enabled"})

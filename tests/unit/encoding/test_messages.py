@@ -15,7 +15,7 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.messages import ALL_MESSAGES, BY_TAG, senders_of, tag_of
 from dfs_core.encoding.peer_messages import CHUNK_HELD, PARTITION_SUM, HoldSecret, LaneOffered, SecretTold
 from dfs_core.limits import BAN_S_DEFAULT, BAN_S_MAX, MESSAGE_BYTES_MAX, PARTITION_PAGE_MAX
-from dfs_core.model.ids import PARTITION_COUNT, Address
+from dfs_core.model.ids import PARTITION_COUNT
 
 
 def test_message_tags_are_unique_and_independent_of_class_names():

@@ -17,7 +17,6 @@ from dfs_core.client import (
 )
 from dfs_core.encoding.control_messages import StoreFileWith
 from dfs_core.errors import StoreFull
-from dfs_core.model.copies.layout import LEVEL_S3
 from tests.world import CHUNK
 
 from ..client.conftest import Watcher
@@ -75,15 +74,6 @@ async def test_attributes_are_kept_with_the_version(world, size):
         assert await client.retrieve(name) == b"a" * size
     with pytest.raises(InvalidInput, match="the limit is 16384"):
         await client.store(key, b"a", attributes={"note": "x" * 16_384})
-
-
-async def test_the_first_attributes_raise_the_feature_level(own_world):
-    client = own_world.client
-    catalog = own_world.node.full.catalog
-    await client.store("plain", b"tea", expects=0)
-    assert catalog.level() == 0
-    await client.store("key", b"tea", attributes={"a": "b"})
-    assert catalog.level() == LEVEL_S3
 
 
 async def test_parts_of_an_upload_become_one_file_and_are_not_listed(own_world):

@@ -5,9 +5,7 @@ from stat import S_IFLNK
 import pytest
 
 from dfs_core.client import FileVersion, VersionLock
-from dfs_core.encoding.commands import LockVersion
 from dfs_core.errors import IntegrityError
-from dfs_core.model.copies.layout import LEVEL_LOCKED_COMMITS
 from dfs_core.model.s3.default_retention import OBJECT_LOCK
 from dfs_core.model.s3.object_acl import ACL
 from dfs_core.model.s3.s3_versioning import CREATED, DOCUMENT, STANDS_FOR, STATUS
@@ -36,19 +34,10 @@ async def write_in_every_way(world):
     ]
 
 
-@pytest.mark.parametrize("has_older_node", [False, True])
-async def test_every_version_gets_the_default_retention_if_possible_in_its_commit(
-    own_world, monkeypatch, has_older_node
-):
-    full, later = own_world.node.full, []
-    propose, has_reached = full.writer.propose, full.levels.has_reached
-    monkeypatch.setattr(full.writer, "propose", lambda command: later.append(type(command)) or propose(command))
-    if has_older_node:
-        monkeypatch.setattr(full.levels, "has_reached", lambda at: at < LEVEL_LOCKED_COMMITS and has_reached(at))
+async def test_every_version_gets_the_default_retention(own_world):
     await own_world.client.store("ledger/‛folder", b"", attributes=LOCKING)
     for stored in [*await write_in_every_way(own_world), await own_world.node.store("ledger/embedded", b"x")]:
         assert (await own_world.client.find_lock(stored.version)).mode == "governance", stored.key
-    assert (LockVersion in later) == has_older_node
 
 
 async def test_an_upload_may_name_its_lock(own_world):

@@ -1,26 +1,21 @@
-"""The leader's workers for the layout: marking nodes out, the feature level, and copies on vaults."""
+"""The leader's workers for the layout: marking nodes out, and copies on vaults."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
 from dfs_core.catalog.query import ClusterInfo
-from dfs_core.encoding.commands import AnyCommand, Outcome, RaiseLevel, SetMember
+from dfs_core.encoding.commands import Outcome, SetMember
 from dfs_core.encoding.peer_messages import NodeReport, Silence
 from dfs_core.errors import NoMajority
 from dfs_core.limits import GIB
-from dfs_core.model.copies.layout import FEATURE_LEVEL, Layout
+from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.liveness import HELD_FACTOR
 from dfs_core.model.members.member import Member, State
 from dfs_core.model.settings import SETTINGS
-from dfs_core.replication.files.link_reader import LinkReader
-from dfs_core.replication.log.base_level import BaseLevel
 from dfs_core.replication.log.member_list import MemberList, known_members
-from dfs_core.replication.workers.feature_level import FeatureLevelWorker, copies_on_vaults
+from dfs_core.replication.workers.feature_level import copies_on_vaults
 from dfs_core.replication.workers.mark_out import MarkOutWorker
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -191,67 +186,6 @@ def member(node, role="full", capacity=100 * GIB):
     return Member(node, b"", role, "", capacity, "joined", (), 1)
 
 
-def report(level):
-    return SimpleNamespace(level=level)
-
-
-@dataclass
-class LevelBench:
-    """A catalog and a log of a few attributes."""
-
-    layout_now: Layout = field(default_factory=lambda: Layout(7, (member(ME), member(OTHER), member(VAULT, "vault"))))
-    level_now: int = 0
-    leads: bool = True
-    chunk_bytes: int = 0
-    unreferenced_bytes: int = 0
-    changes: int = 0  # of the member list, while the next commands are on their way
-    proposed: list[AnyCommand] = field(default_factory=list)
-
-    def __post_init__(self):
-        self.clock = ManualClock()
-        self.reports: dict[NodeId, Any] = {OTHER: report(FEATURE_LEVEL), VAULT: report(FEATURE_LEVEL)}
-        here = context(
-            node=ME, consensus=self, catalog=self, peers=self, reports=self.reports, token=bytes, clock=self.clock
-        )
-        self.levels = BaseLevel(self, self.propose, bytes)
-        self.worker = FeatureLevelWorker(here, self.levels, LinkReader(here, secrets=None))
-
-    def layout(self):
-        return self.layout_now
-
-    def alive(self):
-        return frozenset(self.reports)
-
-    def of_other_restore(self):
-        return frozenset()
-
-    def level(self):
-        return self.level_now
-
-    def counts(self):
-        return self
-
-    def is_recounting(self):
-        return False
-
-    def untracked_links(self):
-        return []
-
-    lacks_indexes = is_recounting
-    has_many_heads = is_recounting
-
-    async def propose(self, command):
-        self.proposed.append(command)
-        if self.changes:
-            self.changes -= 1
-            self.layout_now = replace(self.layout_now, revision=self.layout_now.revision + 1)
-        if isinstance(command, RaiseLevel):
-            if command.revision != self.layout_now.revision:
-                return Outcome(reason="state")
-            self.level_now = command.level
-        return Outcome()
-
-
 @pytest.mark.parametrize(
     ("capacities", "now", "stored", "wanted"),
     [
@@ -268,10 +202,3 @@ def test_vaults_keep_two_copies_while_they_have_space(capacities, now, stored, w
     vaults = [member(node, "vault", size * GIB) for node, size in zip((VAULT, SECOND), capacities, strict=False)]
     layout = Layout(1, (member(ME), member(OTHER), *vaults), 3, now)
     assert copies_on_vaults(layout, stored * GIB) == wanted
-
-
-async def test_the_level_is_raised_although_the_members_change_and_a_vault_is_silent():
-    bench = LevelBench(changes=2)
-    del bench.reports[VAULT]
-    await bench.levels.reach()
-    assert (bench.level_now, len(bench.proposed)) == (FEATURE_LEVEL, 3)
