@@ -1,7 +1,7 @@
 """`make refresh`: rewrite the generated files that are out of date. With `--check`, only name them (`make quick`).
 
-Nothing that a release has recorded is written here: not `tests/released`, not the vectors of formats, and no vector of
-a released message (`tests/vectors/make_messages.py`). If one of those no longer fits, compatibility is broken.
+Nothing that a release has recorded is written here: neither `tests/released` nor the vectors of formats. If one
+of those no longer fits, compatibility is broken.
 """
 
 import argparse

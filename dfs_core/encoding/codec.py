@@ -1,8 +1,9 @@
 """Two codecs for the same messages. The two sides of a connection agree on one of them in the handshake (HELLO).
 
-`msgpack` writes self-describing maps with the message's tag under "type", for clients in other languages. `compact`
-writes arrays: the tag, then the fields in order, and nested structures in the same way. Both ignore unknown fields and
-use defaults for missing fields.
+`msgpack` writes maps with the field names, and the message's tag under "type". It ignores unknown fields and uses
+defaults for missing ones, so different releases use it, and clients in other languages. `compact` writes arrays: the
+tag, then the fields in order, and nested structures in the same way. It is smaller, but only two sides with the same
+protocol version agree on it (`transport/hello.py`), so fields may move or go from one version to the next.
 
 The message classes themselves are declared as maps, because `--json`, the log and the operator's record need some of
 them in that form. The compact codec therefore derives an array class from each message class (`_positional`) and
@@ -29,9 +30,6 @@ from dfs_core.limits import MESSAGE_BYTES_MAX
 
 CodecName = Literal["msgpack", "compact"]
 
-# The msgpack library allocates a list by the size in its header before reading the items, and lists can be nested. The
-# longest valid lists (keys of a page, commands of an entry) are much shorter.
-ITEMS_MAX = 131_072
 _ENCODING = (msgspec.MsgspecError, TypeError, OverflowError, ValueError, RecursionError)
 _DECODING = (msgspec.MsgspecError, ValueError, TypeError, LookupError, RecursionError)
 # Size of a msgpack array header, by its first byte
@@ -116,38 +114,34 @@ def _table() -> dict[str, type[msgspec.Struct]]:
 _REGISTRY = _MessageRegistry()
 
 
+_encoder = msgspec.msgpack.Encoder()
+
+
+class _Tagged(msgspec.Struct):
+    """Any message as a map. With a union of all classes instead, msgspec would build a decoder for each of them."""
+
+    type: str
+
+
 class MsgpackCodec:
-    """The codec that encodes messages as maps with field names, using the msgpack library. msgspec checks the types."""
+    """The codec that encodes messages as maps with field names."""
 
     name: CodecName = "msgpack"
 
     def encode(self, message: msgspec.Struct) -> bytes:
-        import msgpack  # imported late: dfs's own nodes and clients use the compact codec
-
         _REGISTRY.check_sent(type(message))
         try:
-            fields = msgspec.to_builtins(message, builtin_types=(bytes, bytearray, memoryview))
-            payload: bytes = msgpack.packb(fields, use_bin_type=True)
+            payload = _encoder.encode(message)
         except _ENCODING as error:
             raise LocalProtocolError(f"the message {type(message).__name__} cannot be encoded: {error}") from error
         return _check_sent(payload, message)
 
     def decode(self, payload: bytes | bytearray | memoryview) -> msgspec.Struct:
-        import msgpack
-
         _check_received(payload)
         try:
-            fields = msgpack.unpackb(
-                payload,
-                raw=False,
-                strict_map_key=True,
-                max_array_len=min(ITEMS_MAX, len(payload)),
-                max_map_len=min(ITEMS_MAX, len(payload)),
-                max_ext_len=0,
-            )
-            kind = _REGISTRY.of(fields["type"])  # with a union of all classes, msgspec would build a decoder each time
-            return msgspec.convert(fields, kind, builtin_types=(bytes, bytearray, memoryview))
-        except (*_DECODING, msgpack.UnpackException) as error:
+            kind = _REGISTRY.of(msgspec.msgpack.decode(payload, type=_Tagged).type)
+            return msgspec.msgpack.decode(payload, type=kind)
+        except _DECODING as error:
             raise RemoteProtocolError(f"not a message: {error}") from error
 
 
@@ -184,11 +178,8 @@ def _decoder(kind: type[msgspec.Struct]) -> msgspec.msgpack.Decoder[msgspec.Stru
     return msgspec.msgpack.Decoder(_positional(kind))
 
 
-_encoder = msgspec.msgpack.Encoder()
-
-
 class CompactCodec:
-    """The codec that encodes messages as arrays without field names, using msgspec."""
+    """The codec that encodes messages as arrays without field names."""
 
     name: CodecName = "compact"
 
@@ -226,4 +217,4 @@ def _convert(value: msgspec.Struct, kind: type[msgspec.Struct]) -> msgspec.Struc
 
 
 CODECS: dict[str, Codec] = {codec.name: codec for codec in (CompactCodec(), MsgpackCodec())}
-"""All codecs by their name in HELLO. They keep no per-link state, so all links share them."""
+"""Both codecs by name. They keep no per-link state, so all links share them."""

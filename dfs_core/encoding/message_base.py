@@ -1,7 +1,8 @@
 """The base classes of all messages, which are frozen structs with an explicit tag.
 
-The tag, not the class name, identifies a message on the wire. Unknown fields are ignored and new fields have defaults,
-so that nodes of different releases can communicate; an unknown tag is an error. Ids and addresses are raw bytes;
+The tag, not the class name, identifies a message on the wire. Different releases match fields by name, and ignore
+unknown ones. A field may therefore go anywhere, but needs a default while the last release does not send it. It may be
+deleted once the last release works without it (`tests/released/test_messages.py`). Ids and addresses are raw bytes;
 handlers validate them by converting them to the types in `model/ids.py`.
 
 A request names its response class in `reply`. `senders` lists the roles that may send a message unsolicited (for
@@ -12,7 +13,9 @@ request (docs/internals/protocol.md, "Exchanges").
 
 A receiver closes the connection when it gets an unknown tag, so a link refuses to send a message whose `protocol` is
 newer than the version in the peer's HELLO. An older receiver ignores unknown fields. If that would give a wrong result,
-list the field in `field_protocols`: the link then refuses the message unless the field has its default value.
+list the field in `field_protocols`: the link then refuses the message unless the field has its default value. Both
+marks are deleted once PROTOCOL_MIN has reached them, except on the messages for the holder of the recovery sheet, who
+connects to nodes of every release.
 """
 
 from __future__ import annotations
@@ -43,7 +46,7 @@ class Message(msgspec.Struct, frozen=True):
     right: ClassVar[str] = "manage"  # permission that an operator needs to send it (`model.members.member.PERMISSIONS`)
     idempotent: ClassVar[bool] = False  # a repetition does no harm, although `right` is not "read"
     senders: ClassVar[frozenset[str]] = frozenset()
-    protocol: ClassVar[int] = 1  # the protocol version that introduced the message
+    protocol: ClassVar[int] = 1  # the protocol version that introduced the message, or 1 if every peer knows it
     field_protocols: ClassVar[Mapping[str, int]] = {}  # the same for later fields that a receiver must not ignore
 
 

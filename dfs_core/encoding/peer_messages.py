@@ -31,14 +31,9 @@ SURPLUS = 255  # the priority of surplus copies in RepairsDue and AskRepairs
 
 
 class Stored(Message, frozen=True, tag="stored"):
-    """The response to StoreChunk: the node now has the chunk.
-
-    `had` is true if it already had the chunk. `durable` is false only if a node before 0.12.0 has deferred the fsync,
-    as `StoreChunk.later` allows.
-    """
+    """The response to StoreChunk: the chunk is durable on the node. `had` is true if it already had the chunk."""
 
     had: bool
-    durable: bool = True
 
 
 class StoreChunk(Message, frozen=True, tag="store_chunk"):
@@ -46,14 +41,13 @@ class StoreChunk(Message, frozen=True, tag="store_chunk"):
 
     `as_of` is a log index; the receiver first carries out all deletions up to it. With `pass_on`, the receiver
     forwards the chunk to the other nodes that should hold it, after responding. `copies` is the chunk's target number
-    of copies, or 0 for the cluster's setting. Only nodes before 0.12.0 send and obey `later`, which allows the receiver
-    to respond before its fsync. `keep` announces that another holder will fetch the chunk in a moment (CopyChunks).
+    of copies, or 0 for the cluster's setting. `keep` announces that another holder will fetch the chunk in a moment
+    (CopyChunks).
     """
 
     address: bytes
     size: int
     as_of: int = 0
-    later: bool = False
     pass_on: bool = False
     copies: int = 0
     keep: bool = False
@@ -153,14 +147,12 @@ class ChunksHeld(Message, frozen=True, tag="chunks_held"):
 class AskChunks(Message, frozen=True, tag="ask_chunks"):
     """A query for which of these chunks the receiver holds. `addresses` are 32 bytes each, concatenated.
 
-    `as_of` is as in StoreChunk. With `settle`, a node before 0.12.0 first flushes the chunks whose fsync it deferred
-    (`StoreChunk.later`). With `verify`, it reads each copy and reports only intact ones, as for CheckChunk. With
-    `with_held`, a vault also reports the chunks under its deletion hold, which are no copies.
+    `as_of` is as in StoreChunk. With `verify`, the receiver reads each copy and reports only intact ones, as for
+    CheckChunk. With `with_held`, a vault also reports the chunks under its deletion hold, which are no copies.
     """
 
     addresses: bytes
     as_of: int = 0
-    settle: bool = False
     verify: bool = False
     with_held: bool = False
     reply = ChunksHeld
@@ -598,7 +590,6 @@ class NodeReport(msgspec.Struct, frozen=True):
     free: int
     stored_bytes: int = 0  # uploaded through this node since it started
     served_bytes: int = 0  # sent to readers and peers since it started
-    durable: bool = True
     resync_length: int = 0
     damaged: int = 0  # damaged copies found since it started
     silences: list[Silence] = []  # members that the sender does not see as up
@@ -650,7 +641,6 @@ class NodeReport(msgspec.Struct, frozen=True):
     autolock: AutolockSetup | None = None  # None without autolock; never sent to vaults
     unlock_refusals: list[UnlockRefusal] = []  # the locked nodes that are asking it in vain
     disk_losses: int = 0  # rises whenever it may have lost copies; up to 0.13.0, only with a whole disk
-    is_rewriting: bool = False  # ignored; release 0.13.0 sets it while it erases purged files
     problems: list[Problem] = []  # those that only the sender can notice; never sent to vaults
     choices: str = ""  # checksum of its `Choice` records; empty if it has none; never sent to vaults
     records: str = ""  # the same for each `Record`

@@ -2,7 +2,7 @@
 
 Moving chunk data through the event loop would leave it little time for anything else. A lane is a blocking socket
 served by threads, so the loop only hands over complete chunks and waits for the replies. All other messages use the
-link, which is the main connection to the peer. Each lane belongs to one link and is closed with it.
+link, which is the main connection to the peer. Each lane belongs to one link, uses its codec, and is closed with it.
 
 To open a lane, a peer requests a token over its link, dials the listener's port, and sends the token first. No token
 starts like a TLS handshake, so the listener can tell lanes from links by their first bytes. With the token comes a
@@ -30,7 +30,6 @@ import msgspec
 
 from dfs_core.clock import awake_timeout
 from dfs_core.crypto.record_layer import HEADER_BYTES, OVERHEAD_BYTES, RecordReader, RecordWriter, length_of
-from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.message_base import Done, Failed, Message, Reply, RequestFor
 from dfs_core.encoding.peer_messages import AskLane, FetchChunk, FetchChunks, LaneOffered, StoreChunk, StoreChunks
 from dfs_core.errors import (
@@ -64,8 +63,14 @@ from dfs_core.util.shield import shield, wait_despite_cancellation
 
 P = ParamSpec("P")
 T = TypeVar("T")
-_CODEC = CODECS["compact"]
 _DEAD_AFTER_S = 30  # without a TCP acknowledgement; a busy node may read nothing for several seconds
+
+_LINK_CODEC_PROTOCOL = 20  # up to protocol 19, a node encodes lanes by position, whatever the codec of their link
+
+
+def _can_have_lanes(link: Link) -> bool:
+    """Return whether `link` is open, and its peer would use the link's codec on a lane."""
+    return not link.ended and link.hello.protocol_max >= _LINK_CODEC_PROTOCOL
 
 
 class LaneLost(Exception):
@@ -99,6 +104,7 @@ class Lane:
         self.handler_task: asyncio.Task[None] | None = None  # the task that handles the other side's request
         self.recently_used = True  # since the last check for idle lanes
         self.lost = False  # the socket was shut down
+        self._codec = link.connection.codec
         self._connection = connection
         self._threads = threads
         self._thread_call: asyncio.Future[Any] | None = None  # the call that is using the socket in a thread
@@ -241,12 +247,12 @@ class Lane:
         try:
             payload = memoryview(bytearray(length_of(self._record[:HEADER_BYTES])))
             self._receive_record(payload, already_read=HEADER_BYTES)
-            return _CODEC.decode(payload)
+            return self._codec.decode(payload)
         except (RemoteProtocolError, SealBroken) as error:
             raise ConnectionError(str(error)) from error
 
     def _send(self, message: msgspec.Struct, data: Buffer = b"") -> None:
-        self._write(self._writer.seal(_CODEC.encode(message), self._record))
+        self._write(self._writer.seal(self._codec.encode(message), self._record))
         rest = memoryview(data).cast("B")
         while rest:
             self._write(self._writer.seal(rest[:RECORD_BYTES_MAX], self._record))
@@ -374,7 +380,7 @@ class LanePool:
 
         Returns None if no lane is available, in which case the caller uses the link.
         """
-        if link.ended:
+        if not _can_have_lanes(link):
             return None
         lanes = self._lanes_of(link)
         while lanes.free:
@@ -409,7 +415,7 @@ class LanePool:
 
     def prepare(self, link: Link) -> None:
         """Start opening a lane ahead of time if the link has none, since opening takes three round trips."""
-        if not link.ended:
+        if _can_have_lanes(link):
             lanes = self._lanes_of(link)
             if not lanes.count and self._may_dial(lanes):
                 self._begin_dialling(link, lanes)
@@ -634,8 +640,10 @@ class LaneServer:
     def offer(self, link: Link, *, chacha: bool = False) -> LaneOffered:
         """Issue a token and secret with which the link's peer can open one lane within a few seconds.
 
-        Raises NotAllowed if too many lanes are already open or offered.
+        Raises NotAllowed if the link can have no lanes, or too many are already open or offered.
         """
+        if not _can_have_lanes(link):
+            raise NotAllowed("data connections need the same release of dfs on both nodes")
         now = asyncio.get_running_loop().time()
         self._offers = {
             token: offer for token, offer in self._offers.items() if offer.expires_at > now and not offer.link.ended

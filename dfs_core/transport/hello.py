@@ -7,10 +7,12 @@ A HELLO is a msgpack map. Unknown fields are ignored and every field has a defau
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Literal
 
 import msgspec
 
+from dfs_core.encoding.codec import CODECS as _ALL_CODECS
 from dfs_core.errors import HelloRefused, RemoteProtocolError
 from dfs_core.limits import (
     FRAME_BYTES_MAX,
@@ -21,7 +23,9 @@ from dfs_core.limits import (
 )
 
 PROTOCOL_MIN, PROTOCOL_MAX = 19, 20  # the last release, and this one
-CODECS = ("compact", "msgpack")  # in order of preference
+# The codecs by their name in HELLO, in order of preference. `compact` depends on the order of the fields, so its name
+# has the protocol version. Two sides with different versions therefore agree on `msgpack`, which has field names.
+CODECS = {f"compact-{PROTOCOL_MAX}": _ALL_CODECS["compact"], "msgpack": _ALL_CODECS["msgpack"]}
 Purpose = Literal["peer", "control", "join"]
 
 # A peer with smaller limits could not receive all required messages.
@@ -75,7 +79,7 @@ class Hello(msgspec.Struct, frozen=True):
         cluster: bytes = b"",
         node: bytes = b"",
         purpose: Purpose = "peer",
-        codecs: tuple[str, ...] = CODECS,
+        codecs: Iterable[str] = CODECS,
         protocol_min: int = PROTOCOL_MIN,
     ) -> Hello:
         """Build the HELLO that this side sends, with the protocol versions that this release supports."""

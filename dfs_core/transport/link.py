@@ -11,7 +11,7 @@ import asyncio
 import logging
 import socket
 import ssl
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 
 from dfs_core.clock import awake_timeout
-from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.message_base import Failed, Message, Reply, RequestFor, is_understood, protocol_of
 from dfs_core.errors import (
     Cancelled,
@@ -41,8 +40,7 @@ from dfs_core.limits import (
 from dfs_core.model.ids import NodeId
 from dfs_core.problems.text_parsers import GOODBYE
 from dfs_core.transport.exchange import Exchange, Handler, Responder, Signal, failure
-from dfs_core.transport.hello import CODECS as CODEC_NAMES
-from dfs_core.transport.hello import Hello, HelloFields
+from dfs_core.transport.hello import CODECS, Hello, HelloFields
 from dfs_core.transport.link_state_machine import (
     LOCAL_TIMING,
     CreditReceived,
@@ -105,7 +103,6 @@ class Link:
         self.connection = LinkStateMachine(
             hello,
             dialled=dialled,
-            codecs=CODECS,
             now=loop.time(),
             timing=self._timing,
             judge=self._check_hello,
@@ -434,7 +431,7 @@ async def connect_local(
     *,
     timeout_s: float = 5.0,
     silent_s: float = CLIENT_REPLY_TIMEOUT_S,
-    codecs: tuple[str, ...] = CODEC_NAMES,
+    codecs: Iterable[str] = CODECS,
 ) -> Link:
     """Connect to a node's control socket. Raises NodeNotRunning if no node is listening there.
 

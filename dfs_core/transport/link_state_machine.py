@@ -26,7 +26,7 @@ once and a GOODBYE with the reason is queued; the connection is then CLOSING and
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from enum import Enum, auto
 from typing import Any
 
@@ -58,7 +58,7 @@ from dfs_core.limits import (
     WINDOW_RECENT_S,
 )
 from dfs_core.model.members.round_trips import RoundTrips, timeout_factor
-from dfs_core.transport.hello import Hello, LinkTerms, decode_hello, encode_hello, negotiate
+from dfs_core.transport.hello import CODECS, Hello, LinkTerms, decode_hello, encode_hello, negotiate
 from dfs_core.transport.streams import Inbox, ReceiveStream, SendStream
 
 
@@ -554,7 +554,6 @@ class LinkStateMachine:
         hello: Hello,
         *,
         dialled: bool,
-        codecs: Mapping[str, Codec],
         now: float,
         timing: Timing | None = None,
         judge: Callable[[Hello], str] = lambda hello: "",
@@ -571,7 +570,6 @@ class LinkStateMachine:
         self.hello: Hello | None = None  # the peer's
         self.own_hello = hello  # it has the limits that the peer must respect
         self._dialled = dialled
-        self._codecs = codecs
         self._judge = judge
         self._timing = timing or Timing()
         phase = hello.node[0] / 256 if hello.node else 0.0  # node ids are random, and a client has none
@@ -586,6 +584,12 @@ class LinkStateMachine:
         self._now = now
         if dialled:
             self._outbox.add_urgent(encode_frame(Kind.HELLO, encode_hello(hello)))
+
+    @property
+    def codec(self) -> Codec:
+        """The codec that the two sides have agreed on. Only valid once the peer's HELLO has arrived."""
+        assert self._codec is not None
+        return self._codec
 
     # -- bytes in
 
@@ -859,7 +863,7 @@ class LinkStateMachine:
             terms = negotiate(theirs, self.own_hello, dialled=False)
         if reason := self._judge(theirs):
             raise HelloRefused(reason)
-        self._codec = self._codecs[terms.codec]
+        self._codec = CODECS[terms.codec]
         self._terms = terms
         self.hello = theirs
         self.deadlines.on_hello()
@@ -950,8 +954,7 @@ class LinkStateMachine:
         return payload
 
     def _decode(self, payload: memoryview) -> msgspec.Struct:
-        assert self._codec is not None
-        return self._codec.decode(payload)
+        return self.codec.decode(payload)
 
     def _send_message(self, flags: int, id_: int, payload: bytes) -> None:
         self._outbox.add_message(encode_frame(Kind.MESSAGE, payload, flags=flags, id_=id_))

@@ -294,7 +294,7 @@ class Mesh:
         on_address_record: Callable[[NodeId, bytes], None] | None = None,
         judge: Callable[[NodeId, Hello], str] = lambda node, hello: "",
         rejection: Callable[[NodeId], str] = lambda node: "",
-        codecs: tuple[str, ...] = CODECS,
+        codecs: Collection[str] = CODECS,
         network: Network,
     ) -> None:
         """Create the mesh for the node `here`. All callbacks run on the event loop and must not block.

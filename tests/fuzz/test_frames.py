@@ -10,7 +10,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.frame import Kind, MessageFlag, encode_frame, encode_header
 from dfs_core.errors import RemoteProtocolError
 from dfs_core.limits import FRAME_BYTES_MAX, MIB
@@ -54,7 +53,7 @@ def feed(connection: LinkStateMachine, data: bytes, step: int) -> None:
 
 
 def greeted(greeting: bytes = GREETING) -> LinkStateMachine:
-    connection = LinkStateMachine(Hello.of(HelloFields(), cluster=b"c" * 16), dialled=False, codecs=CODECS, now=0.0)
+    connection = LinkStateMachine(Hello.of(HelloFields(), cluster=b"c" * 16), dialled=False, now=0.0)
     feed(connection, greeting, 10**9)
     return connection
 

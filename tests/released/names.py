@@ -1,4 +1,4 @@
-"""List the public interface: Python names, commands and options, exit codes, variables, settings and messages.
+"""List the public interface: Python names, commands and options, exit codes, variables, settings and log commands.
 
     python -m tests.released.names > tests/released/names.json
 
@@ -40,7 +40,6 @@ def listed() -> dict[str, Any]:
         "dfs-tui": _dfs_tui(),
         "variables": _variables(),
         "settings": _settings(),
-        "messages": _messages(),
         "commands": _commands(),
     }
 
@@ -243,26 +242,6 @@ def _settings() -> dict[str, Any]:
     from dfs_core.model.settings import SETTINGS
 
     return {name: [each.default, each.least, each.most] for name, each in SETTINGS.items()}
-
-
-def _messages() -> dict[str, Any]:
-    """Return the fields of each protocol message by tag, and of the structures nested in them. Field order matters."""
-    from dfs_core.encoding.messages import BY_TAG
-
-    found, waiting = {}, dict(BY_TAG)
-    while waiting:
-        name, message = waiting.popitem()
-        found[name] = _fields(message)
-        inner = [kind for field in msgspec.structs.fields(message) for kind in _structures(field.type)]
-        waiting.update({kind.__name__: kind for kind in inner if kind.__name__ not in found})
-    return found
-
-
-def _structures(annotation: Any) -> Iterator[type[msgspec.Struct]]:
-    if inspect.isclass(annotation) and issubclass(annotation, msgspec.Struct):
-        yield annotation
-    for argument in typing.get_args(annotation):
-        yield from _structures(argument)
 
 
 def _commands() -> dict[str, Any]:

@@ -68,12 +68,11 @@ def test_settings_keep_their_bounds(today):
     assert compared(today["settings"]) == compared(RELEASED["settings"])
 
 
-@pytest.mark.parametrize("kind", ["messages", "commands"])
-def test_messages_and_log_commands_are_compatible_with_the_release(kind, today):
+def test_log_commands_are_compatible_with_the_release(today):
     wrong = [
         f"{tag}: {problem}"
-        for tag, fields in RELEASED[kind].items()
-        for problem in (fields_changed(fields, today[kind][tag]) if tag in today[kind] else ["is gone"])
+        for tag, fields in RELEASED["commands"].items()
+        for problem in (fields_changed(fields, today["commands"][tag]) if tag in today["commands"] else ["is gone"])
     ]
     assert not wrong, "\n".join(wrong)
 

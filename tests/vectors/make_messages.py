@@ -1,8 +1,6 @@
-"""Generate messages.json for `make refresh`, without changing a vector that a release has recorded.
+"""Generate messages.json for `make refresh`: one vector for each message, with a value in every field.
 
-A new message gets a vector. A released message with a new field gets another one, with the same values in the old
-fields; its earlier vectors stay, and must still be decoded. Each new vector notes the last release in `after`. It is
-rewritten with its message until there is a later release, and never again.
+A field keeps its value from one refresh to the next, so that the diff shows only what has changed on the wire.
 """
 
 import json
@@ -16,10 +14,8 @@ import msgspec
 
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.messages import ALL_MESSAGES, tag_of
-from tests.released.program import RELEASES
 
 PLACE = Path(__file__).with_name("messages.json")
-LAST_RELEASE = max(RELEASES, key=lambda version: [int(part) for part in version.split(".")])
 
 
 def value_of(kind: Any, numbers) -> Any:
@@ -82,20 +78,16 @@ def revived(value: Any) -> Any:
 
 
 def updated(stored: list[dict[str, Any]], kinds: Iterable[type[msgspec.Struct]]) -> list[dict[str, Any]]:
-    """Return the vectors for the messages `kinds`: all released ones of `stored`, followed by the new ones."""
-    released = [case for case in stored if case.get("after") != LAST_RELEASE]
-    released_fields = {case["tag"]: case["fields"] for case in released}
+    """Return a vector for each of the messages `kinds`, with the values that their fields have in `stored`."""
     stored_fields = {case["tag"]: case["fields"] for case in stored}
-    added = []
+    vectors = []
     for kind in kinds:
         tag = tag_of(kind)
         fields = completed(kind, stored_fields.get(tag, {}), count(101 if tag in stored_fields else 1))
-        if fields == released_fields.get(tag):
-            continue
         message = msgspec.convert({"type": tag, **revived(fields)}, kind, builtin_types=(bytes,))
         encoded = {name: CODECS[name].encode(message).hex() for name in sorted(CODECS)}
-        added.append({"tag": tag, "after": LAST_RELEASE, "fields": fields, **encoded})
-    return released + added
+        vectors.append({"tag": tag, "fields": fields, **encoded})
+    return vectors
 
 
 def files() -> dict[Path, str]:

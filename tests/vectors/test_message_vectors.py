@@ -1,4 +1,4 @@
-"""messages.json: every message under both codecs, what older and newer writers send, and what must be refused."""
+"""messages.json: every message under both codecs, what other releases send, and what must be refused."""
 
 import json
 from pathlib import Path
@@ -22,11 +22,9 @@ def message_of(case: dict[str, Any]) -> msgspec.Struct:
 
 @pytest.mark.parametrize("codec", sorted(CODECS))
 def test_every_message_is_the_recorded_bytes(codec):
-    newest = {case["tag"]: case for case in VECTORS["messages"]}
     for case in VECTORS["messages"]:
         message, wire = message_of(case), bytes.fromhex(case[codec])
-        if case is newest[case["tag"]]:  # the earlier ones lack fields that are sent today
-            assert CODECS[codec].encode(message) == wire, f"{case['tag']}: for a new field, run `make refresh`"
+        assert CODECS[codec].encode(message) == wire, f"{case['tag']}: if its fields have changed, run `make refresh`"
         assert CODECS[codec].decode(wire) == message, case["tag"]
 
 
@@ -38,22 +36,6 @@ def test_every_message_has_a_vector():
 @pytest.mark.slow
 def test_every_field_has_a_value_in_a_vector():
     assert updated(VECTORS["messages"], ALL_MESSAGES) == VECTORS["messages"], "run `make refresh`"
-
-
-def test_a_refresh_changes_no_released_vector():
-    stored = BY_TAG["stored"]
-    other_bytes = {"tag": "stored", "fields": {"had": True, "durable": True}, "compact": "00", "msgpack": "00"}
-    assert updated([other_bytes], [stored]) == [other_bytes]
-    assert updated([other_bytes], []) == [other_bytes]
-
-    one_field = other_bytes | {"fields": {"had": True}}
-    kept, added = updated([one_field], [stored])
-    assert kept == one_field
-    assert list(added["fields"]) == ["had", "durable"]
-
-    assert updated([added | {"compact": "00"}], [stored]) == [added], "an unreleased vector follows its message"
-    released_since = added | {"compact": "00", "after": "0.1.0"}
-    assert updated([released_since], [stored]) == [released_since]
 
 
 @pytest.mark.parametrize("case", VECTORS["accepted"], ids=lambda case: f"{case['codec']}: {case['why']}")

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from dfs_core import limits
-from dfs_core.encoding import codec, frame
+from dfs_core.encoding import frame
 from dfs_core.encoding.frame import Kind, encode_header, parse_header
 from dfs_core.encoding.messages import ALL_MESSAGES, senders_of, tag_of
 from dfs_core.errors import RemoteProtocolError
@@ -90,7 +90,6 @@ def test_the_states_are_drawn_as_they_are():
         ("at most 262,144 bytes of a stream", limits.RELAY_WINDOW_BYTES == 262_144),
         ("4 for one link, 64 in all", (limits.LANES_PER_LINK, limits.LANES_MAX) == (4, 64)),
         ("are at most 262,144", limits.RECORD_BYTES_MAX == 262_144),
-        ("131,072 items", codec.ITEMS_MAX == 131_072),
         ("0x80 LAST", frame.LAST == 0x80),
         ("0x01 END", frame.END == 1),
     ],

@@ -35,6 +35,7 @@ from dfs_core.encoding import (
 )
 from dfs_core.encoding.message_base import Done, Failed, protocol_of
 from dfs_core.encoding.messages import ALL_MESSAGES, RAFT_MESSAGES, declared_in, senders_of, tag_of
+from dfs_core.encoding.peer_messages import NodeReport
 
 PLACE = Path(__file__).parents[2] / "docs/internals/protocol.md"
 BEGIN, END = (
@@ -79,7 +80,7 @@ def structures() -> list[type[msgspec.Struct]]:
         for argument in typing.get_args(kind):
             visit(argument)
 
-    for message in ALL_MESSAGES:
+    for message in (*ALL_MESSAGES, NodeReport):  # a report travels packed, in ReportDelta
         visit(message)
     return sorted((kind for kind in found if kind.__struct_config__.tag is None), key=lambda kind: kind.__name__)
 
@@ -96,7 +97,8 @@ def row_of(kind: type[msgspec.Struct]) -> str:
     reply: type[msgspec.Struct] | None = getattr(kind, "reply", None)
     response = f"`{tag_of(reply)}`" if reply else "–"
     senders = ", ".join(role for role in ROLES if role in senders_of(kind)) or "–"
-    return f"| `{tag_of(kind)}` | {fields_of(kind)} | {response} | {senders} | {protocol_of(kind)} |\n"
+    since = protocol_of(kind) if protocol_of(kind) > 1 else "–"
+    return f"| `{tag_of(kind)}` | {fields_of(kind)} | {response} | {senders} | {since} |\n"
 
 
 def tables() -> str:

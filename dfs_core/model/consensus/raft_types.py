@@ -148,7 +148,7 @@ class AppendAnswer(msgspec.Struct, frozen=True, tag="append_answer"):
 
     If `accepted` is true, the follower's log is on disk and equal to the leader's up to `index`. Otherwise the entry at
     `index`, the message's `previous_index`, does not match. The logs may then match at or before `hint_index`, which
-    has `hint_term` on the follower; this lets the leader skip a whole term in each step. `counts` is always True.
+    has `hint_term` on the follower; this lets the leader skip a whole term in each step.
     """
 
     term: int
@@ -157,7 +157,6 @@ class AppendAnswer(msgspec.Struct, frozen=True, tag="append_answer"):
     hint_index: int = 0
     hint_term: int = 0
     round: int = 0
-    counts: bool = True
     reply: ClassVar[None] = None
 
 

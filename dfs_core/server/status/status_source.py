@@ -141,7 +141,6 @@ class StatusSource:
             free=usage.free_bytes,
             stored_bytes=facts.chunks.stored_bytes,
             served_bytes=facts.chunks.served_bytes,
-            durable=info.config.durability == "durable",
             resync_length=facts.chunks.resync_length,
             damaged=facts.chunks.damaged,
             silences=[Silence(node.digest, silent_s) for node, silent_s in self._mesh.silences().items()],

@@ -103,7 +103,7 @@ def test_a_payload_may_be_any_buffer_and_is_copied(codec):
 
 
 def test_long_valid_lists_are_accepted(codec):
-    removed = KeysRemoved([f"key-{number}" for number in range(100_000)], [])
+    removed = KeysRemoved([f"key-{number}" for number in range(200_000)], [])
     assert codec.decode(codec.encode(removed)) == removed
 
 

@@ -4,7 +4,6 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from dfs_core.encoding.codec import CODECS
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link_state_machine import LinkStateMachine, RequestReceived
 
@@ -41,8 +40,8 @@ class Pair:
 
     def __init__(self, *, step=WHOLE, dialler=None, listener=None, timing=None, greet=True):
         self.step, self.now = step, 0.0
-        self.dialler = LinkStateMachine(dialler or hello(), dialled=True, codecs=CODECS, now=0.0, timing=timing)
-        self.listener = LinkStateMachine(listener or hello(), dialled=False, codecs=CODECS, now=0.0, timing=timing)
+        self.dialler = LinkStateMachine(dialler or hello(), dialled=True, now=0.0, timing=timing)
+        self.listener = LinkStateMachine(listener or hello(), dialled=False, now=0.0, timing=timing)
         self.heard = {self.dialler: [], self.listener: []}
         if greet:
             self.carry()

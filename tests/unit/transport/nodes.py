@@ -76,7 +76,8 @@ class Answers:
                 raise NotEnoughCopies(2, 1, {"ab" * 32: "no room"})
             data = bytearray(request.size)
             size = await exchange.read_into(data)
-            await exchange.respond(Stored(had=False, durable=data == content(request.size) and size == request.size))
+            assert (size, data == content(request.size)) == (request.size, True)  # the sender gets an error
+            await exchange.respond(Stored(had=False))
         elif isinstance(request, FetchChunk):
             await self._fetch(exchange, request)
         elif isinstance(request, AskMembers):

@@ -10,6 +10,7 @@ from dfs_core.encoding.peer_messages import AskLane, ChunkFollows, FetchChunk, S
 from dfs_core.errors import ChunkNotFound, NotAllowed, NotEnoughCopies, PeerUnreachable
 from dfs_core.limits import LANES_PER_LINK, MIB
 from dfs_core.transport.data_lanes import TOKEN_BYTES, Lane, LaneLost, LanePool, _set_timeout
+from dfs_core.transport.hello import CODECS
 from dfs_core.util import cipher_speed
 from tests.support.virtual_time import advance_until
 
@@ -28,9 +29,9 @@ def patient(monkeypatch):
 
 
 async def store(node, other, address=b"a", size=SIZE):
-    """The other one says `durable` when it got the very bytes."""
+    """The other one answers only if it got the very bytes."""
     answer = await node.mesh.send_bytes(other, StoreChunk(address, size), content(size), timeout_s=60)
-    assert answer == Stored(had=address == b"have it", durable=True)
+    assert answer == Stored(had=address == b"have it")
 
 
 async def only_link(node, other):
@@ -62,6 +63,27 @@ async def test_a_lane_can_be_opened_before_there_is_a_request():
         link = await only_link(ann, ben)
         ann.mesh.prepare([ben.id])
         await advance_until(lambda: len(link.lanes) == 1)
+
+
+@pytest.mark.parametrize("codec", CODECS)
+async def test_a_lane_uses_the_codec_of_its_link(codec, monkeypatch):
+    (other,) = (each for name, each in CODECS.items() if name != codec)
+    monkeypatch.setattr(type(other), "encode", None)
+    async with meshed(ANN, BEN, codecs=(codec,)) as (ann, ben):
+        link = await laned(ann, ben)
+        await store(ann, ben.id)
+        _, data = await ann.mesh.fetch_bytes(ben.id, FetchChunk(b"whole 100"), size_max=SIZE, timeout_s=60)
+        assert (data, link.lanes_sent_bytes, link.lanes_received_bytes) == (content(100), SIZE, 100)
+
+
+async def test_there_are_no_lanes_with_a_peer_that_ignores_the_codec_of_the_link(monkeypatch):
+    monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 19)
+    async with meshed(ANN, BEN) as (ann, ben):
+        link = await only_link(ann, ben)
+        await store(ann, ben.id)
+        assert link.lanes_sent_bytes == 0
+        with pytest.raises(NotAllowed, match="same release"):
+            await link.call(AskLane(), timeout_s=60)
 
 
 async def test_closing_the_pool_closes_a_lane_that_is_being_opened():
@@ -198,7 +220,7 @@ async def test_a_lane_uses_chacha_if_either_side_lacks_aes_instructions(monkeypa
             lane = Lane(connection, link, threads, offered.secret, offered.token, chacha=chacha)
             try:
                 await lane.open()
-                assert (await lane.send_request(StoreChunk(b"a", 4), content(4), timeout_s=60)).durable
+                assert await lane.send_request(StoreChunk(b"a", 4), content(4), timeout_s=60) == Stored(False)
             finally:
                 await lane.close()
 

@@ -33,14 +33,14 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import MIB, STREAM_CREDIT_BYTES
 from dfs_core.transport.exchange import Exchange
-from dfs_core.transport.hello import PROTOCOL_MAX
+from dfs_core.transport.hello import CODECS, PROTOCOL_MAX
 from dfs_core.transport.mesh import fetch_bytes, send_bytes
 from tests.support.virtual_time import advance, advance_until, settle
 
 from .nodes import ANN, BEN, client, content, controlled, dial, linked, listening
 
 
-@pytest.mark.parametrize("codecs", [("msgpack",), ("compact",), ("compact", "msgpack")])
+@pytest.mark.parametrize("codecs", [("msgpack",), tuple(CODECS)])
 async def test_requests_are_answered_both_ways_in_any_codec(codecs):
     async with linked(codecs=codecs) as (here, there, _, _):
         assert await here.call(AskMembers(1), timeout_s=5) == MembersKnown(1, 3, [])
@@ -102,7 +102,7 @@ async def test_two_hundred_concurrent_exchanges_in_both_directions_succeed():
             size = rng.choice([0, 1, 4096, 70_000, 262_144, 262_145, MIB])
             if number % 3 == 0:
                 stored = await send_bytes(link, StoreChunk(b"a", size), content(size), timeout_s=60)
-                return stored == Stored(False, True)
+                return stored == Stored(False)
             if number % 3 == 1:
                 reply, data = await fetch_bytes(link, FetchChunk(b"any %d" % size), size_max=MIB, timeout_s=60)
                 return reply == ChunkFollows(size) and data == content(size)

@@ -5,7 +5,6 @@ from itertools import pairwise
 
 import pytest
 
-from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.frame import (
     END,
     HEADER_BYTES,
@@ -20,7 +19,7 @@ from dfs_core.encoding.message_base import Done, Failed
 from dfs_core.encoding.peer_messages import AskChunks, ChunkFollows, FetchChunk, ReadIndex, StoreChunk, Stored
 from dfs_core.errors import LocalProtocolError, RemoteProtocolError
 from dfs_core.limits import FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, STREAM_CREDIT_BYTES
-from dfs_core.transport.hello import encode_hello
+from dfs_core.transport.hello import CODECS, PROTOCOL_MAX, encode_hello
 from dfs_core.transport.link_state_machine import (
     ExchangeOver,
     GoodbyeReceived,
@@ -38,7 +37,8 @@ from tests.support.frames import FrameDecoder
 
 from .connection_pair import WHOLE, Pair, give, hello, said
 
-COMPACT = CODECS["compact"]
+COMPACT_NAME = f"compact-{PROTOCOL_MAX}"
+COMPACT = CODECS[COMPACT_NAME]
 STEPS = pytest.mark.parametrize("step", [WHOLE, 4096, 7, 1])
 
 
@@ -143,12 +143,12 @@ def test_both_sides_agree_on_the_same_terms(step):
     (dialled,) = pair.got(pair.dialler, HelloReceived)
     (listened,) = pair.got(pair.listener, HelloReceived)
     assert dialled.terms == listened.terms
-    assert dialled.terms.codec == "compact"
+    assert dialled.terms.codec == COMPACT_NAME
     assert pair.dialler.hello.purpose == "control", "the listener repeats it"
     assert pair.dialler.state is pair.listener.state is State.OPEN
 
 
-@pytest.mark.parametrize("only", ["msgpack", "compact"])
+@pytest.mark.parametrize("only", CODECS)
 @pytest.mark.parametrize("side", ["dialler", "listener"])
 def test_a_side_with_one_codec_is_supported(only, side):
     one = hello(codecs=(only,))
@@ -159,7 +159,7 @@ def test_a_side_with_one_codec_is_supported(only, side):
 
 
 def test_without_a_common_codec_the_reason_is_sent():
-    pair = Pair(dialler=hello(codecs=("compact",)), listener=hello(codecs=("msgpack",)), greet=False)
+    pair = Pair(dialler=hello(codecs=(COMPACT_NAME,)), listener=hello(codecs=("msgpack",)), greet=False)
     with pytest.raises(RemoteProtocolError, match="no codec in common"):
         give(pair.listener, said(pair.dialler))
     give(pair.dialler, said(pair.listener))
@@ -399,7 +399,7 @@ def test_a_ping_is_answered_and_measures_the_round_trip():
 
 
 def test_a_ping_does_not_overtake_the_answer_to_a_late_hello():
-    listener = LinkStateMachine(hello(), dialled=False, codecs=CODECS, now=0.0)
+    listener = LinkStateMachine(hello(), dialled=False, now=0.0)
     give(listener, encode_frame(Kind.HELLO, encode_hello(hello())), now=4.0)
     listener.tick(5.5)
     assert [frame.kind for frame in FrameDecoder().receive(said(listener))] == [Kind.HELLO, Kind.PING]

@@ -359,7 +359,7 @@ async def test_bytes_can_be_sent_and_received():
     async with joined(ANN, BEN) as (ann, ben):
         await advance_until(lambda: len(links(ann, ben)) == len(links(ben, ann)) == 1)
         data = content(3 * MIB)
-        assert await ann.mesh.send_bytes(ben.id, StoreChunk(b"a", len(data)), data, timeout_s=20) == Stored(False, True)
+        assert await ann.mesh.send_bytes(ben.id, StoreChunk(b"a", len(data)), data, timeout_s=20) == Stored(False)
         _, fetched = await ann.mesh.fetch_bytes(ben.id, FetchChunk(b"any 100000"), size_max=MIB, timeout_s=20)
         assert fetched == content(100_000)
         lanes, ann.mesh.lanes = ann.mesh.lanes, None  # a lane would stand still until it is given up

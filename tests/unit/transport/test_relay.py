@@ -54,7 +54,7 @@ async def test_nodes_that_cannot_be_dialled_connect_through_a_third_one(monkeypa
         assert await ann.mesh.call(ben.id, AskMembers(4), timeout_s=60) == MembersKnown(4, 3, [])
         for size in (1000, 3 * MIB):  # over the link or a lane, whichever there is
             stored = await ann.mesh.send_bytes(ben.id, StoreChunk(b"a", size), content(size), timeout_s=60)
-            assert stored == Stored(had=False, durable=True)
+            assert stored == Stored(had=False)
             _, data = await ben.mesh.fetch_bytes(ann.id, FetchChunk(b"x %d" % size), size_max=size, timeout_s=60)
             assert data == content(size)
         assert len(passed) > 4 * MIB

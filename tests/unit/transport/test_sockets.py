@@ -8,7 +8,6 @@ import ssl
 
 import pytest
 
-from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.frame import HEADER_BYTES, Kind, encode_frame
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskChunks, StoreChunk
@@ -75,8 +74,8 @@ class Wired:
         now = asyncio.get_running_loop().time()
         self.wire = Wire()
         self.transport = Transport(self.wire, encrypted=encrypted)
-        self.connection = LinkStateMachine(hello(), dialled=False, codecs=CODECS, now=now, timing=timing)
-        self.other = LinkStateMachine(hello(), dialled=True, codecs=CODECS, now=now)
+        self.connection = LinkStateMachine(hello(), dialled=False, now=now, timing=timing)
+        self.other = LinkStateMachine(hello(), dialled=True, now=now)
         self.happened = []
         self.closed: list[str] = []
         if greet:
@@ -403,7 +402,7 @@ async def test_a_client_waits_while_the_backlog_of_the_socket_is_full(tmp_path):
 async def test_the_kernel_sends_the_packets_of_a_link_between_nodes_first():
     with socket.create_server(("127.0.0.1", 0)) as server:
         transport, wire = await asyncio.get_running_loop().create_connection(Wire, *server.getsockname())
-        connection = LinkStateMachine(hello(), dialled=False, codecs=CODECS, now=asyncio.get_running_loop().time())
+        connection = LinkStateMachine(hello(), dialled=False, now=asyncio.get_running_loop().time())
         wire.start(transport, connection, on_events=print, on_closed=print)
         wire.set_low_latency()
         priority = transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY)
