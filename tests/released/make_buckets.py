@@ -12,9 +12,8 @@ import json
 import shutil
 import subprocess
 import sys
-import tarfile
 import tempfile
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -25,9 +24,8 @@ from dfs_core.local import LocalCluster
 from ..process.gateways.conftest import Endpoint, create_access, start_endpoint, stop_endpoint
 from ..support.cli import Cli
 from .program import FOURTH_COMMIT, run_here_or_there
+from .recording import BASE_PORT, LEFT_OUT, pack, until
 
-BASE_PORT = 31_900  # restored nodes dial their old addresses, so stay clear of test ports, which are below 31,000
-LEFT_OUT = {"reserve", "node.log", "ready.json", "lock", "node.lock", "control.sock"}  # recreated at start
 BUCKET, UNTIL = "photos", datetime(2200, 1, 1, tzinfo=UTC)
 LOCKED, KEPT = ("locked", b"until 2200"), ("kept", b"until the hold ends")
 RULES = {"Rules": [{"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 7}}]}
@@ -42,12 +40,6 @@ def fill(s3: Any) -> None:
     for (key, data), lock in zip((LOCKED, KEPT), locks, strict=True):
         s3.put_object(Bucket=BUCKET, Key=key, Body=data, Tagging="album=summer", **lock)
         s3.delete_object(Bucket=BUCKET, Key=key)
-
-
-async def until(ask: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(60):
-        while not await ask():
-            await asyncio.sleep(0.05)
 
 
 async def join_vault(client: Client, vault: Path) -> None:
@@ -91,20 +83,6 @@ async def make(folder: Path) -> None:
             process.wait()
     await cluster.down()
     shutil.copytree(home, folder / "kept" / "buckets", ignore=lambda _, names: LEFT_OUT.intersection(names))
-
-
-def pack(kept: Path, archive: Path) -> None:
-    """Pack `kept` into `archive`, sorted by file name so that the nodes' identical files compress well."""
-
-    def without_owner(entry: tarfile.TarInfo) -> tarfile.TarInfo:
-        entry.uid = entry.gid = 0
-        entry.uname = entry.gname = ""
-        return entry
-
-    with tarfile.open(archive, "w:xz", preset=9) as packed:
-        for path in sorted(kept.rglob("*"), key=lambda path: (path.name, path)):
-            if path.is_file() or path.is_dir():
-                packed.add(path, path.relative_to(kept), recursive=False, filter=without_owner)
 
 
 def made() -> str:

@@ -19,9 +19,8 @@ from dfs_core.local import LocalCluster
 from tests.support.contents import inserted, noise, text
 
 from . import make_renamed
-from .make_buckets import BASE_PORT, pack
-from .make_renamed import catalog_format, copy
 from .program import NINTH_COMMIT, TENTH_COMMIT, program, run_here_or_there
+from .recording import BASE_PORT, catalog_format, copy, pack
 
 TEXT, NOISE, PURGED = text(2 * CHUNK + 9000), noise(40_000), text(40_000, 1)
 FILES = {  # the versions of each key, oldest first, with their numbers of bases

@@ -15,19 +15,16 @@ import importlib
 import json
 import os
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 from typing import Any
 
 import msgspec
-from blake3 import blake3
 
-from dfs_core.client import Client
+from dfs_core.client import Client, DfsError
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster
-from dfs_core.store.hold.restore_point_index import read_receipts
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.transfers.job_records import JobRecords
@@ -36,15 +33,41 @@ from dfs_tui.transfers.tasks import OwnTransfers
 from tests.support.cli import Cli
 from tests.support.contents import noise
 from tests.support.waiting import eventually, eventually_sync
-from tests.tui.worlds import RealSource
 
-from .make_buckets import BASE_PORT, join_vault, pack, vault_running
-from .make_renamed import catalog_format, copy
+from .make_buckets import join_vault, vault_running
 from .make_synced import sync_daemon
-from .program import ELEVENTH_COMMIT, ROOT, run_here_or_there
+from .program import ELEVENTH_COMMIT, run_here_or_there
+from .recording import (
+    BASE_PORT,
+    HOME_MARK,
+    assert_has_no_local_path,
+    catalog_format,
+    copy,
+    pack,
+    replace_path,
+    sync_base_directory,
+    write_files,
+)
+
+try:
+    from dfs_core.store.hold.restore_point_index import read_receipts
+    from tests.tui.worlds import RealSource
+except ImportError:  # under 0.11.0 and 0.12.0
+    from dfs_core.store.restore_point_index import read_receipts
+    from dfs_tui.cluster.source import Source, to_source_error
+
+    class RealSource(Source):
+        def __init__(self, client):
+            self.client = client
+
+        async def call(self, use, link="", *, wait_s=0.0):
+            try:
+                return await use(self.client)
+            except DfsError as error:
+                raise to_source_error(error, str(error)) from error
+
 
 CATALOG_FORMAT = 11
-HOME_MARK = b"/DFS_HOME"
 DISKS = ("disk-1", "disk-2")
 PACKED = {f"packed/{number}": noise(5000, number) for number in range(12)}
 PURGED = ("purged", noise(5000, 100))  # only the first restore point has it
@@ -54,13 +77,6 @@ EXCLUDED = ("Downloads/tax.pdf", "Downloads/trip/1.jpg", "Downloads/stays.pdf", 
 MOVES = {"Downloads/tax.pdf": "Documents/tax.pdf", "Downloads/trip": "Pictures/trip"}
 CARD = ("card/done/1", "card/done/2", "card/failed/3")
 DOWNLOADS = {"packed/0": "fetched/done", "packed/1": "fetched/failed"}
-
-
-def write_files(directory: Path, *names: str) -> None:
-    """Create files whose content is their name."""
-    for name in names:
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_text(name)
 
 
 def git(repository: Path, *words: str) -> None:
@@ -203,21 +219,6 @@ async def make(home: Path) -> None:
     (home / "facts.json").write_text(json.dumps(facts))
 
 
-def replace_path(home: Path, old: bytes, new: bytes) -> None:
-    """Replace a path in all files below `home`. Only text files may contain it."""
-    for path in filter(Path.is_file, home.rglob("*")):
-        content = path.read_bytes()
-        if old in content:
-            assert b"\0" not in content, path
-            path.write_bytes(content.replace(old, new))
-
-
-def sync_base_directory(home: Path, cluster: str, local: bytes, key: str) -> Path:
-    """Return where the releases keep the sync base of the directory `local` and the folder `key`."""
-    named = b"\0".join((cluster.encode(), local, key.encode()))
-    return home / "client/sync" / blake3(named).hexdigest()[:32]
-
-
 def rename_sync_bases(home: Path, cluster: str, old: bytes, new: bytes) -> list[Path]:
     """Name the sync bases as the release would have, had its home directory been `new`. Return their directories."""
 
@@ -236,8 +237,7 @@ def made() -> str:
         copy(home, kept)
         replace_path(kept, bytes(home), HOME_MARK)
         rename_sync_bases(kept, json.loads((kept / "facts.json").read_text())["cluster"], bytes(home), HOME_MARK)
-        for path in filter(Path.is_file, kept.rglob("*")):
-            assert not any(os.fsencode(local) in path.read_bytes() for local in (name, ROOT, sys.prefix)), path
+        assert_has_no_local_path(kept, name)
         for disk in ("local/n1/data", *DISKS):
             assert any((kept / disk).rglob("packs/*")), f"{disk} has no pack"
         pack(kept.parent, Path(__file__).with_name("disks.tar.xz"))

@@ -8,7 +8,6 @@ backup has reached the webhook and the mail command, and is still queued for ntf
 """
 
 import json
-import os
 import subprocess
 import sys
 import tempfile
@@ -23,10 +22,9 @@ from dfs_core.gateway.drive_links import url_of_link
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
-from .make_buckets import pack
 from .make_locked import LINK_VALID_S, NODE_WITH_LASTING_LINKS
-from .make_renamed import copy
-from .program import FOURTEENTH_COMMIT, ROOT, run_here_or_there
+from .program import FOURTEENTH_COMMIT, run_here_or_there
+from .recording import assert_has_no_local_path, copy, pack
 
 HOST = "files.example.org"
 SHARED, PAUSED = "family/recipe.txt", "family/scan.pdf"
@@ -44,7 +42,7 @@ RECEIVERS = {
 
 
 @contextmanager
-def receiving(refused: Container[str] = ()) -> Iterator[dict[str, list[str]]]:
+def receiving(refused: Container[str] = (), port: int = RECEIVER_PORT) -> Iterator[dict[str, list[str]]]:
     """Serve the webhook and the ntfy topic, and yield the bodies that each accepts."""
     accepted: dict[str, list[str]] = {"webhook": [], "ntfy": []}
 
@@ -57,7 +55,11 @@ def receiving(refused: Container[str] = ()) -> Iterator[dict[str, list[str]]]:
             self.send_response(503 if kind in refused else 200)
             self.end_headers()
 
-    with ThreadingHTTPServer(("127.0.0.1", RECEIVER_PORT), Handler) as server:
+        def do_GET(self):  # a heartbeat
+            self.send_response(200)
+            self.end_headers()
+
+    with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
         threading.Thread(target=server.serve_forever).start()
         try:
             yield accepted
@@ -118,8 +120,7 @@ def made() -> str:
     with tempfile.TemporaryDirectory(prefix="dfs-") as name:
         kept = Path(name, "kept", "household")
         make(Path(name), kept)
-        for path in filter(Path.is_file, kept.rglob("*")):
-            assert not any(os.fsencode(local) in path.read_bytes() for local in (name, ROOT, sys.prefix)), path
+        assert_has_no_local_path(kept, name)
         pack(kept.parent, Path(__file__).with_name("household.tar.xz"))
     return ""
 

@@ -16,13 +16,15 @@ from pathlib import Path
 from dfs_core.autolock.disk_key import forget
 from dfs_core.autolock.slots import read_slots
 from dfs_core.client import SyncClient
-from dfs_core.gateway.drive_links import url_of_link
 from tests.support.cli import Cli
 
-from .make_buckets import pack
-from .make_disks import write_files
-from .make_renamed import copy
-from .program import ROOT, THIRTEENTH_COMMIT, run_here_or_there
+from .program import THIRTEENTH_COMMIT, run_here_or_there
+from .recording import assert_has_no_local_path, copy, pack, write_files
+
+try:
+    from dfs_core.gateway.drive_links import url_of_link
+except ImportError:  # under 0.13.0
+    from dfs_core.gateway.drive.link_visits import url_of_link
 
 PASSPHRASE, KEY_FILE = "the passphrase of the archive", bytes(range(200, 232))
 FILES = {"family/small": b"kept in the catalog", "family/large": b"kept in a chunk " * 20_000}
@@ -99,8 +101,7 @@ def made() -> str:
     with tempfile.TemporaryDirectory(prefix="dfs-") as name:
         kept = Path(name, "kept", "locked")
         make(Path(name), kept)
-        for path in filter(Path.is_file, kept.rglob("*")):
-            assert not any(os.fsencode(local) in path.read_bytes() for local in (name, ROOT, sys.prefix)), path
+        assert_has_no_local_path(kept, name)
         pack(kept.parent, Path(__file__).with_name("locked.tar.xz"))
     return ""
 

@@ -13,7 +13,6 @@ import asyncio
 import json
 import os
 import sqlite3
-import sys
 import tempfile
 from contextlib import closing
 from pathlib import Path
@@ -24,10 +23,19 @@ from dfs_core.local import LocalCluster
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
-from .make_buckets import BASE_PORT, join_vault, pack, vault_running
-from .make_disks import DOWNLOADS, HOME_MARK, PACKED, add_restore_point, leave_jobs, replace_path, write_files
-from .make_renamed import catalog_format, copy
-from .program import ROOT, TWELFTH_COMMIT, run_here_or_there
+from .make_buckets import join_vault, vault_running
+from .make_disks import DOWNLOADS, PACKED, add_restore_point, leave_jobs
+from .program import TWELFTH_COMMIT, run_here_or_there
+from .recording import (
+    BASE_PORT,
+    HOME_MARK,
+    assert_has_no_local_path,
+    catalog_format,
+    copy,
+    pack,
+    replace_path,
+    write_files,
+)
 
 CATALOG_FORMAT = 12
 SMALL = [f"{number}" for number in range(1000)]  # enough to start the migration
@@ -82,8 +90,7 @@ def made() -> str:
         asyncio.run(make(home, Path(name, "small")))
         copy(home, kept)
         replace_path(kept, bytes(home), HOME_MARK)
-        for path in filter(Path.is_file, kept.rglob("*")):
-            assert not any(os.fsencode(local) in path.read_bytes() for local in (name, ROOT, sys.prefix)), path
+        assert_has_no_local_path(kept, name)
         pack(kept.parent, Path(__file__).with_name("migrated.tar.xz"))
     return ""
 

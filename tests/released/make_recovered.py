@@ -12,13 +12,9 @@ overdue backup, whose alert is due but muted.
 import json
 import os
 import subprocess
-import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 from unittest import mock
 
 from dfs_core.client import SyncClient
@@ -28,11 +24,10 @@ from dfs_core.local import keepalived
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
-from .make_buckets import pack
 from .make_household import BACKUP, FILES, HOST, PAUSED, RECEIVERS, receiving
 from .make_locked import LINK_VALID_S, NODE_WITH_LASTING_LINKS
-from .make_renamed import copy
-from .program import FIFTEENTH_COMMIT, ROOT, run_here_or_there
+from .program import FIFTEENTH_COMMIT, run_here_or_there
+from .recording import assert_has_no_local_path, copy, pack, until_killed
 
 ADDRESS = "127.0.0.1"  # so that a test can reach the drive at the shared address
 INTERFACE = "lan"
@@ -49,17 +44,6 @@ from dfs_core.encoding import alert_messages
 alert_messages.MUTE_S_MAX = {MUTE_S}
 {NODE_WITH_LASTING_LINKS}
 """
-
-
-@contextmanager
-def until_killed(cli: Cli, folder: Path, program: str = NODE_WITH_LASTING_MUTES) -> Iterator[dict[str, Any]]:
-    """Run the node in `folder` through the Python text `program`, and yield its parsed ready line."""
-    command = [sys.executable, "-c", program, "node", "--data-dir", str(folder)]
-    with subprocess.Popen(command, env=cli.environment, stdout=subprocess.PIPE) as process:
-        try:
-            yield json.loads(process.stdout.readline())
-        finally:
-            process.kill()
 
 
 def share(client: SyncClient) -> dict[str, dict[str, str]]:
@@ -101,10 +85,10 @@ def use_two_nodes(cli: Cli, node: Path, kept: Path) -> None:
     cli.ok("init", "--name", "desk", "--zone", "desk", *options)
     with (node / "node.toml").open("a") as settings:
         settings.write('drive = "127.0.0.1:0"\ndrive_names = ["desk.example.org"]\n')
-    with until_killed(cli, node) as ready, SyncClient.connect(ready["control"]) as client:
+    with until_killed(cli, node, NODE_WITH_LASTING_MUTES) as ready, SyncClient.connect(ready["control"]) as client:
         invitation = json.loads(cli.ok("invite", "--json"))["line"]
         cli.ok("join", invitation, "--data-dir", lost, "--name", "attic", "--zone", "attic", *options)
-        with until_killed(cli, lost):
+        with until_killed(cli, lost, NODE_WITH_LASTING_MUTES):
             eventually_sync(lambda: sum(each.voter for each in client.peers()) == 2)
             cli.ok("settings", "copies", "2", "--yes")
             cli.ok("settings", "removed_ms", "3650d")  # the link is deleted with the history of its file
@@ -137,7 +121,7 @@ def make(home: Path, kept: Path) -> None:
     kept.mkdir(parents=True)
     use_two_nodes(cli, node, kept)
     cli.ok("recovery", "force-quorum", "--destroyed", "attic", "--yes")
-    with until_killed(cli, node) as ready, SyncClient.connect(ready["control"]) as client:
+    with until_killed(cli, node, NODE_WITH_LASTING_MUTES) as ready, SyncClient.connect(ready["control"]) as client:
         eventually_sync(lambda: {each.kind for each in client.health().problems} >= STEPS)
         raise_alerts(cli, client)
     copy(node, kept / "node")
@@ -147,8 +131,7 @@ def made() -> str:
     with tempfile.TemporaryDirectory(prefix="dfs-") as name:
         kept = Path(name, "kept", "recovered")
         make(Path(name), kept)
-        for path in filter(Path.is_file, kept.rglob("*")):
-            assert not any(os.fsencode(local) in path.read_bytes() for local in (name, ROOT, sys.prefix)), path
+        assert_has_no_local_path(kept, name)
         pack(kept.parent, Path(__file__).with_name("recovered.tar.xz"))
     return ""
 

@@ -7,31 +7,19 @@ because all data directories were restored from copies (catalog format 9), and a
 """
 
 import asyncio
-import contextlib
-import shutil
-import sqlite3
 import tempfile
 from pathlib import Path
 
 from dfs_core.client import Client
 from dfs_core.local import LocalCluster
 
-from .make_buckets import BASE_PORT, LEFT_OUT, pack
 from .make_synced import sync_documents
 from .program import NINTH_COMMIT, run_here_or_there
+from .recording import BASE_PORT, catalog_format, copy, pack
 
 OLD_NAME, NEW_NAME = "Letters/draft", "Letters/final"
 VERSIONS = (b"the first draft", bytes(range(256)) * 100)
 CATALOG_FORMAT = 9
-
-
-def copy(source: Path, target: Path) -> None:
-    shutil.copytree(source, target, ignore=lambda _, names: LEFT_OUT.intersection(names))
-
-
-def catalog_format(cluster: LocalCluster) -> int:
-    with contextlib.closing(sqlite3.connect(Path(cluster.node("n1").data_dir, "catalog.sqlite"))) as catalog:
-        return catalog.execute("PRAGMA user_version").fetchone()[0]
 
 
 async def make(directory: Path, state: str = "renamed") -> None:

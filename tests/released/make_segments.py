@@ -9,8 +9,6 @@ The vault has the reader's files, and two bases: one from before the recovery, a
 of segments with effects. Both nodes were killed.
 """
 
-import os
-import sys
 import tempfile
 from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
@@ -26,10 +24,8 @@ from dfs_core.store.offline_chunk_scan import chunks_in_directory
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
-from .make_buckets import BASE_PORT, pack
-from .make_recovered import until_killed
-from .make_renamed import copy
-from .program import ROOT, SIXTEENTH_COMMIT, run_here_or_there
+from .program import SIXTEENTH_COMMIT, run_here_or_there
+from .recording import BASE_PORT, assert_has_no_local_path, copy, pack, until_killed
 
 NODES = ("node", "attic", "cellar", "vault")
 IN_BASE = {
@@ -143,8 +139,7 @@ def made() -> str:
     with tempfile.TemporaryDirectory(prefix="dfs-") as name:
         kept = Path(name, "kept", "segments")
         make(Path(name), kept)
-        for path in filter(Path.is_file, kept.rglob("*")):
-            assert not any(os.fsencode(local) in path.read_bytes() for local in (name, ROOT, sys.prefix)), path
+        assert_has_no_local_path(kept, name)
         pack(kept.parent, Path(__file__).with_name("segments.tar.xz"))
     return ""
 

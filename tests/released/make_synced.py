@@ -18,8 +18,8 @@ from dfs_core.client import Client
 from dfs_core.local import LocalCluster
 
 from ..support.cli import Cli
-from .make_buckets import BASE_PORT, LEFT_OUT, pack, until
 from .program import EIGHTH_COMMIT, run_here_or_there
+from .recording import BASE_PORT, LEFT_OUT, pack, until
 
 FILM = ("Films/holiday.mkv", bytes(range(256)) * 100)
 IMPORTED_KEY = ("minioadmin", "a secret of the other service")

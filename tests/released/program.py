@@ -79,6 +79,11 @@ def program(commit: str = COMMIT) -> Path:
     return folder
 
 
+def environment_of(release: str) -> dict[str, str]:
+    """Return the variables with which a command runs `release`, although its working directory has today's source."""
+    return {"PYTHONPATH": str(program(RELEASES[release])), "PYTHONSAFEPATH": "1"}
+
+
 def extract(archive: tarfile.TarFile, folder: Path | str, members: list[tarfile.TarInfo] | None = None) -> None:
     """Unpack one of the project's archives. Avoids the `filter` argument, which Debian 12's Python 3.11.2 lacks."""
     archive.extraction_filter = getattr(tarfile, "data_filter", None)

@@ -1,18 +1,12 @@
 """Compression and deltas (feature level 9) next to the nodes, clients and data of releases that lack them."""
 
 import asyncio
-import sqlite3
-from contextlib import closing
 
 import pytest
 
 from dfs_core.client import Client, Refused
-from dfs_core.limits import KIB, MIB
 from dfs_core.local import LocalCluster
-from tests.support.cli import Cli
-from tests.support.contents import text
 
-from ..process.gateways.conftest import Endpoint, start_endpoint, stop_endpoint
 from ..process.helpers import clients_of
 from .archives import unpacked
 from .level_8_outcomes import outcomes
@@ -20,23 +14,11 @@ from .make_compressed import ACCESS_KEYS, COMPOSED, FILES, LOCKED
 from .program import RELEASES, run
 from .program import program as released
 
-TEXT = text(100 * KIB)
-
-
-def environment_of(release: str) -> dict[str, str]:
-    """Return the variables with which a command runs `release`, although its working directory has today's source."""
-    return {"PYTHONPATH": str(released(RELEASES[release])), "PYTHONSAFEPATH": "1"}
-
 
 async def chunks_of(client: Client, key: str, version: int = 0) -> tuple[set[str], set[str]]:
     """Return the addresses of a version's own chunks, and those of its bases."""
     chunks = (await client.stat(key, version, chunk_list=True)).chunks
     return {each.address for each in chunks if each.length}, {each.address for each in chunks if not each.length}
-
-
-def pages_with_frames(cluster: LocalCluster) -> int:
-    with closing(sqlite3.connect(f"file:{cluster.node('n1').data_dir}/catalog.sqlite?mode=ro", uri=True)) as catalog:
-        return catalog.execute("SELECT count(*) FROM page WHERE chunk_bytes = 0").fetchone()[0]
 
 
 def test_below_level_9_its_pages_and_its_setting_have_the_outcomes_of_0_9_0(tmp_path):
@@ -68,20 +50,3 @@ async def test_the_frames_deltas_access_keys_and_locks_of_0_10_0_are_intact(tmp_
                 await client.forget(LOCKED, (await client.stat(LOCKED)).entry.version)
     finally:
         await cluster.down()
-
-
-def _read_with(cli: Cli, release: str, access: tuple[str, str], edited: bytes) -> None:
-    assert release.encode() in cli.ok("--version")
-    cli.ok("retrieve", "-r", "bucket", "-o", cli.home / "back")
-    assert {path.read_bytes() for path in (cli.home / "back").rglob("*") if path.is_file()} == {
-        edited,
-        TEXT[2:],
-        text(MIB, 1),
-    }
-    process, url = start_endpoint(cli)
-    try:
-        s3 = Endpoint(url, *access).client()
-        assert s3.get_object(Bucket="bucket", Key="large")["Body"].read() == text(MIB, 1)
-        assert s3.get_object(Bucket="bucket", Key="a", Range="bytes=90-119")["Body"].read() == edited[90:120]
-    finally:
-        stop_endpoint(process)

@@ -23,7 +23,6 @@ from .make_disks import (
     CARD,
     DISKS,
     DOWNLOADS,
-    HOME_MARK,
     PACKED,
     PURGED,
     SYNCED,
@@ -31,9 +30,9 @@ from .make_disks import (
     dashboard_transfers,
     receipts_of,
     rename_sync_bases,
-    replace_path,
 )
 from .make_synced import sync_daemon
+from .recording import HOME_MARK, replace_path
 
 BRANCH = "project/.git/refs/heads/topic"
 RENAMED = "work/kept"  # `change` renames its directory

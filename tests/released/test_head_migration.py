@@ -11,7 +11,8 @@ from tests.support.waiting import eventually, eventually_sync
 
 from ..process.helpers import clients_of
 from .archives import node_running, unpacked
-from .make_disks import CARD, DOWNLOADS, HOME_MARK, PACKED, dashboard_transfers, replace_path
+from .make_disks import CARD, DOWNLOADS, PACKED, dashboard_transfers
+from .recording import HOME_MARK, replace_path
 from .test_disks_and_jobs import hashes_in, stored_hashes
 
 

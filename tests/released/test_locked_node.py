@@ -16,9 +16,9 @@ from tests.support.drive import Visitor, opened, serving
 from tests.support.waiting import eventually, eventually_sync
 
 from .archives import HERE, node_running
-from .make_disks import sync_base_directory
 from .make_locked import BACKUP, FILES, KEY_FILE, PASSPHRASE, SYNC_BASE, back_up, write_user_files
 from .program import extract
+from .recording import sync_base_directory
 
 pytestmark = pytest.mark.needs("sqlite3mc", "tmpfs")
 

@@ -25,7 +25,7 @@ from tests.reader.stored_cluster import files_in
 from .archives import HERE, WRITTEN
 from .program import extract
 
-WITH_SNAPSHOTS = {"format-1", "held", "disks", "migrated", "recovered", "segments"}
+WITH_SNAPSHOTS = {"format-1", "held", "disks", "migrated", "recovered", "segments", "studio"}
 UNREADABLE = {"databases", "locked"}  # these have no secrets, and autolock
 
 
@@ -35,12 +35,14 @@ def has_snapshot(directory: Path) -> bool:
 
 def sheet_of(home: Path) -> Path:
     """Return the sheet in an archive. If there is none, print it from the secrets of the node."""
-    if not (path := home / "local" / "recovery-sheet.txt").exists():
-        marker = home / "node" / MARKER_NAME
-        secrets = ClusterSecrets.decode((home / "node" / "secrets" / "cluster").read_bytes())
-        (path := home / "sheet").write_text(
-            RecoverySheet(Marker.decode(marker.read_bytes(), marker).cluster, secrets).text()
-        )
+    for path in (home / "local" / "recovery-sheet.txt", home / "sheet.txt"):
+        if path.exists():
+            return path
+    marker = home / "node" / MARKER_NAME
+    secrets = ClusterSecrets.decode((home / "node" / "secrets" / "cluster").read_bytes())
+    (path := home / "sheet").write_text(
+        RecoverySheet(Marker.decode(marker.read_bytes(), marker).cluster, secrets).text()
+    )
     return path
 
 
@@ -88,7 +90,8 @@ def test_the_reader_gets_the_files_of_each_catalog_also_if_it_has_to_salvage_the
     with tarfile.open(HERE / f"{name}.tar.xz") as archive:
         extract(archive, tmp_path)
     for home in tmp_path.iterdir():
-        catalog, *other_catalogs = sorted(home.rglob("catalog.sqlite"))
+        catalogs = home.rglob("catalog.sqlite")
+        catalog, *other_catalogs = sorted(catalogs, key=lambda path: (path.with_name("autolock").exists(), path))
         for path in (*other_catalogs, *home.rglob("disks.json")):  # that list has the paths of another machine
             path.unlink()
         sheet = sheet_of(home)

@@ -20,8 +20,9 @@ from tests.support.waiting import eventually, eventually_sync
 
 from .archives import HERE, node_running
 from .make_household import BACKUP, FILES, HOST, PAUSED, SHARED, receiving
-from .make_recovered import ADDRESS, CHUNKED, CHUNKED_CONTENT, GC_PAUSED, INTERFACE, STEPS, SUCCESSOR, until_killed
+from .make_recovered import ADDRESS, CHUNKED, CHUNKED_CONTENT, GC_PAUSED, INTERFACE, STEPS, SUCCESSOR
 from .program import extract
+from .recording import until_killed
 
 pytestmark = pytest.mark.xdist_group("household")  # the webhook has a fixed port, and keepalived's socket a fixed name
 

@@ -17,8 +17,6 @@ from typing import Any
 
 import pytest
 
-from dfs_core.db import page_encryption
-
 PROGRAMS = {  # what a test may need: how to get it
     "history": "run the tests in a full clone; 'git fetch --unshallow' completes a shallow one",
     "root": "run the tests as root",
@@ -76,6 +74,8 @@ _FIRST_RELEASE = "c49915cb2f4a93cd9a064b662b6861593df71c37"
 def found(program: str) -> str:
     """Return the path of a program, or an empty string if it is missing or cannot be used here."""
     if program == "sqlite3mc":
+        from dfs_core.db import page_encryption  # tests/released imports this module under releases that lack it
+
         return program if page_encryption.is_supported() else ""
     if program == "tmpfs":
         return program if os.access("/dev/shm", os.W_OK) else ""
