@@ -2,7 +2,7 @@
 
     python -m tests.released.json_output > tests/released/printed.json
 
-records the fields of the latest release. `test_json_output.py` compares them with the current ones, and lists the
+records the fields of the last release. `test_json_output.py` compares them with the current ones, and lists the
 commands that need more than a running cluster.
 """
 
@@ -100,6 +100,7 @@ join {line} --data-dir operator
 local status
 local up
 """
+OF_STOPPED_NODE = "recovery force-quorum --yes"  # on n1, after the loss of the others
 
 
 def fields(cluster: LocalCluster, folder: Path) -> dict[str, Any]:
@@ -155,10 +156,15 @@ def _merge(one: Any, other: Any) -> Any:
 
 def made() -> dict[str, Any]:
     """Start a new cluster and return the fields that the running version prints."""
-    with tempfile.TemporaryDirectory(prefix="dfs-") as name, running(Path(name)) as cluster:
+    with tempfile.TemporaryDirectory(prefix="dfs-") as name:
         work = Path(name, "work")
         work.mkdir()
-        return fields(cluster, work)
+        with running(Path(name)) as cluster:
+            found = fields(cluster, work)
+        survivor, *lost = cluster.nodes()
+        destroyed = [word for node in lost for word in ("--destroyed", node.node_id)]
+        words = (*OF_STOPPED_NODE.split(), *destroyed, "--data-dir", survivor.data_dir, "--json")
+        return found | {OF_STOPPED_NODE: _shape(_printed(cluster, work, *words))}
 
 
 if __name__ == "__main__":

@@ -2,8 +2,8 @@
 
     python -m tests.released.names > tests/released/names.json
 
-records the interface of the latest release, taken from the git history. `test_names.py` compares it with the current
-one, which `listed` returns when a test calls it.
+records what the user docs of the last release show of its interface. `test_names.py` compares that with the current
+interface, which `listed` returns when a test calls it.
 """
 
 import argparse
@@ -24,6 +24,7 @@ from unittest import mock
 import click
 import msgspec
 
+from .documented import documented
 from .program import LAST_COMMIT, run_here_or_there
 
 PACKAGES = ("dfs_core.client", "dfs_core.local", "dfs_core.server")
@@ -260,4 +261,4 @@ def written(value: Any, depth: int = DEPTH) -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.names", lambda: written(listed()), LAST_COMMIT)
+    run_here_or_there("tests.released.names", lambda: written(documented(listed(), LAST_COMMIT)), LAST_COMMIT)

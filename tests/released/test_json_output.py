@@ -1,10 +1,11 @@
-"""The output of `--json` still has every field that the latest release printed."""
+"""The output of `--json` still has every field that the last release printed."""
 
 import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from .breaks import DELIBERATE_BREAKS
 from .json_output import made
 
 RELEASED: dict[str, Any] = json.loads(Path(__file__).with_name("printed.json").read_text())
@@ -13,12 +14,12 @@ RELEASED: dict[str, Any] = json.loads(Path(__file__).with_name("printed.json").r
 def test_every_field_is_printed():
     today = made()
     wrong = [f"{line}{what}" for line, shape in RELEASED.items() for what in missing(shape, today.get(line, [{}]))]
-    assert not wrong, "\n".join(wrong)
+    assert wrong == DELIBERATE_BREAKS["json"]
 
 
 def test_every_command_with_json_output_is_covered():
     elsewhere = {"local add", "service status"}  # tests/process
-    elsewhere |= {"recovery drill", "recovery files", "recovery force-quorum", "recovery restore"}  # the same
+    elsewhere |= {"recovery drill", "recovery files", "recovery restore"}  # the same
     elsewhere |= {"recovery import", "recovery rejoin"}  # the same
     elsewhere |= {"held", "lost", "queue"}  # tests/unit/cli; they print nothing on a healthy cluster
     elsewhere |= {"access import"}  # tests/unit/cli; it needs an export of MinIO

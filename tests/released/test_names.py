@@ -1,7 +1,8 @@
-"""The names, options, fields and exit codes of the latest release still work in the current version."""
+"""The names, options, fields and exit codes that the last release's user docs show work in the current version."""
 
 import ast
 import json
+import pkgutil
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from .breaks import DELIBERATE_BREAKS
 from .names import listed
 
 RELEASED: dict[str, Any] = json.loads(Path(__file__).with_name("names.json").read_text())
@@ -37,6 +39,12 @@ def test_python_names_are_there_and_called_as_before(today):
     assert not wrong, "\n".join(wrong)
 
 
+@pytest.mark.integration  # `make test` does not install fsspec
+@pytest.mark.parametrize("path", RELEASED["import paths"])
+def test_the_other_import_paths_of_the_docs_work(path):
+    assert pkgutil.resolve_name(path).__name__ == path.rpartition(".")[2]
+
+
 def test_the_command_line_accepts_all_released_commands_and_options(today):
     wrong = [
         f"dfs-core {command}: {problem}"
@@ -44,7 +52,7 @@ def test_the_command_line_accepts_all_released_commands_and_options(today):
         for problem in refused(parameters, today["dfs-core"]["verbs"].get(command))
     ]
     wrong += [f"dfs-tui: {problem}" for problem in refused(RELEASED["dfs-tui"], today["dfs-tui"])]
-    assert not wrong, "\n".join(wrong)
+    assert wrong == DELIBERATE_BREAKS["command line"]
     assert RELEASED["dfs-core"]["aliases"].items() <= today["dfs-core"]["aliases"].items()
 
 
@@ -93,7 +101,8 @@ def changed(released: dict[str, Any], today: dict[str, Any] | None) -> Iterator[
     if released.get("protocol"):
         # Users' classes implement this protocol, and would lack any new method.
         yield from (f"{name}: is new in a protocol" for name in set(today["methods"]) - set(released["methods"]))
-    yield from fields_changed(released.get("fields", []), today.get("fields", []))
+    compare = fields_changed if released.get("constructed") else fields_unreadable
+    yield from compare(released.get("fields", []), today.get("fields", []))
     has = {*today.get("attributes", []), *(field["name"] for field in today.get("fields", []))}
     yield from (f"{name}: is gone" for name in sorted(set(released.get("attributes", [])) - has))
     yield from (f"is no longer a {base}" for base in released.get("errors", []) if base not in today["errors"])
@@ -131,14 +140,23 @@ def parameters(signature: str) -> dict[str, tuple[str, str | None]]:
     return listed
 
 
+def fields_unreadable(released: list[dict[str, Any]], today: list[dict[str, Any]]) -> Iterator[str]:
+    """Yield the changes to a list of fields that break a program which only reads them, by name."""
+    types = {field["name"]: field["type"] for field in today}
+    for field in released:
+        if field["name"] not in types:
+            yield f"{field['name']}: is gone"
+        elif _PRIVATE_TYPE.sub("_", types[field["name"]]) != _PRIVATE_TYPE.sub("_", field["type"]):
+            yield f"{field['name']}: was {field['type']}, is {types[field['name']]}"
+
+
 def fields_changed(released: list[dict[str, Any]], today: list[dict[str, Any]]) -> Iterator[str]:
     """Yield the incompatible changes to a list of fields. Fields can be positional, so new ones must come last."""
+    yield from fields_unreadable(released, today)
     for place, field in enumerate(released):
         found = today[place] if place < len(today) else {"name": "nothing"}
         if found["name"] != field["name"]:
             yield f"field {place + 1} was {field['name']}, is {found['name']}"
-        elif _PRIVATE_TYPE.sub("_", found["type"]) != _PRIVATE_TYPE.sub("_", field["type"]):
-            yield f"{field['name']}: was {field['type']}, is {found['type']}"
         elif found.get("required", False) > field.get("required", False):
             yield f"{field['name']}: is now required"
     yield from (f"{new['name']}: is now required" for new in today[len(released) :] if new.get("required"))
@@ -223,3 +241,6 @@ def test_options_and_fields_that_no_longer_work_are_found():
     assert not list(fields_changed([size], [size, more]))
     for worse in ([], [more, size], [{**size, "type": "str"}], [size, {**size, "name": "x"}]):
         assert list(fields_changed([size], worse))
+    assert not list(fields_unreadable([size], [{**more, "required": True}, size]))
+    for worse in ([more], [{**size, "type": "str"}]):
+        assert list(fields_unreadable([size], worse))
