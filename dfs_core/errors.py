@@ -71,7 +71,6 @@ from dfs_core.problems.advice import (
     it,
 )
 from dfs_core.problems.name_lists import some_names
-from dfs_core.problems.text_parsers import STALE_MARK
 
 
 class DfsError(Exception):
@@ -79,7 +78,7 @@ class DfsError(Exception):
 
     code: ClassVar[str] = "error"
     fields: ClassVar[tuple[str, ...]] = ()  # attributes sent over the wire: only text, numbers, lists and maps of text
-    later_fields: ClassVar[tuple[str, ...]] = ()  # the same, but released nodes do not send them
+    later_fields: ClassVar[tuple[str, ...]] = ()  # the same, but optional: the recovery sheet meets old nodes
     _explanation = Explanation()
 
     def __init__(self, *args: object) -> None:
@@ -149,7 +148,7 @@ class NotFound(DfsError):
         return self
 
 
-MAYBE_STALE = f"{STALE_MARK}: {SEE_HEALTH()}"
+MAYBE_STALE = f"this node may not know the newest files: {SEE_HEALTH()}"
 
 
 class KeyNotFound(NotFound):
@@ -271,7 +270,7 @@ class PeerTimeout(PeerError):
 class NodeBusy(PeerTimeout):
     """The client's node runs as many transfers as it allows. Nothing was stored; try again in a moment.
 
-    Older clients receive this error as a `PeerTimeout` of their own node, after which they also try again.
+    It travels as a `PeerTimeout` of the client's own node, with `is_busy`.
     """
 
     later_fields = ("is_busy",)
@@ -300,9 +299,7 @@ class NotAllowed(DfsError):
     is_system_node = False  # this user may not use the node of this machine; no operator certificate would help
 
 
-LOSES_MAJORITY = "the cluster would lose its majority"  # released clients look for it in a refusal to remove a node
 NO_ROOM = "it has too little room"  # a node's failure reason in NotEnoughCopies; matched across releases
-LARGEST_RESERVATIONS = " (the largest: "  # precedes the keys of other uploads; released gateways cut the text there
 
 
 class NotEnoughCopies(DfsError):
@@ -347,7 +344,7 @@ class NotEnoughCopies(DfsError):
 class QuotaExceeded(NotEnoughCopies):
     """A change would make `folder` larger than its quota. Delete files there, or raise the quota.
 
-    It is a lack of room, so that programs and older clients take the same care as in a full cluster.
+    It is a lack of room, so that programs take the same care as in a full cluster.
     """
 
     later_fields = ("folder", "quota_bytes", "used_bytes", "is_for_history")

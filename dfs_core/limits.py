@@ -72,7 +72,7 @@ RECENT_CONTENT_BYTES = 32 * MIB
 RECENT_CONTENT_S = 5.0
 TRANSFERS_MAX = 400
 TRANSFERS_WITHOUT_SPOOL_MAX = 32  # on a full disk, each one may keep a chunk or a batch in memory
-STALLED_AFTER_S = 10.0  # then a transfer may lose its place; released clients retry a refusal for 15 s
+STALLED_AFTER_S = 10.0  # then a transfer may lose its place; clients retry a refusal for 15 s
 
 # -- the wire
 FRAME_BYTES_MAX = 256 * KIB  # payload of one DATA frame: a heartbeat is delayed by at most one frame

@@ -124,7 +124,6 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
     },
     "Other names": OTHER_NAMES,
 }
-# All commands by name. Tests import this table under earlier releases too, so it keeps its name.
 COMMANDS: dict[str, CommandEntry] = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 
 # `--help` has to fit 80x24, so it has these commands in two columns. `help --all` has all of them.

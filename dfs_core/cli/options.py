@@ -383,5 +383,5 @@ def only_one(matching: Sequence[Node], name: str) -> Node:
 
 
 def label_of(node: NamedNode) -> str:
-    """Return the node's name, or its short id if it has none. Older nodes do not report names."""
+    """Return the node's name, or its short id if it has none."""
     return node.name or short_id(node.node)

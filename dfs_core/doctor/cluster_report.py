@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.doctor.finding import Finding, Result, noted, passed
 from dfs_core.problems.advice import SEE_HEALTH_ITEMS, with_labels
 from dfs_core.problems.cluster_kinds import SNAPSHOT_STUCK
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def report_cluster(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[Result]:
-    problems = problems_of(status)
+    problems = status.problems
     of_files = [each for each in problems if each.in_health and kind_of(each).check == "files"]
     yield passed("node", f"{status.name}, {status.role}, running for {format_duration(status.up_s)}")
     yield _files(status, of_files)
@@ -62,7 +61,7 @@ def _snapshots(status: NodeStatus, problems: list[Problem]) -> Iterator[Result]:
         lag = snapshot_lag(status.vaults, peer.node)
         if not lag or short_id(peer.node) in listed:
             continue
-        if peer.full or peer.crowded:  # vaults and older nodes do not list this
+        if peer.full or peer.crowded:  # vaults do not list this
             yield stuck_snapshot(short_id(peer.node), lag).map(named)
         else:  # the chunks are on their way
             yield noted("snapshot", named(lag))
@@ -84,10 +83,10 @@ def _confirmations(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[
     versions = {status.version, *(peer.version for peer in status.peers if peer.version)}
     if len(versions) == 1:
         yield passed("versions", f"all nodes run {status.version}")
-    elif status.problems is None or status.role != "full":  # such a node makes no suggestions about the cluster
+    elif status.role != "full":  # a vault makes no suggestions about the cluster
         yield noted("versions", f"nodes run {' and '.join(sorted(versions))}")
     if settings.get("compress"):
-        yield passed("compression", "on, for versions that are stored while all nodes run 0.10.0 or later")
+        yield passed("compression", "on")
     setups = [peer.autolock for peer in status.peers if peer.role == "full" and peer.autolock]
     if setups and all(setup.on for setup in setups):
         yield passed("autolock", "on for all running full nodes")

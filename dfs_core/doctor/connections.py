@@ -7,14 +7,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.doctor.finding import Result, noted, passed
 from dfs_core.problems import machine_kinds as kinds
 from dfs_core.problems import suggestion_kinds
 from dfs_core.problems.advice import (
     OPEN_PORT,
     SET_CLOCK,
-    UPGRADE,
     USE_DYNAMIC_DNS,
     with_labels,
 )
@@ -33,9 +31,9 @@ CLOCK_SKEW_MAX_MS = 5_000
 
 
 def check_connections(status: NodeStatus, members: list[MemberExamined] | None) -> Iterator[Result]:
-    """`members` is None if the node is too old for the test."""
+    """`members` is None if the test has failed."""
     if members is None:
-        yield noted("links", "this node's version of dfs cannot check its connections", UPGRADE(it="it"))
+        yield noted("links", "the node could not check its connections")
         return
     failed = [each for each in members if each.error and (not each.away_s or decode_refusal(each.error).is_permanent)]
     yield from condensed(_not_listed(status, failed))
@@ -51,7 +49,7 @@ def check_connections(status: NodeStatus, members: list[MemberExamined] | None) 
 def _not_listed(status: NodeStatus, failed: list[MemberExamined]) -> Iterator[Problem]:
     """Yield the nodes that failed the test but are in no problem, because that is newer or the examined node older."""
     absence_kinds = ("unreachable", "rejected", "other_restore", "locked")
-    absences = [each for each in problems_of(status) if each.kind in absence_kinds]
+    absences = [each for each in status.problems if each.kind in absence_kinds]
     listed = {node for each in absences for node in each.nodes}
     names = {short_id(member.node): member.name for member in failed}
     for member in failed:

@@ -43,11 +43,11 @@ async def examine(client: Client) -> Examination:
     members = None
     settings = {}
     dismissed: list[str] = []
-    with suppress(DfsError):  # older nodes do not support this request
+    with suppress(DfsError):  # the other checks still help
         members = await client.examine()
     with suppress(DfsError):  # a vault does not know the settings
         settings = {setting.name: setting.value for setting in (await client.settings()).settings}
-    with suppress(DfsError):  # neither a vault nor an older node has any
+    with suppress(DfsError):  # a vault has none
         dismissed = await client.dismissed_suggestions()
     return Examination(status, members, settings, dismissed)
 

@@ -22,7 +22,6 @@ from dfs_core.problems.advice import (
     explained,
 )
 from dfs_core.problems.problem import WARNING
-from dfs_core.problems.text_parsers import decode_message
 
 if TYPE_CHECKING:
     from dfs_core.client.sync_service.state import FolderState
@@ -65,7 +64,7 @@ def _folder_finding(path: str, state: FolderState) -> Result:
         return kinds.FOLDER_NOT_SYNCED(text, SEE_FOLDERS(which="this"), subject=path)
     if not state.problem:
         return kinds.FOLDER_NOT_SYNCED(text, SEE_UNSYNCED_FILES(), subject=path)
-    why = explained(state.cause, state.advice) if state.cause else decode_message(state.problem)
+    why = explained(state.cause or state.problem, state.advice)
     text = f"{path} cannot be synced: {why.problem}"
     return kinds.FOLDER_NOT_SYNCED(text, why.advice or FIX_FOLDER(), subject=path)
 

@@ -118,11 +118,11 @@ class HealthReport(msgspec.Struct, frozen=True):
     repair: Repair = Repair()
     vaults: VaultCover = VaultCover()
     surplus_wait: str = ""  # why the surplus copies still exist, and until when
-    most_copies: int = 0  # the highest number of copies that applies to a file; 0 without files or from an older node
+    most_copies: int = 0  # the highest number of copies that applies to a file; 0 without files
     behind_s: int = 0  # the counts are this much older than the report, because partitions wait for their audit
-    findings: list[HealthFinding] = []  # `reasons` as fields; `findings_of` also reads the reports of older nodes
+    findings: list[HealthFinding] = []  # `reasons` as fields
     basis: CountBasis = CountBasis()  # all partitions have been counted since this applies
-    problems: list[Problem] = []  # `reasons` with their kinds; empty from a leader of 0.13.0 or older
+    problems: list[Problem] = []  # `reasons` with their kinds
 
 
 class HealthItem(msgspec.Struct, frozen=True):
@@ -189,8 +189,8 @@ class HealthFound(Message, frozen=True, tag="health_found"):
     state: str
     reasons: list[str]
     age_s: float
-    findings: list[HealthFinding] = []  # `reasons` as fields; `findings_of` also reads the reports of older nodes
-    problems: list[Problem] = []  # as in `NodeStatus`; empty from an older node
+    findings: list[HealthFinding] = []  # `reasons` as fields
+    problems: list[Problem] = []  # as in `NodeStatus`
 
 
 class GetHealth(ClientRequest, frozen=True, tag="get_health"):
@@ -475,7 +475,7 @@ class LayoutFound(Message, frozen=True, tag="layout_found"):
     stored_bytes: int
     stale: bool
     room: Room = Room()
-    most_copies: int = 0  # like `copies`, or higher if a folder with files has more; 0 from an older node
+    most_copies: int = 0  # like `copies`, or higher if a folder with files has more
     placement_groups: bool = False
 
 
@@ -513,7 +513,7 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
     """The predicted effect of a layout change. Chunks and bytes are estimated from a sample unless `exact` is true.
 
     `refused` explains why the change is impossible or needs force, and is empty if it is allowed. `storing_after` is
-    the number of nodes that would store chunks, or -1 from an older node.
+    the number of nodes that would store chunks.
 
     If the change removes a node, `lost_files` lists versions that would have no reachable copy, and `more_lost` says
     that there may be others. `lost_unknown` is the reason if they could not be determined. `removal_refused` is
@@ -538,7 +538,7 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
     lost_unknown: str = ""
     removal_refused: str = ""
     folder_copies: int = 0  # the highest number of a folder with files, as far as there were enough nodes for it
-    removal_refusal_kind: str = ""  # the `reason` of the error in `removal_refused`; empty from an older node
+    removal_refusal_kind: str = ""  # the `reason` of the error in `removal_refused`
     lacking_bytes: dict[str, int] = {}  # by node id, for the switch to placement groups: space that the new copies lack
 
 
@@ -574,7 +574,7 @@ class MemberExamined(msgspec.Struct, frozen=True):
 
     `error` explains why there is no connection, and `no_way_back` why the other node cannot connect to the responding
     node. `ahead_ms` is how far the other node's clock is ahead. `asked` is false if the other node could not be
-    queried, for example because its dfs is too old.
+    queried.
     """
 
     node: str
@@ -604,7 +604,7 @@ class ExamineCluster(ClientRequest, frozen=True, tag="examine_cluster"):
 class RenameNode(ClientRequest, frozen=True, tag="rename_node"):
     """A request to rename a running node. `node` is its name, its id or a prefix of its id.
 
-    It is refused if another member has the new name, or if the node's dfs is too old to support names.
+    It is refused if another member has the new name, or if the node has never started.
     """
 
     node: str
@@ -932,13 +932,12 @@ class AccessKey(Message, frozen=True, tag="access_key"):
 
 
 class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
-    """A request to create an S3 access key. It is refused if the name is taken or a node runs an older dfs.
+    """A request to create an S3 access key. It is refused if the name is taken.
 
     If `public` is set, the request grants public access instead of creating a key. `public` names the kind of access,
     and becomes part of the id.
 
-    `access_key_id` and `secret_access_key` import existing credentials. Older nodes ignore these two fields and respond
-    with new credentials instead.
+    `access_key_id` and `secret_access_key` import existing credentials.
 
     `buckets` replaces `bucket` and `prefix` if there are several. `write_only` and `policies` replace `can`.
     `objects_only` adds nothing to a key that is read-only, write-only or has `can`.
@@ -965,7 +964,7 @@ class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
 class DeleteAccess(ClientRequest, frozen=True, tag="delete_access"):
     """A request to revoke an S3 access key, given by name or id. It is refused if `key` matches two access keys.
 
-    With `by_id`, only ids count. Older nodes ignore this field, and always prefer an id to a name.
+    With `by_id`, only ids count.
     """
 
     key: str
@@ -976,13 +975,12 @@ class DeleteAccess(ClientRequest, frozen=True, tag="delete_access"):
 class FindAccess(Message, frozen=True, tag="find_access"):
     """The S3 gateway's request for the secret and permissions of an access key, to check a request's signature.
 
-    `limits` is true if the gateway enforces the restrictions `can` and `prefix`. `rules` is true if it also enforces
-    write-only keys, `buckets` and `policies`.
+    Only a node of protocol 19 reads `limits` and `rules`: without them, it refuses a key that has restrictions.
     """
 
     access_key_id: str
-    limits: bool = False
-    rules: bool = False
+    limits: bool = True
+    rules: bool = True
     reply = AccessKey
     idempotent = True
     senders = LOCAL

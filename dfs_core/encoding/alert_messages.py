@@ -63,9 +63,9 @@ class AlertMute(Message, frozen=True, tag="alert_mute"):
 
 
 class AlertBook(Message, frozen=True, tag="alert_book"):
-    """The receivers, including removed ones, and the most recent alerts that nodes of 0.14.0 have sent or must know.
+    """The receivers, including removed ones, and the most recent alerts that 0.14.0 has stored.
 
-    Those nodes compare its checksum, so it can gain neither a field nor a kind of receiver.
+    Nodes compare its checksum, so a new field would keep two releases from ever agreeing.
     """
 
     receivers: list[Receiver] = msgspec.field(default_factory=list)
@@ -73,10 +73,7 @@ class AlertBook(Message, frozen=True, tag="alert_book"):
 
 
 class MergeAlerts(Message, frozen=True, tag="merge_alerts"):
-    """A request to merge `book` into the receiving node's alert state. The response is the merged state.
-
-    It is sent only to nodes whose report contains a checksum of their alert state; older nodes do not support it.
-    """
+    """A request to merge `book` into the receiving node's alert state. The response is the merged state."""
 
     book: AlertBook
     reply = AlertBook
@@ -86,7 +83,7 @@ class MergeAlerts(Message, frozen=True, tag="merge_alerts"):
 class AlertsListed(Message, frozen=True, tag="alerts_listed"):
     """The alert receivers, without their secret addresses, the most recent alerts, newest last, and the mutes.
 
-    `delivered_to` has, for each item of `sent`, the ids of the receivers that have got it. A node of 0.14.0 omits it.
+    `delivered_to` has, for each item of `sent`, the ids of the receivers that have got it.
     """
 
     receivers: list[Receiver]

@@ -96,10 +96,10 @@ class VersionLock(msgspec.Struct, frozen=True):
 
 
 class StoreFileWith(StoreFile, frozen=True, tag="store_file_with"):
-    """A `StoreFile` request with a condition or attributes. It has its own tag because older nodes ignore new fields.
+    """A `StoreFile` request with a condition or attributes.
 
     `expects` is the version that must be current when the commit is applied, 0 if there must be none, or -1 for no
-    condition. `lock` is set in the same log entry as the version, unless a node is older than 0.10.0.
+    condition. `lock` is set in the same log entry as the version.
     """
 
     expects: int = -1
@@ -132,11 +132,7 @@ class FileMoved(Message, frozen=True, tag="file_moved"):
 
 
 class SmallFile(msgspec.Struct, frozen=True):
-    """One file of a batch upload, with its content. `id` identifies the upload; see `store_path` for `expects`.
-
-    Early nodes of release 0.2.0 ignore `expects` and store the file anyway; the version that it replaces stays in the
-    history.
-    """
+    """One file of a batch upload, with its content. `id` identifies the upload; see `store_path` for `expects`."""
 
     key: str
     id: bytes
@@ -233,7 +229,7 @@ class RetrieveFile(ClientRequest, frozen=True, tag="retrieve_file"):
     (`FileFollows.waits`). `at_once` allows short content to be included in the response.
 
     With `hashes`, a node that writes a passed file from offset 0 reports the hash in each `FileMoved`, and the client
-    does not read that file meanwhile. Nodes before protocol 17 ignore the field.
+    does not read that file meanwhile.
 
     With `delta`, the bytes follow as a delta stream (`transport/delta_stream.py`). If `base_size` is not 0, the
     client first sends the signature of a local file of that size, and then one byte for each segment that it has read.
@@ -332,7 +328,7 @@ class ListKeys(ClientRequest, frozen=True, tag="list_keys"):
 
     - `copies` also counts the copies of each file, and `hashes` also returns the hashes of the contents.
     - `removed` lists the tombstones of removed keys instead.
-    - `names` returns only the keys, in `KeyPage.names`; older nodes send entries instead.
+    - `names` returns only the keys, in `KeyPage.names`.
     - `at_ms` lists the keys as they were at that point in time, by the clocks of the nodes that stored them.
     - `patient` waits for a leader as long as a write would.
     """
@@ -355,7 +351,7 @@ class LevelPage(Message, frozen=True, tag="level_page"):
     """One page of a listing with a delimiter: the keys, and the folders (common prefixes) ending in the delimiter.
 
     Both lists are sorted; `after` and `stale` are as in `KeyPage`. `above` contains the folder entries that were
-    requested with `ListLevel.above`. It is None if they were not requested or the node is too old.
+    requested with `ListLevel.above`. It is None if they were not requested.
     """
 
     entries: list[KeyEntry]
@@ -459,9 +455,8 @@ class GetHistory(ClientRequest, frozen=True, tag="get_history"):
     """A request for the retained versions of `key`, limited to those older than version `before` if that is set.
 
     With `hashes`, the response includes their hashes and attributes. With `follow`, it also includes the versions that
-    a renamed file had under other keys. Nodes before 0.9.0 do not track renames, and ignore `follow`. With `in_bucket`,
-    it includes those from before a rename of the key's bucket, as S3 shows them. With `latest_keys`, every row that a
-    move has taken to another key has `renamed_to`; nodes before 0.12.0 ignore this.
+    a renamed file had under other keys. With `in_bucket`, it includes those from before a rename of the key's bucket,
+    as S3 shows them. With `latest_keys`, every row that a move has taken to another key has `renamed_to`.
     """
 
     key: str
@@ -508,7 +503,7 @@ class RemoveKeys(ClientRequest, frozen=True, tag="remove_keys"):
 class CopyKey(ClientRequest, frozen=True, tag="copy_key"):
     """A request to copy `source` to a new version of `target`. With `move`, `source` is removed in the same step.
 
-    `expects` is a condition on `target`, as in `StoreFileWith`. Nodes before 0.8.0 ignore it.
+    `expects` is a condition on `target`, as in `StoreFileWith`.
     """
 
     source: str
@@ -585,7 +580,7 @@ class VaultCover(msgspec.Struct, frozen=True):
     snapshot_on: dict[str, int] = {}
     deleted: int = 0  # the part of `newer` that are purged or expired versions, which the snapshot may still list
     receipts: dict[str, VaultReceipt] = {}  # by id of the vault
-    summary: str = ""  # what the vaults could restore, or why they could not; empty from an older leader
+    summary: str = ""  # what the vaults could restore, or why they could not
     fills: dict[str, VaultFill] = {}  # by id of the vault
 
 
@@ -605,7 +600,7 @@ class RunningDrive(msgspec.Struct, frozen=True):
     url: str = ""
     fingerprint: str = ""  # SHA-256 of its generated certificate authority; empty if it has none
     by_node: bool = False  # the node runs it because of its setting
-    public_url: str = ""  # the address in its links; releases up to 0.13 do not report it
+    public_url: str = ""  # the address in its links
     own_url: str = ""  # its machine's own address, if `url` is the shared one
     own_fingerprint: str = ""  # as `fingerprint`, for `own_url`
 
@@ -613,7 +608,7 @@ class RunningDrive(msgspec.Struct, frozen=True):
 class Load(msgspec.Struct, frozen=True):
     """The load of a node's machine, rounded so coarsely that an idle machine always reports the same values.
 
-    A percentage is -1 if it is unknown, because the node is older or the operating system does not report it.
+    A percentage is -1 if it is unknown, because the operating system does not report it.
     """
 
     processor: int = -1  # CPU usage in percent of all cores
@@ -652,7 +647,7 @@ class PeerStatus(msgspec.Struct, frozen=True):
     error: str = ""  # why there is no connection
     unheard_by: list[str] = []  # reachable nodes that receive nothing from this member
     banned_s: float = 0.0  # remaining time of a user's ban on the responding node; 0 if not banned
-    name: str = ""  # unique in the cluster; the start of the id if it has no name; empty from an older node
+    name: str = ""  # unique in the cluster; the start of the id if it has no name
     gateways: list[str] = []  # addresses of the gateways that are attached to it
     invited_by: str = ""  # the node or operator that requested its invitation; empty if unknown
     via: str = ""  # the node that relays the connection if neither side can dial the other; empty if direct
@@ -665,9 +660,9 @@ class PeerStatus(msgspec.Struct, frozen=True):
     same_machine: list[str] = []  # these other nodes; empty without `proposed_zone`
     drives: list[RunningDrive] = []
     disks: list[DiskReport] = []  # as last reported; empty if it uses only its data directory
-    autolock: AutolockSetup | None = None  # None if it is offline, or if a vault or an older node responds
+    autolock: AutolockSetup | None = None  # None if it is offline, or if a vault responds
     locked: UnlockRefusal | None = None  # set while it waits to be unlocked
-    joining: bool = False  # it has just been admitted, and has not connected yet; never set by an older node
+    joining: bool = False  # it has just been admitted, and has not connected yet
     address_state: str = ""  # "holder" if its machine has the shared address, "standby" if it can take it
 
 
@@ -685,7 +680,7 @@ class Transfer(msgspec.Struct, frozen=True):
     copies: dict[str, int] = {}  # node id → confirmed chunks
     error: str = ""
     bytes_copied: int = 0  # for an upload: bytes that have the target number of copies
-    source: str = ""  # the program or machine that has requested it; empty from a node older than 0.11.0
+    source: str = ""  # the program or machine that has requested it
     job: str = ""  # the id of the job that it is part of, "-" for an unknown one, or empty
     files: int = 1
 
@@ -763,8 +758,8 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     health_age_s: float = -1.0  # seconds since the leader's last report; -1 if none was received
     gaps: list[str] = msgspec.field(default_factory=list)  # texts about running nodes that cannot reach each other
     alarms: list[str] = msgspec.field(default_factory=list)  # texts about problems of this node itself
-    repair_bytes_s: int = -1  # repair rate limit of each node; 0 if unlimited; -1 from an older node
-    wanted_copies: int = 0  # the setting `copies`; 0 from an older node
+    repair_bytes_s: int = -1  # repair rate limit of each node; 0 if unlimited
+    wanted_copies: int = 0  # the setting `copies`
     vaults: VaultCover = VaultCover()  # whether they could restore everything
     folders: list[WatchedFolder] = msgspec.field(default_factory=list)  # folders that this node's clients keep in sync
     held: HeldHere = HeldHere()
@@ -773,7 +768,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     unfinished_moves: list[UnfinishedMove] = msgspec.field(default_factory=list)  # the newest first
     # By node id: the number of files that the cluster has lost, but that an old catalog of that node lists.
     abandoned_files: dict[str, int] = msgspec.field(default_factory=dict)
-    # More figures of this node's space account, in bytes; -1 from an older node.
+    # More figures of this node's space account, in bytes.
     dead: int = -1  # deleted chunks that are still inside packs; not included in `bytes`
     metadata: int = -1  # log and catalog
     reserve: int = -1  # disk space that chunks must leave free
@@ -782,9 +777,9 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     surplus_wait: str = ""
     most_copies: int = 0
     data: DataSize = DataSize()
-    findings: list[HealthFinding] = []  # `reasons` as fields; `findings_of` also reads the reports of older nodes
-    problems: list[Problem] | None = None  # of the whole cluster; None from an older node, so use `problems_of`
-    shared_address: SharedAddress = SharedAddress()  # empty from a vault or an older node
+    findings: list[HealthFinding] = []  # `reasons` as fields
+    problems: list[Problem] = []  # of the whole cluster, the gravest first
+    shared_address: SharedAddress = SharedAddress()  # empty from a vault
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):
@@ -955,8 +950,8 @@ class Watch(ClientRequest, frozen=True, tag="watch"):
     - `folder` registers a folder that the client syncs. NodeStatus lists it while the client watches.
     - `since` first replays a KeyChanged for each stored version with a higher number; 0 sends only new changes.
     - `recorded` first replays the EventRecorded messages that the node has kept since it started.
-    - `jobs` adds JobReported events of all nodes, beginning with the jobs that are not done. Older nodes send none.
-    - `drive` registers the client as a drive, which PeerStatus lists while it watches. Older nodes ignore it.
+    - `jobs` adds JobReported events of all nodes, beginning with the jobs that are not done.
+    - `drive` registers the client as a drive, which PeerStatus lists while it watches.
     """
 
     interval_s: float = 1.0
@@ -975,7 +970,7 @@ class StatusReported(Message, frozen=True, tag="status_reported"):
     """An event with the node's status, sent when watching starts and after each change."""
 
     status: NodeStatus
-    traffic: dict[str, ClientTraffic] = {}  # by node id, with `Watch.jobs`; lacks the nodes before 0.12.0
+    traffic: dict[str, ClientTraffic] = {}  # by node id, with `Watch.jobs`
 
 
 class TransferReported(Message, frozen=True, tag="transfer_reported"):

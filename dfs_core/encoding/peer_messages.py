@@ -216,7 +216,8 @@ class ConfirmChunks(Message, frozen=True, tag="confirm_chunks"):
 
     The receiver reads and hashes each copy, and confirms only those that layout `revision` assigns to it. If it has
     another revision, it responds with Failed(stale_layout). `addresses` are 32 bytes each, at most CONFIRM_CHUNKS_MAX
-    of them. `as_of` is as in StoreChunk, and `copies` as in ReleaseChunks.
+    of them. `as_of` is as in StoreChunk. `copies` has one byte per chunk: its target number of copies, or 0 for the
+    cluster's setting. It is empty if no folder has its own number.
     """
 
     addresses: bytes
@@ -412,7 +413,7 @@ class MembersKnown(Message, frozen=True, tag="members_known"):
     generation: int = 0  # generation of the log
     generation_id: bytes = b""
     vault_copies: int = 0  # copies of each chunk that belong on vaults; 0 if there is no such rule
-    placement_groups: bool = False  # the feature level keeps out nodes that would ignore this
+    placement_groups: bool = False  # chunks are placed in groups
 
 
 class AskMembers(Message, frozen=True, tag="ask_members"):
@@ -445,7 +446,7 @@ class Admitted(Message, frozen=True, tag="admitted"):
 
 
 class TakeName(Message, frozen=True, tag="take_name"):
-    """A request that the receiver adopt this name and announce it. Sent only to nodes that have announced a name."""
+    """A request that the receiver adopt this name and announce it."""
 
     name: str
     reply = Done
@@ -498,14 +499,11 @@ class Visited(Message, frozen=True, tag="visited"):
 
     wall_ms: int
     error: str = ""
-    address: str = ""  # always empty before 0.7.0
+    address: str = ""
 
 
 class AskVisit(Message, frozen=True, tag="ask_visit"):
-    """A request that the receiver connect back to the sender's announced addresses, as a connectivity check.
-
-    It is sent only to nodes that have announced a name, since older nodes do not support it.
-    """
+    """A request that the receiver connect back to the sender's announced addresses, as a connectivity check."""
 
     reply = Visited
     senders = NODES
@@ -621,14 +619,14 @@ class NodeReport(msgspec.Struct, frozen=True):
     dead: int = 0  # bytes of deleted chunks that are still inside its packs; not included in `bytes`
     metadata: int = 0  # disk space of its log and catalog
     reserve: int = 0  # disk space that its chunks must leave free; 0 if unknown, or if they are in object storage
-    chunk_bytes: int = 0  # the cluster setting, like `scrub_ms`; 0 from an older node
+    chunk_bytes: int = 0  # the cluster setting, like `scrub_ms`
     disk_is_pool: bool = False  # `disk` is a ZFS pool, which may have more free space than `disk_free`
     log_room: int = -1  # bytes that may be added to its log and catalog (`model/space/fullness.py`); -1 if unknown
     crowded: bool = False  # other data has filled its disk or quota, so it has given up its reserve file
     reservations: list[Reservation] = []  # the largest ones in `coming`; never sent to vaults, which must not see keys
     reserve_used: int = 0  # the part of `reserve` that its log or other data has taken
-    left_over_on: list[LeftOver] = []  # the copies of `left_over` that nodes have confirmed; empty from an older node
-    storage: str = ""  # working | slow | full | failed (`model/storage_state.py`); empty from an older node
+    left_over_on: list[LeftOver] = []  # the copies of `left_over` that nodes have confirmed
+    storage: str = ""  # working | slow | full | failed (`model/storage_state.py`)
     storage_reason: str = ""
     failed_s: float = 0.0  # how long its storage has been failed
     kernel: str = ""  # equal for running nodes on one machine (`model/members/machine_zones.py`); never sent to vaults
@@ -637,10 +635,10 @@ class NodeReport(msgspec.Struct, frozen=True):
     drives: list[RunningDrive] = []
     disks: list[DiskReport] = []  # empty if it uses only its data directory; never sent to vaults
     wanted_capacity: int = 0  # the capacity that its changed disks call for, until the layout has it; otherwise 0
-    activity: ClientActivity | None = None  # None from an older node; never sent to vaults
+    activity: ClientActivity | None = None  # never sent to vaults
     autolock: AutolockSetup | None = None  # None without autolock; never sent to vaults
     unlock_refusals: list[UnlockRefusal] = []  # the locked nodes that are asking it in vain
-    disk_losses: int = 0  # rises whenever it may have lost copies; up to 0.13.0, only with a whole disk
+    disk_losses: int = 0  # rises whenever it may have lost copies
     problems: list[Problem] = []  # those that only the sender can notice; never sent to vaults
     choices: str = ""  # checksum of its `Choice` records; empty if it has none; never sent to vaults
     records: str = ""  # the same for each `Record`
@@ -758,8 +756,10 @@ class RepairsDue(Message, frozen=True, tag="repairs_due"):
 class RepairsListed(Message, frozen=True, tag="repairs_listed"):
     """The response to AskRepairs: at most REPAIRS_LISTED_MAX chunks of one priority, from a few partitions.
 
-    `addresses` and `copies` are as in OweChunks, or for surplus copies as in ReleaseChunks, like `as_of`. `again_s` is
-    the time until more work of the requested priorities is due, or -1 if there is none.
+    `addresses` are 32 bytes each. For missing copies, `copies` has one byte per chunk: the number of copies that exist
+    elsewhere. For surplus copies it is as in ConfirmChunks, and `as_of` is the log index of the newest deletion that
+    the leader has applied. The receiver still gets a confirmation from each holder before it deletes a copy. `again_s`
+    is the time until more work of the requested priorities is due, or -1 if there is none.
     """
 
     addresses: bytes
@@ -904,8 +904,7 @@ class AskArrivals(Message, frozen=True, tag="ask_arrivals"):
     """A request for the root chunks of all catalog snapshots on a vault, skipping the first `skip`.
 
     The vault itself records when each root chunk arrives. An attacker can therefore neither backdate these records nor
-    displace old ones with new ones, which is possible with the snapshot pointers that full nodes send. A vault of a
-    protocol before 19 refuses this request from a full node.
+    displace old ones with new ones, which is possible with the snapshot pointers that full nodes send.
     """
 
     skip: int = 0

@@ -101,7 +101,7 @@ class ReliedTold(Message, frozen=True, tag="relied_told"):
 class AskRelied(Message, frozen=True, tag="ask_relied"):
     """A query whether the receiver agrees to the deletion of these chunks. It objects if one of its uploads needs them.
 
-    `addresses` are 32 bytes each. If `copies` is set (as in ReleaseChunks), only surplus copies are to be deleted, and
+    `addresses` are 32 bytes each. If `copies` is set (as in ConfirmChunks), only surplus copies are to be deleted, and
     the receiver checks that no chunk needs more than that number of copies.
     """
 
@@ -175,8 +175,8 @@ class Freeable(msgspec.Struct, frozen=True):
     kind: str
     count: int
     bytes: int
-    disk_bytes: int = -1  # the space gained on all nodes, except vaults with a deletion hold; -1 from an older node
-    expiry: str = ""  # when such data is deleted automatically, such as "within 1 d"; empty from an older node
+    disk_bytes: int = -1  # the space gained on all nodes, except vaults with a deletion hold
+    expiry: str = ""  # when such data is deleted automatically, such as "within 1 d"
     unerased: bool = False  # freeing it also erases what purged files have left in the nodes' databases
 
 
@@ -202,13 +202,13 @@ class FreeableFound(Message, frozen=True, tag="freeable_found"):
 
     kinds: list[Freeable]
     held: list[HeldOn]
-    accounts: list[SpaceAccount] = msgspec.field(default_factory=list)  # empty from a node older than release 0.10.0
+    accounts: list[SpaceAccount] = msgspec.field(default_factory=list)
     stale: bool = False
-    as_of: int = -1  # the newest version number when the count began; -1 from an older node
+    as_of: int = -1  # the newest version number when the count began
     paused: str = ""  # why garbage collection is paused, so that nothing can be freed
     unerased: list[str] = msgspec.field(default_factory=list)  # after freeing: where purged files are left, and why
     folder: str = ""  # if set, `kinds` and `folders` cover only this folder
-    folders: list[FreeableFolder] = msgspec.field(default_factory=list)  # the largest first; empty before 0.14.0
+    folders: list[FreeableFolder] = msgspec.field(default_factory=list)  # the largest first
     moved_in: int = 0  # files in `folder` that keep the versions from their time in another folder
 
 
@@ -267,8 +267,8 @@ class FreeSpace(Message, frozen=True, tag="free_space"):
     """A request to delete these kinds of `Freeable` data now. With no kinds, it only reports what could be freed.
 
     Full nodes forward it to the leader. It spares each file that has changed since the version number `as_of`, unless
-    that is -1. Without `report`, the response is empty. A leader older than release 0.10.0 ignores both fields.
-    With `folder`, it covers only the removed files and old versions in that folder.
+    that is -1. Without `report`, the response is empty. With `folder`, it covers only the removed files and old
+    versions in that folder.
     """
 
     kinds: list[str] = msgspec.field(default_factory=list)

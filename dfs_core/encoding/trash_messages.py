@@ -33,8 +33,7 @@ class ListDeleted(ClientRequest, frozen=True, tag="list_deleted"):
     """A request for up to `limit` deleted files whose keys begin with `prefix`. Renamed files are not included.
 
     A deleted folder below `prefix` is one entry, unless `flat` is set. With `by_subfolder`, so is a subfolder that
-    still exists, if it has several deleted files; nodes before 0.12.0 ignore this. To get the next page, copy `before`
-    from the previous response.
+    still exists, if it has several deleted files. To get the next page, copy `before` from the previous response.
     """
 
     prefix: str = ""

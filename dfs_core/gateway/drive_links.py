@@ -59,14 +59,14 @@ def fingerprint_at(drive: RunningDrive, url: str) -> str:
     return {drive.own_url: drive.own_fingerprint, drive.url: drive.fingerprint}.get(url, "")
 
 
-def choose_drive(peers: Iterable[PeerStatus], path: str, unheld: Sequence[str] = ()) -> RunningDrive:
-    """Return the running drive for a link to `path`. Raises InvalidInput if there is none."""
-    running = [(peer, avoiding(drive, unheld)) for peer in running_peers(peers) for drive in peer.drives]
+def choose_drive(peers: Iterable[PeerStatus], unheld: Sequence[str] = ()) -> RunningDrive:
+    """Return the running drive that suits a link best. Raises InvalidInput if there is none."""
+    running = [avoiding(drive, unheld) for peer in running_peers(peers) for drive in peer.drives]
     if not running:
         raise InvalidInput(
             "no drive is running: start one with 'dfs-core serve drive', or give its URL with --endpoint"
         )
-    _, drive = min(running, key=lambda each: preference(each[1], unheld))
+    drive = min(running, key=lambda each: preference(each, unheld))
     if reach_of(address_of(drive)) is Reach.UNKNOWN:
         raise InvalidInput("the drive listens on all addresses of its machine: give its URL with --endpoint")
     return drive

@@ -8,7 +8,6 @@ import logging
 import signal
 import threading
 from collections.abc import Callable, Coroutine, Sequence
-from pathlib import Path
 from typing import Any
 
 from dfs_core.client import Client, RunningDrive
@@ -20,33 +19,6 @@ from dfs_core.gateway.s3.notifications import EventNotifier
 from dfs_core.gateway.s3.server import S3Gateway, connection_to
 
 log = logging.getLogger("dfs.s3")
-
-
-async def serve(
-    client: Client,
-    host: str,
-    port: int,
-    *,
-    certificate: Path | None = None,
-    key: Path | None = None,
-    domains: Sequence[str] = (),
-    events: str = "",
-    events_for: Sequence[str] = (),
-    ready: Callable[[str], None] = lambda _: None,
-    allow_stale_reads: bool = False,
-) -> None:
-    """Run `serve_s3` until SIGTERM or SIGINT. `ready` is called with the gateway's URL once it listens."""
-    await until_signal(
-        serve_s3(
-            client,
-            Endpoint(host, port, certificate, key),
-            lambda listener: ready(listener.bound_url),
-            domains=domains,
-            events=events,
-            events_for=events_for,
-            allow_stale_reads=allow_stale_reads,
-        )
-    )
 
 
 async def serve_s3(

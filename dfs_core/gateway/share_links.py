@@ -38,7 +38,7 @@ async def link_to(client: Client, key: str, for_s: float = EXPIRES_MAX_S, endpoi
     with confirmed_reads():
         found = (await client.stat(key, holders=False)).entry
     path = served_path(found.key)
-    url = given or normalise_url(_best_gateway(await client.status(), key))
+    url = given or normalise_url(_best_gateway(await client.status()))
     with confirmed_reads():
         signer = await signing_key(client)
     return presigned(url, path, signer.access_key_id, signer.secret_access_key, expires_s=int(for_s), now_s=time.time())
@@ -70,8 +70,8 @@ def running_peers(peers: Iterable[PeerStatus]) -> list[PeerStatus]:
     return [peer for peer in peers if peer.liveness in ("self", "up")]
 
 
-def gateways_for(peers: Iterable[PeerStatus], key: str, shared: SharedAddress = _NO_SHARED_ADDRESS) -> list[str]:
-    """Return the URLs of the running gateways that can serve the file `key`, the most widely reachable first."""
+def gateways_for(peers: Iterable[PeerStatus], shared: SharedAddress = _NO_SHARED_ADDRESS) -> list[str]:
+    """Return the URLs of the running gateways, the most widely reachable first."""
     urls = (url for peer in running_peers(peers) for url in peer.gateways)
     return sorted(urls, key=lambda url: (reach_of(url), not shared.is_in(url), not url.startswith("https:")))
 
@@ -79,7 +79,7 @@ def gateways_for(peers: Iterable[PeerStatus], key: str, shared: SharedAddress = 
 def unheld_hosts(status: NodeStatus) -> list[str]:
     """Return the shared address and its name if no machine has them. The seconds of a move do not count."""
     shared = status.shared_address
-    is_listed = any(each.kind == ADDRESS_UNHELD.name for each in status.problems or ())
+    is_listed = any(each.kind == ADDRESS_UNHELD.name for each in status.problems)
     is_set_up = any(peer.address_state for peer in status.peers) or is_loopback(shared.address)
     return shared.hosts if is_listed or not is_set_up else []
 
@@ -98,14 +98,10 @@ def advice(link: str) -> str:
     return "this URL works on this machine only; others need an S3 gateway with a certificate ('serve s3 --help')"
 
 
-def _best_gateway(status: NodeStatus, key: str) -> str:
+def _best_gateway(status: NodeStatus) -> str:
     """Return the first of `gateways_for`. Raises InvalidInput if there is none."""
-    if found := gateways_for(status.peers, key, status.shared_address):
+    if found := gateways_for(status.peers, status.shared_address):
         return found[0]
-    if any(peer.gateways for peer in running_peers(status.peers)):
-        raise InvalidInput(
-            "only an S3 gateway of dfs 0.10 or later serves a file that is in no folder: upgrade its node"
-        )
     raise InvalidInput("no S3 gateway is running: start one with 'dfs-core serve s3', or give its URL with --endpoint")
 
 

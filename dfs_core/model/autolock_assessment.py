@@ -51,8 +51,8 @@ class PowerCut(msgspec.Struct, frozen=True):
     unknown: list[str]
 
 
-def exposure(nodes: Sequence[AssessedNode], epoch: int = 1, *, is_confirmed: bool = True) -> Exposure:
-    """Return the nodes that give away the files, alone or in pairs. The other arguments describe the current sheet.
+def exposure(nodes: Sequence[AssessedNode], epoch: int = 1) -> Exposure:
+    """Return the nodes that give away the files, alone or in pairs. `epoch` is that of the current sheet.
 
     A keeper counts even if it is offline or unrehearsed. A full keeper never adds a pair: it either gives away the
     files by itself, or keeps the key inside its own lock.
@@ -64,13 +64,12 @@ def exposure(nodes: Sequence[AssessedNode], epoch: int = 1, *, is_confirmed: boo
         for vault in nodes
         if not vault.is_full
     }
-    assumed = epoch if is_confirmed else 1  # for a node of 0.13.0, which does not report its sheet
     return Exposure(
         without_autolock=[node for node, setup in full.items() if not setup.on],
         with_key_file=[node for node, setup in full.items() if setup.on and setup.key_file],
         with_keeper={vault: opened for vault, opened in kept.items() if opened},
         unknown=[each.node for each in nodes if each.is_full and each.setup is None],
-        with_replaced_sheet=[node for node, setup in sealed.items() if (setup.sheet_epoch or assumed) < epoch],
+        with_replaced_sheet=[node for node, setup in sealed.items() if 0 < setup.sheet_epoch < epoch],
         replaced_sheets=max(0, epoch - 1),
     )
 

@@ -13,7 +13,7 @@ class AutolockSetup(msgspec.Struct, frozen=True):
     key_file: bool = False
     keepers: list[str] = []  # they have handed out the node's key in a rehearsal
     unrehearsed: list[str] = []  # they may hold a key that opens the node, but must not be counted on
-    sheet_epoch: int = 0  # the sheets from this epoch on unlock the node; 0 if an older release does not report it
+    sheet_epoch: int = 0  # the sheets from this epoch on unlock the node; 0 without autolock
     is_keeper: bool = False  # it keeps a key for another node
 
 

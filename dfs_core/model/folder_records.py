@@ -16,7 +16,7 @@ SYNCED = "synced"
 FAILING = "failing"
 WAITING = "waiting"  # for the user's confirmation
 
-# The errors of a waiting folder that end when its disk is plugged in. Do not reword: released sync services send them.
+# The errors of a waiting folder that end when its disk is plugged in. Do not reword: they are stored in records.
 NO_DIRECTORY = "its directory is missing"
 NO_DISK = "a disk is missing or has changed"
 

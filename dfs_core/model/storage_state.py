@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 
 WORKING, SLOW, FULL, FAILED = "working", "slow", "full", "failed"
 MISSING = "missing"  # only of one of several disks: it is not mounted
-UNKNOWN = ""  # the node has not reported, or runs a release that does not report its storage
+UNKNOWN = ""  # the node has not reported
 
 TICK_S = 1.0
 _TICK_S_MAX = 2 * TICK_S

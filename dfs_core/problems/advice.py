@@ -17,8 +17,7 @@ from typing import NamedTuple
 
 from dfs_core.natural_order import sorted_naturally
 
-# Part of the error of a node without a majority. Do not reword: released gateways remove it.
-STILL_READABLE = ", but files with a reachable copy can be read"
+STILL_READABLE = ", but files with a reachable copy can be read"  # part of the error of a node without a majority
 ARROW = " → "
 INVITE = "dfs-core invite"  # the command that adds a node, except in a local cluster
 # For advice that cannot know the machine's role. An invitation without one would give a vault the cluster's secrets.
@@ -82,7 +81,7 @@ UNLOCK = Advice(
 UNLOCK_EACH = Advice("'dfs-core autolock status' lists them; unlock those in your hands, and remove stolen ones")
 UNLOCK_HERE = Advice("run 'dfs-core unlock', and give the passphrase or the recovery sheet")
 TURN_ON_AUTOLOCK = Advice("run 'dfs-core autolock on' there")
-FIND_KEEPER = Advice("add a node on another machine, or start and upgrade the others, which then become keepers")
+FIND_KEEPER = Advice("add a node on another machine, or start the others, which then become keepers")
 ENCRYPT_SWAP = Advice("encrypt the swap space, or turn it off")
 
 # a gateway needs its owner
@@ -192,10 +191,10 @@ RECOVER_FILES = Advice(
 GIVE_UP_FILES = Advice(
     "start the machines that are off, or store your own copies; 'dfs-core recovery lift' gives them up"
 )
-AWAIT_REJOIN = Advice("a node of dfs 0.9.0 or newer rejoins by itself when it reaches a full node of that generation")
+AWAIT_REJOIN = Advice("the node rejoins by itself when it reaches a full node of that generation")
 RESUME = Advice("'dfs-core workers resume {name}' resumes it")
 ALLOW = Advice("'dfs-core peers allow {node}' lifts the ban")
-TURN_ON_COMPRESSION = Advice("once all nodes run 0.10.0 or later, 'dfs-core settings compress on' turns it on")
+TURN_ON_COMPRESSION = Advice("'dfs-core settings compress on' turns it on")
 TEST_ALERTS = Advice("'dfs-core alerts test {receiver}' tries it from each full node")
 UNMUTE = Advice("to end that, run 'dfs-core alerts unmute {kind}'")
 ADD_ALERTS = Advice("'dfs-core alerts add' sends alerts through ntfy, a webhook or mail")

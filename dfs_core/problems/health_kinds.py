@@ -130,13 +130,6 @@ VAULTS_FULL = Kind(
     "Every vault is full, so new files get no copy there. Make space, or add a vault.",
     alert=Delay.WITH_STATE,
 )
-UNCLASSIFIED = Kind(
-    "unclassified",
-    WARNING,
-    "files",
-    "A node of dfs 0.13.0 or older has reported a problem without a kind. Follow its advice.",
-    alert=Delay.WITH_STATE,
-)
 OFFLINE_AS_EXPECTED = Kind(
     "offline_as_expected",
     REMARK,

@@ -72,7 +72,7 @@ NO_KEEPER = Kind(
     SUGGESTION,
     "autolock",
     "No other node keeps a key for a node with autolock, so its reboot needs the passphrase or the recovery sheet."
-    " Add a node on another machine, or start and upgrade the others.",
+    " Add a node on another machine, or start the others.",
 )
 MIXED_RELEASES = Kind(
     "mixed_releases",

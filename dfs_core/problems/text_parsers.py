@@ -1,10 +1,8 @@
 """The decoder for texts that arrive without fields. No other module may look into a message that dfs has worded.
 
-Released nodes and sync services send only sentences, and search ours for certain phrases. These phrases are therefore
-part of the protocol, and must never change. Some channels carry only text in every release: the reason in a goodbye,
-the event log, the mark of a rejected node, and the error output of a child process.
-
-The phrases of released programs are written out here, so that rewording today's messages changes no behaviour.
+Some channels carry only text: the reason in a goodbye, the event log, the mark of a rejected node, the state of a
+synced folder, and the error output of a child process. The last release searches our goodbyes for the same phrases,
+and marks and states stay on the disk, so the phrases here must never change.
 """
 
 from __future__ import annotations
@@ -17,21 +15,15 @@ from dfs_core.problems.advice import ARROW, REJOIN_HERE, Explanation, with_advic
 
 # -- errors and findings
 
-STALE_MARK = "this node may not know the newest files"
 PORT_IN_USE = "another program uses that port"
 LOCAL_NETWORK = "System Settings > Privacy & Security > Local Network"
 DISK_ACCESS = "System Settings > Privacy & Security > Full Disk Access"
-_READABLE_OR_KEYS = re.compile(r", but files with a reachable copy can be read| \(the largest: .*", re.DOTALL)
 
 
 def decode_message(text: str) -> Explanation:
     """Return the problem and the advice in a message of the form "problem → advice"."""
-    # The keys of other uploads may contain an arrow, too.
-    problem, arrow, advice = text.rpartition(ARROW) if " (the largest: " in text else text.partition(ARROW)
-    if not arrow:
-        problem, advice = text, ""
-    public = _READABLE_OR_KEYS.sub("", problem)
-    return Explanation(problem, advice, public_problem=public if public != problem else "")
+    problem, _, advice = text.partition(ARROW)
+    return Explanation(problem, advice)
 
 
 _SYNC_ADVICE = {

@@ -35,7 +35,7 @@ class VaultBackup:
                 context.changes.notify()
 
     def _describe(self, usable: frozenset[NodeId], failed: Collection[NodeId]) -> LatestSnapshot:
-        """Runs in a thread."""
+        """Describe the newest restore point that a receipt vouches for. Runs in a thread."""
         catalog, vaults = self._catalog, self._context.members.layout.vaults
         kept = catalog.snapshots()
         receipts = {node: each for node, each in self._receipts.current(kept).items() if node in vaults}

@@ -77,8 +77,8 @@ class Node:
     ) -> None:
         """Create the node without opening anything.
 
-        `surroundings` is this machine by default; tests and simulations pass their own. The argument keeps the name
-        that it had in release 0.1.0. `gateway` is the process in which clients may start a drive.
+        `surroundings` is this machine by default; tests and simulations pass their own. `gateway` is the process in
+        which clients may start a drive.
         """
         self._config, self._environment = config, surroundings or Environment()
         self._clock, self._gateway = self._environment.clock, gateway

@@ -245,11 +245,7 @@ class NamesApi:
         if node == self._identity.node_id:
             await self._set_own_name(name)
         elif not self._names.knows(node):
-            raise Refused(
-                "old",
-                f"cannot rename {node.short}: it has never started, or runs a release without node names; start or"
-                " upgrade it",
-            )
+            raise Refused("old", f"cannot rename {node.short}: it has never started; start it")
         else:
             try:
                 await self._peers.call(node, TakeName(name), timeout_s=REQUEST_TIMEOUT_S)

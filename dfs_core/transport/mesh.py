@@ -45,7 +45,7 @@ from dfs_core.transport.hello import CODECS, Hello, HelloFields
 from dfs_core.transport.link import Link, Notified
 from dfs_core.transport.listener import LinkCallbacks, Network, TlsNetwork
 from dfs_core.transport.progress import call_with_progress
-from dfs_core.transport.relay import RelayServer, open_tunnel, supports_relay
+from dfs_core.transport.relay import RelayServer, is_direct, open_tunnel
 from dfs_core.transport.sender_authorization import RECOVERY
 from dfs_core.transport.sockets import open_socket
 
@@ -490,6 +490,7 @@ class Mesh:
     # -- requests
 
     def is_linked(self, node: NodeId) -> bool:
+        """Return whether there is an open link to `node`."""
         return self.link(node) is not None
 
     def supports(self, node: NodeId, kind: type[msgspec.Struct], field: str = "") -> bool:
@@ -703,7 +704,7 @@ class Mesh:
 
     def _relays_after(self, last: NodeId) -> list[NodeId]:
         """Return the next few members that can relay, in round-robin order."""
-        able = [node for node in self.alive() if (link := self.link(node)) is not None and supports_relay(link)]
+        able = [node for node in self.alive() if (link := self.link(node)) is not None and is_direct(link)]
         return sorted(able, key=lambda node: (node <= last, node))[:RELAYS_PER_ROUND]
 
     async def _dial_through(self, relay: NodeId, peer: Peer) -> bool:

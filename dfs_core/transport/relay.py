@@ -30,8 +30,8 @@ _BUFFER_BYTES = 32 * KIB  # kernel buffer at each end of a tunnel; small, since 
 _log = logging.getLogger(__name__)
 
 
-def supports_relay(link: Link) -> bool:
-    """Return whether `link` is direct and open."""
+def is_direct(link: Link) -> bool:
+    """Return whether `link` is open and not relayed, so that it may carry tunnels."""
     return link.via is None and not link.ended
 
 
@@ -81,10 +81,8 @@ class RelayServer:
 
     async def _forward(self, exchange: Exchange, node: NodeId) -> None:
         requester, link = exchange.link.peer, self._link_to(node)
-        if link is None or not supports_relay(link):
-            raise PeerUnreachable(
-                str(node), "the relay has no direct connection to this peer, or the peer's dfs is too old for relaying"
-            )
+        if link is None or not is_direct(link):
+            raise PeerUnreachable(str(node), "the relay has no direct connection to this peer")
         if self._relayed.total() >= RELAYS_MAX or self._relayed[requester] >= RELAYS_PER_MEMBER:
             raise NotAllowed("cannot relay another connection: too many relayed connections are open")
         self._relayed[requester] += 1

@@ -407,7 +407,7 @@ async def open_local(path: Path | str, *, timeout_s: float) -> tuple[asyncio.Tra
                 raise PeerUnreachable("the node", explained(f"it runs as {user}, not as {wanted}", RUN_AS(user=user)))
             transport, _ = await asyncio.get_running_loop().create_unix_connection(lambda: wire, sock=connected)
     except PermissionError as error:
-        if system is not None:  # a node of an older release is still running, which has no shared socket
+        if system is not None:  # the system node has no shared socket, and its own is closed to this user
             raise NodeNotRunning(str(path)) from error
         owner = _visible_owner(Path(path))
         raise NotAllowed(

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from textual import events
 
-from dfs_core.client import NodeStatus, problems_of
+from dfs_core.client import NodeStatus
 from dfs_core.problems.problem import ERROR, SUGGESTION
 from dfs_tui.cluster.known_clusters import title_of
 from dfs_tui.cluster.state import KnownCluster
@@ -44,7 +44,7 @@ def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
     tone: Tone = HEALTH_TONES.get(status.health, "warn")
     members = [peer for peer in status.peers if peer.member_state != "removed"]
     up = sum(peer.liveness in ("self", "up") for peer in members)
-    problems = [each for each in problems_of(status) if each.severity != SUGGESTION]
+    problems = [each for each in status.problems if each.severity != SUGGESTION]
     if tone == "good" and any(each.severity == ERROR for each in problems):
         tone = "warn"
     share, room_bytes = used_share(status), status.room.free_bytes

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING
 
-from dfs_core.client import KeyDetail, problems_of
+from dfs_core.client import KeyDetail
 from dfs_core.client.texts.missing_space import small_file_copies_max
 from dfs_core.problems.cluster_kinds import UNREACHABLE
 from dfs_core.problems.health_kinds import COUNTING, NO_MAJORITY
@@ -159,7 +159,7 @@ class ViewModel(ClusterData):
         report, rows = self.view.reference, node_rows(self.view)
         if report is None or report.under_chunks or not any(row.has_just_started for row in rows):
             return False
-        reasons = {each.kind for each in problems_of(report) if each.in_health}
+        reasons = {each.kind for each in report.problems if each.in_health}
         is_pending = reasons <= {COUNTING.name, UNREACHABLE.name, NO_MAJORITY.name}
         return all(row.state is NodeState.UP for row in rows) and (is_pending or report.health_age_s < 0)
 

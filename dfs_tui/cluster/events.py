@@ -72,7 +72,7 @@ class NodeReported(msgspec.Struct, frozen=True):
 
     link: str
     report: NodeStatus
-    traffic: dict[str, ClientTraffic] = {}  # by node id; empty from a node before 0.12.0
+    traffic: dict[str, ClientTraffic] = {}  # by node id
 
 
 class WorkersReported(msgspec.Struct, frozen=True):

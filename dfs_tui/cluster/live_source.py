@@ -341,7 +341,7 @@ class LiveSource(ClusterSource):
         while True:
             await self._targets_due.wait()
             self._targets_due.clear()
-            with suppress(SourceError):  # older nodes do not support per-folder numbers of copies
+            with suppress(SourceError):  # the next change of the catalog repeats this
                 chosen = await self.call(fetch_folder_copies)
                 if chosen != self._folder_copies:
                     self._folder_copies = chosen

@@ -26,7 +26,6 @@ from dfs_core.client import (
     PeerConnected,
     PeerError,
     PeerLost,
-    ProtocolError,
     StatusReported,
     Transfer,
     TransferReported,
@@ -166,12 +165,9 @@ class NodeLink:
                 wait.cancel()
 
     async def _fetch_workers(self, client: Client) -> None:
-        """Fetch and emit the status of all of the node's workers. Do nothing if the node is too old to support this."""
-        try:
-            async with awake_timeout(SILENCE_S):
-                workers = await client.workers()
-        except ProtocolError:
-            return
+        """Fetch and emit the status of all of the node's workers."""
+        async with awake_timeout(SILENCE_S):
+            workers = await client.workers()
         self._emit(WorkersReported(self.name, tuple(map(self._worker, workers))))
 
     def _worker(self, worker: WorkerStatus) -> WorkerStatus:
@@ -182,7 +178,7 @@ class NodeLink:
     async def _fetch_alerts(self, client: Client) -> None:
         """Fetch the alerts that the node has sent so far, and add them to the dashboard's log.
 
-        Does nothing for vaults and older nodes, which cannot list their alerts.
+        Does nothing for vaults, which cannot list alerts.
         """
         with suppress(DfsError):
             async with awake_timeout(SILENCE_S):
@@ -261,12 +257,10 @@ NameResolver = Callable[[str], str]  # replaces the node ids in a text with name
 def with_names(status: NodeStatus, resolve_names: NameResolver) -> NodeStatus:
     """Return a copy of `status` for display, with node names instead of ids and without the transfers.
 
-    Its `copies` field is set to the target number of copies. Older nodes report neither names nor that target, so short
-    ids and the original `copies` are used for them.
+    Its `copies` field is set to the target number of copies.
     """
     peers = [
         replace(peer, name=peer.name or short_id(peer.node), error=resolve_names(peer.error)) for peer in status.peers
     ]
-    copies = status.wanted_copies or status.copies
-    status = replace(status, copies=copies, peers=peers, transfers=[])
-    return replace(status, problems=[each.map(resolve_names) for each in status.problems or ()])
+    problems = [each.map(resolve_names) for each in status.problems]
+    return replace(status, copies=status.wanted_copies, peers=peers, transfers=[], problems=problems)

@@ -123,6 +123,8 @@ def _event(path: Path, number: int, line: str, *, old: bool) -> tuple[float, flo
         event: Any = entry["event"]
         if old:
             event = {name: _upgrade_field(name, value) for name, value in event.items()}
+        if entry["kind"] == "NodeReported" and event["report"].get("problems") is None:
+            event["report"]["problems"] = []  # recorded from a node that had no such list
         kind = KINDS[entry["kind"]]
         return float(entry["at"]), float(entry["wall"]), msgspec.convert(event, kind, strict=False)
     except (ValueError, TypeError, LookupError, AttributeError, msgspec.ValidationError) as error:

@@ -46,9 +46,9 @@ if TYPE_CHECKING:
 
 MAPPED_CHUNKS_MAX = 4096  # the copies of each chunk are fetched only up to this many chunks; more do not fit the map
 PREVIEW_BYTES_MAX = 64 << 20  # the most that a preview reads of an image or archive
-PART_BYTES = 1 << 20  # nodes report a larger read, or the read of a whole file, as a transfer
+PART_BYTES = 1 << 20  # nodes report a larger read, or a read without an end, as a transfer
 VERIFY_TIMEOUT_S = 86400.0  # timeout for verifying a key, which reads every byte of every copy
-PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; an older node sends all deleted files as one page
+PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing
 _SHOWN_KEYS_MAX = 3  # in the command line that is shown for an action; a comment counts the others
 _LEVEL_OF_SEVERITY = {"bad": Level.ERROR, "warn": Level.WARNING}
 
@@ -59,15 +59,10 @@ def _how_to_repeat(template: str) -> str:
 
 
 async def _read_unlisted(client: Client, key: str, version: KeyEntry | KeyRow, start: int, end: int) -> bytes:
-    """Read a range of a version of `key` in order to show it, so that no dashboard lists that as a transfer.
-
-    No single request covers the whole file, even a small one, because older nodes would list that request.
-    """
-    less_than_whole = max(version.size - 1, 1)
-    part_bytes = min(PART_BYTES, less_than_whole)
+    """Read a range of a version of `key` in order to show it, so that no dashboard lists that as a transfer."""
     requests = [
-        client.retrieve(key, version=version.version, start=offset, end=min(offset + part_bytes, end))
-        for offset in range(start, end, part_bytes)
+        client.retrieve(key, version=version.version, start=offset, end=min(offset + PART_BYTES, end))
+        for offset in range(start, end, PART_BYTES)
     ]
     return b"".join(await asyncio.gather(*requests))
 

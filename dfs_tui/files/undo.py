@@ -321,9 +321,9 @@ async def _revert_key(client: Client, key: str, before: KeyEntry | None, now: in
     Raises VersionChanged unless the key's current version is `now` (0 if the key must not exist).
     """
     if before is None:
-        from dfs_core.client.operations.conditional_removal import Remover  # imported here for a faster start
+        from dfs_core.client.operations.conditional_removal import remove_if_current  # here for a faster start
 
-        await Remover(client).remove(key, now)
+        await remove_if_current(client, key, now)
         return removed(now)
     stored = await client.copy(before.key, before.key, before.version, expects=now)
     return made(stored.version, now)

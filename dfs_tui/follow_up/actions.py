@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client import problems_of
 from dfs_core.problems import follow_up_kinds as kinds
 from dfs_core.problems.cluster_kinds import GC_PAUSED
 from dfs_core.problems.kind import Kind
@@ -60,7 +59,7 @@ class FollowUpActions(Controller):
 
     def open_steps(self) -> list[Problem]:
         report = self.bridge.view.reference
-        return [each for each in problems_of(report) if plan_of(each)] if report else []
+        return [each for each in report.problems if plan_of(each)] if report else []
 
     def progress(self, plan: Plan) -> list[Progress]:
         return progress_of(plan, self.open_steps())

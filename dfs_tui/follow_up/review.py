@@ -104,7 +104,7 @@ async def _sections(client: Client) -> dict[str, list[str]]:
 async def _invitations(client: Client) -> list[str]:
     try:
         nodes = await client.open_invitations()
-    except DfsError as error:  # as from an older node, which can still list all else
+    except DfsError as error:  # the review still shows all else
         return [f"not checked: {error}"]
     rows = []
     for node in nodes:

@@ -160,7 +160,7 @@ def _has_enough_nodes(view_model: ViewModel, report: NodeStatus) -> bool:
     """Return whether enough nodes for all copies are up or starting."""
     rows = node_rows(view_model.view)
     starting = sum(row.state is NodeState.STARTING for row in rows)
-    return count_writable(rows) + starting >= (report.wanted_copies or report.copies)
+    return count_writable(rows) + starting >= report.copies
 
 
 def _outage(

@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client import DfsError, problems_of
+from dfs_core.client import DfsError
 from dfs_core.problems.cluster_kinds import UNREACHABLE
 from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_tui.cluster.controller_base import Controller
@@ -68,6 +68,6 @@ async def _problems_of_machine(bridge: Bridge, *, is_remote: bool) -> list[Probl
     except (SourceError, DfsError):
         return None
     # The cluster's list names an unreachable node within seconds, and also knows when it is back.
-    reported = {UNREACHABLE.name, *(each.kind for each in problems_of(found.status))}
+    reported = {UNREACHABLE.name, *(each.kind for each in found.status.problems)}
     named = partial(with_names, names=node_names(bridge.view))
     return [each.map(named) for finding in findings for each in finding.problems if each.kind not in reported]

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dfs_core.client import problems_of
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.problems.advice import START, it
 from dfs_core.problems.cluster_kinds import (
@@ -53,7 +52,7 @@ def all_problems(view: ClusterView, of_machine: Sequence[Problem] = ()) -> list[
     """
     if view.connection is not ConnectionState.LIVE:
         return [*_failed_processes(view)]
-    problems = problems_of(view.reference) if view.reference is not None else []
+    problems = view.reference.problems if view.reference is not None else []
     for link in filter(view.is_up, sorted(view.reports)):
         problems = _with_own_report(problems, view, link)
     failing = {each.subject for each in problems if each.kind == FOLDER_FAILING.name}
@@ -78,7 +77,7 @@ def _with_own_report(problems: list[Problem], view: ClusterView, link: str) -> l
     def is_own(problem: Problem) -> bool:
         return problem.kind in NODE_KINDS and problem.nodes == [short_id(report.node)]
 
-    return [*(each for each in problems if not is_own(each)), *filter(is_own, problems_of(report))]
+    return [*(each for each in problems if not is_own(each)), *filter(is_own, report.problems)]
 
 
 def _failed_processes(view: ClusterView) -> Iterator[Problem]:

@@ -68,15 +68,14 @@ def _vault_summary(report: NodeStatus) -> str:
     if not vaults.text or (vaults.vaults and vaults.missing_chunks < 0) or is_practice_cluster(report):
         return ""
     if not vaults.vaults:
-        is_suggested = report.problems is None or any(each.kind == NO_VAULT.name for each in report.problems)
+        is_suggested = any(each.kind == NO_VAULT.name for each in report.problems)
         return "No vault: a fire could destroy all copies." if is_suggested else ""
-    answer = vaults.summary
     fills = fill_texts(report)
     if vaults.restorable:
-        return "; ".join((f"Vaults alone can restore {answer}", *fills))
+        return "; ".join((f"Vaults alone can restore {vaults.summary}", *fills))
     if fills:  # the box may have only two lines to spare
         return f"Vault {'; '.join(fills)}"
-    why = "some files are on no vault" if vaults.missing_chunks else answer
+    why = "some files are on no vault" if vaults.missing_chunks else vaults.summary
     return f"Vaults alone cannot restore everything yet: {why}"
 
 

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, ClassVar, NamedTuple
 from rich.cells import chop_cells
 from textual.binding import Binding, BindingType
 
-from dfs_core.client import problems_of
 from dfs_core.problems.dated_text import dated_text
 from dfs_core.problems.kinds import NEVER_MUTED
 from dfs_core.problems.problem import ERROR, SUGGESTION, WARNING, Problem
@@ -140,7 +139,7 @@ class ToDoDialog(ListDialog[Item]):
         status = view_model.view.reference
         if row is None or status is None or not view_model.changeable:
             return []
-        alerting_kinds = {problem.kind for problem in problems_of(status) if problem.severity != SUGGESTION}
+        alerting_kinds = {problem.kind for problem in status.problems if problem.severity != SUGGESTION}
         mutable_kinds = alerting_kinds.difference(NEVER_MUTED)
         by_kind = {problem.kind: problem for problem in row.problems if problem.kind in mutable_kinds}
         return list(by_kind.values())

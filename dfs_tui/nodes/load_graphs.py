@@ -26,7 +26,7 @@ _GRAPH_WIDTH_MIN = 10  # minimum width of a graph; below that, the brief numbers
 _NAME_WIDTH = 14
 _LINES_MAX, _LINES_MAX_ALONE = 5, 9  # maximum lines per machine, with several machines and with only one
 _OVERLOADS_MAX = 3  # the summary names no more than these
-_NOT_REPORTED = "not reported: the node just started, or runs an older release"
+_NOT_REPORTED = "not reported: the node has just started"
 _UNKNOWN = Load()
 
 

@@ -50,7 +50,6 @@ async def try_receiver(bridge: Bridge, receiver: Receiver, link: str = "") -> Re
 
     async def send(client: Client) -> str:
         results = await client.try_alerts(receiver.id)
-        # A node of 0.14.0 reports an error for each other node that has the same mail receiver.
         if all(each.error for each in results):
             raise SourceError("; ".join(each.error for each in results))
         failures = (f"; from {node}: {error}" for each in results for node, error in each.nodes.items() if error)

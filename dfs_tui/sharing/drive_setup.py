@@ -38,7 +38,6 @@ def route_to_drive(view: ClusterView, audience: DriveAudience, unheld: Sequence[
     from dfs_core.gateway.http.endpoint import DRIVE_PORT
     from dfs_core.gateway.http.urls import Reach, reach_of
 
-    versions = {peer.name: peer.version for peer in view.reference.peers} if view.reference else {}
     running = [
         (row.name, avoiding(row.drive, unheld), link_to_node(view, row.node)) for row in drives(view) if row.drive
     ]
@@ -46,14 +45,13 @@ def route_to_drive(view: ClusterView, audience: DriveAudience, unheld: Sequence[
     running.sort(key=lambda each: (reach_of(address_of(each[1])), each[0] in silent, preference(each[1], unheld)))
     host = ALL_ADDRESSES if audience is DriveAudience.NETWORK else LOOPBACK
     for name, drive, link in running:
-        version = versions.get(name, "")
         if reach_of(address_of(drive)) is not Reach.THIS_MACHINE or (link and audience is DriveAudience.MACHINE):
-            return DriveRoute(name, link, running=drive, version=version)
+            return DriveRoute(name, link, running=drive)
         if link and drive.by_node:
             port = urlsplit(drive.url).port or DRIVE_PORT
-            return DriveRoute(name, link, host, port, replaces=drive.url, version=version)
+            return DriveRoute(name, link, host, port, replaces=drive.url)
     for link, name in connected_full_nodes(view).items():
-        return DriveRoute(name, link, host, DRIVE_PORT, version=versions.get(name, ""))
+        return DriveRoute(name, link, host, DRIVE_PORT)
     return DriveRoute(problem="The drive needs a full node, and none answers this dashboard.")
 
 

@@ -52,8 +52,8 @@ class ShareActions(Controller):
         from dfs_core.gateway.share_links import gateways_for  # imported here: few sessions share files
         from dfs_tui.sharing.share_dialog import ShareDialog
 
-        endpoint = next(iter(gateways_for(self._peers(), key, shared_address(self.bridge.view))), "")
-        route_to = partial(_route, self.bridge, key, is_remote=self.app.terminal.is_remote)
+        endpoint = next(iter(gateways_for(self._peers(), shared_address(self.bridge.view))), "")
+        route_to = partial(_route, self.bridge, is_remote=self.app.terminal.is_remote)
         make = partial(self._make_link, self.bridge, key)
         self.show_dialog(ShareDialog(key, endpoint, route_to, make, self.bridge.wall, self.glyphs))
 
@@ -128,7 +128,7 @@ async def _ready_drive(bridge: Bridge, key: str, route: DriveRoute, unheld: tupl
     return ready
 
 
-def _route(bridge: Bridge, key: str, audience: Audience, endpoint: str, *, is_remote: bool) -> Route:
+def _route(bridge: Bridge, audience: Audience, endpoint: str, *, is_remote: bool) -> Route:
     from dfs_core.gateway.share_links import unheld_hosts
 
     unheld = tuple(unheld_hosts(bridge.view.reference)) if bridge.view.reference else ()

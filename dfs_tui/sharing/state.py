@@ -147,7 +147,6 @@ class DriveRoute(msgspec.Struct, frozen=True):
     """The drive to use, on the node called `name`: a `running` one, or one to start at `host` and `port` through
     the connection `link`. `problem` is the reason why neither is possible, or "". `replaces` is the URL of a
     drive that ends when this one starts. `address` is the URL that the device uses instead of the drive's own, or "".
-    `version` is the node's release, if that is known.
     """
 
     name: str = ""
@@ -158,7 +157,6 @@ class DriveRoute(msgspec.Struct, frozen=True):
     problem: str = ""
     replaces: str = ""
     address: str = ""
-    version: str = ""
 
 
 class DeviceLogin(msgspec.Struct, frozen=True):

@@ -211,7 +211,7 @@ def group_cells(report: FreeableFound, group: Group, share_width: int, glyphs: G
         share_bar = bar(share, share_width - _PERCENT_WIDTH, glyphs, group.tone)
         share_cell: Cell = (*share_bar, (f"{share:{_PERCENT_WIDTH}.0%}", "dim"))
     else:
-        size_cell = cell(glyphs.dash if report.accounts else "?", "dim")
+        size_cell = cell(glyphs.dash, "dim")
         share_cell = ()
     return {
         "name": ((f"{glyphs.full} ", group.tone), (group.name, "strong" if size else "")),
@@ -261,7 +261,7 @@ def detail_lines(report: FreeableFound, group: Group, width: int) -> list[Cell]:
     """Return the explanation of a group, followed by the reasons why figures are missing or old."""
     accounts = report.accounts
     texts = [*folder_lines(report, [group.kind]), group.means.format_map(KEY_OF)]
-    if accounts and len(group.categories) > 1:
+    if len(group.categories) > 1:
         sizes = _category_sizes(accounts, group)
         if sizes:
             texts.append(f"Of this: {', '.join(sizes)}.")
@@ -269,9 +269,7 @@ def detail_lines(report: FreeableFound, group: Group, width: int) -> list[Cell]:
     if deletable:
         texts.append(f"What you lose by freeing it: {_loss_of(group.kind)}.")
     deletable_bytes = deletable.disk_bytes if deletable else 0
-    if not accounts:
-        texts.append("The space of each node is reported by dfs 0.10.0 and later.")
-    elif group.kind and deletable_bytes < group.size_in(accounts):
+    if group.kind and deletable_bytes < group.size_in(accounts):
         texts.append("Data that is on a vault, locked, in use, or shared with another row is not counted as freeable.")
     lines = [cell(line) for text in texts for line in fmt.wrap(text, width)]
     return lines + [cell(line, "warn") for note in notes(report) for line in fmt.wrap(fmt.printable(note), width)]

@@ -82,9 +82,7 @@ def with_inline_content(found: FreeableFound) -> FreeableFound:
 
 
 def groups_in(found: FreeableFound) -> list[Group]:
-    """Return the groups to show. An older node reports no accounts, so only the groups that can be freed remain."""
-    if not found.accounts:
-        return [group for group in GROUPS if group.kind]
+    """Return the groups to show."""
     return [each for each in GROUPS if each.is_always_shown or each.size_in(found.accounts) or freeable(found, each)]
 
 

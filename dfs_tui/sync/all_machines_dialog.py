@@ -87,9 +87,7 @@ class AllMachinesDialog(FetchedListDialog):
 
 
 def _is_about(problem: Problem, folder: RememberedFolder) -> bool:
-    is_of_host = problem.kind == "folder_waiting" and "/" not in problem.subject  # as a node of 0.15.0 reports it
-    is_meant = folder.state == "waiting" if is_of_host else folder.path == problem.subject
-    return is_meant and short_id(folder.node) in problem.nodes
+    return folder.path == problem.subject and short_id(folder.node) in problem.nodes
 
 
 def _cells(folder: RememberedFolder) -> Row:

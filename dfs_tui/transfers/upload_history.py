@@ -9,13 +9,11 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from hashlib import blake2b
 from typing import TYPE_CHECKING
 
 import msgspec
 
-from dfs_core.client import Refused
 from dfs_core.client.connections.paged_listing import pages
 
 if TYPE_CHECKING:
@@ -68,8 +66,7 @@ class UploadHistory(msgspec.Struct):
     async def begin(self, client: Client) -> None:
         """Note the cluster's newest version number."""
         await client.page_keys(limit=1)  # makes the node catch up
-        with suppress(Refused):  # a node older than release 0.9.0
-            self.begun_version = await client.sync_checkpoint(_CHECKPOINT_ID, advance=True)
+        self.begun_version = await client.sync_checkpoint(_CHECKPOINT_ID, advance=True)
 
     async def settle(self, client: Client, settled: Callable[[str, StoreSettled], None]) -> None:
         """Call `settled` with each key in flight and its outcome. A file that is not stored by now never will be."""

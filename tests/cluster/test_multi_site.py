@@ -70,7 +70,7 @@ def test_a_site_that_the_leader_cannot_reach_uses_a_relay_until_a_direct_link_wo
 @pytest.mark.ablation
 def test_without_relays_a_site_that_the_leader_cannot_reach_stores_nothing(tmp_path, monkeypatch):
     monkeypatch.setattr(leader_transfer, "BETTER_FOR_S", 600.0)  # otherwise the upload waits for a better leader
-    monkeypatch.setattr(mesh, "supports_relay", lambda link: False)
+    monkeypatch.setattr(mesh, "is_direct", lambda link: False)
 
     async def scenario(cluster: SimCluster, rented: SimNode, home: SimNode, friend: SimNode) -> None:
         await cluster.until(lambda: not leads(home) or friend.ready.full.consensus.leader is None, "cut off", 20.0)

@@ -13,7 +13,8 @@ from boto3.s3.transfer import TransferConfig
 from botocore.exceptions import ClientError
 
 from dfs_core.client import Client, NotEnoughCopies
-from dfs_core.gateway.run import serve
+from dfs_core.gateway.http.endpoint import Endpoint as Listen
+from dfs_core.gateway.run import serve_s3
 from dfs_core.limits import MIB
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.creation.cluster_init import init
@@ -95,8 +96,8 @@ async def sync_of_small_files(client: Client, free_bytes: int, folder: Path) -> 
 async def multipart_upload(client: Client, free_bytes: int, _: Path) -> None:
     """Send a multipart upload that is too large. The client aborts it when a part is refused."""
     key, ready = await client.create_access("key"), asyncio.get_running_loop().create_future()
-    serving = asyncio.create_task(serve(client, "127.0.0.1", 0, ready=ready.set_result))
-    s3 = Endpoint(await ready, key.access_key_id, key.secret_access_key).client()
+    serving = asyncio.create_task(serve_s3(client, Listen("127.0.0.1", 0), ready.set_result))
+    s3 = Endpoint((await ready).bound_url, key.access_key_id, key.secret_access_key).client()
     parts = TransferConfig(multipart_threshold=16 * MIB, multipart_chunksize=16 * MIB, max_concurrency=2)
     await asyncio.to_thread(s3.create_bucket, Bucket="bucket")
     with pytest.raises(ClientError, match=r"InsufficientStorage.*'dfs-core free' shows"):

@@ -32,6 +32,7 @@ DELETED = {
     *("store_chunk.later", "stored.durable", "ask_chunks.settle", "append_answer.counts"),
     *("NodeReport.durable", "NodeReport.is_rewriting"),
 }
+NEVER_NONE = {"node_status.problems"}  # the type of the last release allows None, but its nodes send a list
 TODAY = structures()
 SHEET_REQUESTS = [kind for kind in ALL_MESSAGES if senders_of(kind) >= RECOVERY]
 SHEET_REPLIES = [Failed, *(kind.reply for kind in SHEET_REQUESTS)]
@@ -123,7 +124,7 @@ def test_each_side_of_a_rolling_upgrade_decodes_what_the_other_sends(release):
     common = [kind for kind in ALL_MESSAGES if release.knows(kind)]
     names = ["NodeReport", *map(tag_of, common)]
     assert {place for name in names for place in refusals(name, TODAY, release.structures)} == set()
-    assert {place for name in names for place in refusals(name, release.structures, TODAY)} == set()
+    assert {place for name in names for place in refusals(name, release.structures, TODAY)} == NEVER_NONE
     assert [type(release.echo(kind)) for kind in common] == common
 
 

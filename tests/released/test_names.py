@@ -146,6 +146,8 @@ def fields_unreadable(released: list[dict[str, Any]], today: list[dict[str, Any]
     for field in released:
         if field["name"] not in types:
             yield f"{field['name']}: is gone"
+        elif types[field["name"]] == field["type"].removesuffix(" | None"):
+            continue  # a reader that expects None too still works
         elif _PRIVATE_TYPE.sub("_", types[field["name"]]) != _PRIVATE_TYPE.sub("_", field["type"]):
             yield f"{field['name']}: was {field['type']}, is {types[field['name']]}"
 
@@ -159,6 +161,8 @@ def fields_changed(released: list[dict[str, Any]], today: list[dict[str, Any]]) 
             yield f"field {place + 1} was {field['name']}, is {found['name']}"
         elif found.get("required", False) > field.get("required", False):
             yield f"{field['name']}: is now required"
+        elif field["type"] == f"{found['type']} | None":
+            yield f"{field['name']}: does not take None any more"
     yield from (f"{new['name']}: is now required" for new in today[len(released) :] if new.get("required"))
 
 

@@ -73,9 +73,7 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "key": "the file's key",
     "surplus_copies": "number of surplus copies, which are copies on nodes that do not need to hold them",
     "surplus_wait": "a text that says why the surplus copies are still kept, and until when; empty if there are none",
-    "most_copies": (
-        "the highest target number of copies that any file has; 0 if there are no files or the node is older"
-    ),
+    "most_copies": ("the highest target number of copies that any file has; 0 if there are no files"),
     "version": "the version number",
     "size": "size of the file in bytes",
     "chunks": "number of chunks in the file",
@@ -86,11 +84,11 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "data_dir": "the node's data directory",
     "up_s": "seconds since the node became ready",
     "reasons": "texts that explain the health state",
-    "problems": "the [problems](problems.md) of the cluster, the gravest first; null or empty from an older node",
+    "problems": "the [problems](problems.md) of the cluster, the gravest first",
     "findings": (
         "the `reasons` as objects with `problem`, `advice`, `kind` (`unreachable`, `storage_failed`, `disk_lost`,"
         " `locked`, `copies`, `counting`, `earlier`, `few_nodes`, `single_copies` or empty) and"
-        " `nodes` (short ids); empty from a node older than 0.11.0"
+        " `nodes` (short ids)"
     ),
     "capacity": "storage space that the node makes available to the cluster",
     "free": "free space of the node in bytes",
@@ -157,7 +155,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "files": "number of files, not counting subfolders that have a different number of copies",
         "bytes": "total size of the files counted in `files`",
         "disk_bytes": "disk space that the files need on all nodes with the target number of copies",
-        "actual_bytes": "estimated disk space that the files use now on reachable nodes; -1 from an older node",
+        "actual_bytes": "estimated disk space that the files use now on reachable nodes",
         "surplus_bytes": "the part of `actual_bytes` that is waiting for deletion",
         "shared_bytes": (
             "the part of `actual_bytes` that cannot be freed, because other files have the same content and need more"
@@ -166,8 +164,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "blocked_bytes": (
             "size of the copies that cannot be made yet, because the node that should hold them has no free space"
         ),
-        "chunk_bytes": "size of one copy of the files' chunks, counting a shared chunk once; -1 from an older node",
-        "possible_copies": "`copies`, or the number of nodes if that is lower; 0 from an older node",
+        "chunk_bytes": "size of one copy of the files' chunks, counting a shared chunk once",
+        "possible_copies": "`copies`, or the number of nodes if that is lower",
     },
     Difference: {
         "before": "the key's version at the time `--from` (fields as for `ls`); null if the key did not exist then",
@@ -256,9 +254,9 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "the `chunks` and `bytes` that this vault keeps although the cluster has deleted them, and for how many"
             " seconds it keeps them (`hold_s`; -1 if this node deletes immediately)"
         ),
-        "dead": "space that deleted chunks still occupy in this node's pack files; -1 from an older node",
-        "metadata": "disk space of this node's log and catalog; -1 from an older node",
-        "reserve": "disk space that this node keeps free and does not use for chunks; -1 from an older node",
+        "dead": "space that deleted chunks still occupy in this node's pack files",
+        "metadata": "disk space of this node's log and catalog",
+        "reserve": "disk space that this node keeps free and does not use for chunks",
         "abandoned_files": (
             "files that the cluster lost in a recovery or a rollback may still be listed in a node's old catalog or a"
             " vault's snapshot. This field has their number for each node id, until they are stored again or you run"
@@ -280,16 +278,16 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "the vaults that still keep deleted chunks, each with its id (`node`) and the size of those chunks"
             " (`bytes`)"
         ),
-        "accounts": "how each node uses its space (see below); empty if the responding node is older than 0.10.0",
+        "accounts": "how each node uses its space (see below)",
         "paused": "if garbage collection is paused and nothing can be freed, the reason; otherwise empty",
         "unerased": "with `--yes`, texts that say on which nodes purged files are not erased yet, and why",
         "folder": "with `--folder`, the folder to which `kinds` and `folders` are limited; otherwise empty",
         "folders": (
             "the folders with the most removed files and old versions, each with its path (`folder`) and the bytes of"
-            " one copy by kind (`sizes`); empty if the leader is older than 0.14.0"
+            " one copy by kind (`sizes`)"
         ),
         "moved_in": "with `--folder`, the number of files that keep the versions from their time in another folder",
-        "as_of": "the newest version number when the figures were counted; -1 from a node older than 0.10.0",
+        "as_of": "the newest version number when the figures were counted",
         "stale": "true if the figures may be out of date, because no majority of the voters has confirmed them",
     },
     SpaceAccount: {
@@ -305,7 +303,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "reserve": "disk space that the node keeps free and does not use for chunks; -1 if unknown",
         "reservations": "bytes that uploads through this node have reserved and not yet written",
         "reachable": "false if the node is unreachable; the figures then come from the node's last report",
-        "complete": "true if the node has measured its data directory; false for an unreachable or older node",
+        "complete": "true if the node has measured its data directory; false for an unreachable node",
         "object_storage": "true if the node keeps its chunks in object storage",
     },
     DiskReport: {
@@ -398,7 +396,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "key_file": "whether a key file unlocks it",
         "keepers": "the nodes that have handed out its key in a rehearsal: short ids, or names in `autolock status`",
         "unrehearsed": "other nodes that may hold a key for it",
-        "sheet_epoch": "the recovery sheets from this secret epoch on unlock it; 0 without autolock, or if it is older",
+        "sheet_epoch": "the recovery sheets from this secret epoch on unlock it; 0 without autolock",
         "is_keeper": "whether it keeps a key for another node",
     },
     UnlockRefusal: {
@@ -477,8 +475,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     },
     LayoutFound: {
         "most_copies": (
-            "the highest target number of copies, whether of the cluster or of a folder that contains files; 0 from"
-            " an older node"
+            "the highest target number of copies, whether of the cluster or of a folder that contains files"
         ),
         "revision": "log index of the last change to the layout",
         "copies": "the target number of copies, or the number of nodes if that is lower",
@@ -517,7 +514,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "nodes": "for each node, its id (`node`) and the bytes that it should hold `before` and `after`",
         "exact": "true if the numbers were calculated from all chunks; otherwise they are estimates",
         "refused": "why the change is not possible; empty if the change is possible",
-        "storing_after": "number of nodes that would store chunks; -1 from an older node",
+        "storing_after": "number of nodes that would store chunks",
         "lost_files": (
             "if a node is to be removed, up to 100 versions that would then have no reachable copy (fields as for"
             " `health --items`)"
@@ -560,7 +557,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "bytes": "size of the chunks counted in `chunks`, with one copy of each",
         "unknown_chunks": "number of orphans: stored chunks that nothing refers to",
         "unknown_bytes": "size of the orphans, counting one copy of each",
-        "behind_s": "seconds by which the oldest counts are older than the report; 0 from an older node",
+        "behind_s": "seconds by which the oldest counts are older than the report",
         "basis": "what the counts include: `copies`, losses of copies (`lost_disks`), and the log up to `log_index`",
         "uncounted_buckets": (
             "the leader counts the chunks in 4,096 groups (partitions); this is the number of groups that it has not"
@@ -635,7 +632,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     },
     AlertsListed: {
         "receivers": "the receivers of alerts (fields as for `alerts add`)",
-        "delivered_to": "for each item of `sent`, the ids of the receivers that have got it; 0.14.0 records none",
+        "delivered_to": "for each item of `sent`, the ids of the receivers that have got it; 0.14.0 stored none",
         "sent": "the most recent alerts, newest last (fields in a separate table)",
         "muted": "the kinds of problem whose alerts are muted (fields as for `alerts mute`)",
     },
@@ -873,9 +870,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "running": "true if the move is running, and false if it was interrupted",
     },
     DataSize: {
-        "logical_bytes": (
-            "sum of the file sizes of all versions; -1 on a vault or an older node, and until the sizes are counted"
-        ),
+        "logical_bytes": ("sum of the file sizes of all versions; -1 on a vault, and until the sizes are counted"),
         "physical_bytes": "size of one copy of all versions after compression and deduplication; -1 if unknown",
         "saved_bytes": "space that compression and deduplication save for each copy; -1 if unknown",
     },

@@ -84,9 +84,7 @@ Use this page to read the output of `dfs-core` in a script. It explains each fie
 `--json`. The [glossary](../glossary.md) defines terms such as chunk, vault and log time.
 
 A command that lists several things prints one JSON object per line. Later releases may add fields, but they never
-rename one. Sizes are in bytes. The *responding node* is the node to which the command is connected. A node that runs an
-earlier release of dfs may not know a field yet. The tables call such a node an *older node*, and give the value that
-the field has in that case.
+rename one. Sizes are in bytes. The *responding node* is the node to which the command is connected.
 """
 
 PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
@@ -96,8 +94,7 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
         FolderTotal,
         {
             "physical_bytes": (
-                "size of one copy of the files after compression and deduplication; only `du` prints this field, and"
-                " not if the node is older"
+                "size of one copy of the files after compression and deduplication; only `du` prints this field"
             ),
             "saved_bytes": (
                 "`bytes` minus `physical_bytes`, but at least 0; printed only together with `physical_bytes`"

@@ -38,7 +38,7 @@ SECTIONS = [
     (
         "One node",
         "The message begins with the node that reports it; run its commands on that machine. While the node is offline,"
-        "\nits last problems stay in the list. A node of dfs 0.13.0 or older shows its own problems only locally.",
+        "\nits last problems stay in the list.",
         kinds.NODE_KINDS,
         True,
     ),

@@ -55,10 +55,8 @@ async def autolock_status(client: Client, as_json: bool) -> None:
     from dfs_core.cli.autolock_scope import sheet_beside
 
     status = await client.status()
-    if not any(peer.autolock for peer in status.peers):
-        why = "runs a dfs without autolock" if status.role == "full" else "is a vault"
-        advice = "upgrade it, or use another node" if status.role == "full" else "use a full node"
-        raise InvalidInput(f"{status.name} {why}, and does not know how nodes are protected: {advice}")
+    if status.role != "full":
+        raise InvalidInput(f"{status.name} is a vault, and does not know how nodes are protected: use a full node")
     found = _assess(status, sheet_beside(Path(status.data_dir)))
     if as_json:
         out_json(found)
@@ -90,7 +88,7 @@ def _assess(status: NodeStatus, sheet_file: Path | None) -> AutolockStatus:
         assessed.append(AssessedNode(label_of(peer), peer.role == "full", setup))
         if peer.role == "full":
             nodes.append(AutolockNode(peer.node, label_of(peer), state, setup, peer.locked))
-    exposure = assessment.exposure(assessed, status.secret_epoch, is_confirmed=status.recovery_confirmed)
+    exposure = assessment.exposure(assessed, status.secret_epoch)
     exposure = msgspec.structs.replace(exposure, sheet_file=str(sheet_file or ""))
     return AutolockStatus(nodes, exposure, assessment.power_cut(assessed))
 

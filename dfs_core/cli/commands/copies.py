@@ -79,8 +79,8 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
 
 
 def _row(one: FolderCopies) -> tuple[str, ...]:
-    actual = format_size(one.actual_bytes) if one.actual_bytes >= 0 else "?"  # older nodes do not measure it
-    return one.path or "(all other files)", str(one.copies), *map(format_size, (one.bytes, one.disk_bytes)), actual
+    sizes = (one.bytes, one.disk_bytes, one.actual_bytes)
+    return one.path or "(all other files)", str(one.copies), *map(format_size, sizes)
 
 
 def _unused_note(paths: list[str]) -> str:

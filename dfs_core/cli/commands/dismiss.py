@@ -10,7 +10,6 @@ import msgspec
 from dfs_core.cli.options import json_option, with_node
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.errors import InvalidInput
 from dfs_core.problems.problem import SUGGESTION
 
@@ -55,7 +54,7 @@ async def dismiss(client: Client, kinds: tuple[str, ...], undo: bool, as_json: b
 
 
 async def _list(client: Client, as_json: bool) -> None:
-    current = [each for each in problems_of(await client.status()) if each.severity == SUGGESTION]
+    current = [each for each in (await client.status()).problems if each.severity == SUGGESTION]
     entries = [SuggestionEntry(each.kind, dismissed=False, summary=each.summary) for each in current]
     entries += [SuggestionEntry(kind, dismissed=True) for kind in await client.dismissed_suggestions()]
     if as_json:

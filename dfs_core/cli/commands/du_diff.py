@@ -151,7 +151,7 @@ def _physical_cells(total: FolderTotal, physical: Mapping[str, int]) -> tuple[st
 
 
 async def _physical_sizes(client: Client, folders: Sequence[FolderTotal], at: datetime | None) -> dict[str, int]:
-    """Return the physical sizes of `folders`, which are a folder and its subfolders. Empty if the node is too old."""
+    """Return the physical sizes of `folders`, which are a folder and its subfolders."""
     top = min((total.folder for total in folders), key=len)
     # One request measures a folder and its direct subfolders.
     parents = {_parent(total.folder) for total in folders if total.folder != top}

@@ -89,7 +89,7 @@ async def held(
 def _risks_last_snapshot(status: NodeStatus) -> bool:
     """Return whether no leader reports to this vault, or the leader has found none of its snapshots complete here.
 
-    A leader that names no snapshot has taken none yet, or runs a release that does not check them.
+    A leader that names no snapshot has taken none yet.
     """
     cover = status.vaults
     return not cover.snapshot_on.get(status.node) and (cover.snapshot > 0 or not cover.vaults)

@@ -108,7 +108,7 @@ def _free_space_fields(cluster_layout: LayoutFound) -> list[tuple[str, str]]:
     If some nodes will fill up early and leave much space unusable on the others, a second row names them.
     """
     space = cluster_layout.room
-    if space.free_bytes < 0:  # older nodes do not report the cluster's free space
+    if space.free_bytes < 0:  # no node that stores chunks has reported
         return []
     fields = [("free", f"{format_size(space.free_bytes)} of files{beyond_vaults_text(space)}")]
     first_to_fill = space.full
@@ -198,8 +198,8 @@ async def groups(client: Client, yes: bool, as_json: bool) -> None:
     With placement groups, the leader checks and repairs a large cluster much faster. Clusters that were created with
     0.13.0 or later turn them on by themselves. Older ones should switch when they have twelve nodes.
 
-    All nodes must run 0.13.0 or later. The switch cannot be undone, and rules out a downgrade. Chunks move in the
-    background, and a copy is deleted only after its replacement has been made.
+    The switch cannot be undone. Chunks move in the background, and a copy is deleted only after its replacement has
+    been made.
 
     With --json, the preview is printed and nothing is changed unless --yes is given.
     """

@@ -21,7 +21,6 @@ from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.client.texts.change_preview_text import verification_summary
 from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, NotFound
 from dfs_core.limits import AUDITED_CHUNKS_MAX, CHUNKS_LISTED_MAX
-from dfs_core.model.audit.health_finding import findings_of
 from dfs_core.model.ids import to_nfc
 from dfs_core.problems.advice import IMPORT_CHUNKS, RESTORE_LOST
 from dfs_core.problems.kinds import kind_of
@@ -94,7 +93,7 @@ def health_fields(cluster_health: HealthFound) -> list[tuple[str, str]]:
         if report.surplus_wait:
             misplaced += f"; {report.surplus_wait}"
     fields = [
-        *health_lines(cluster_health.state, findings_of(cluster_health)),
+        *health_lines(cluster_health.state, cluster_health.findings),
         *problem_lines(problem for problem in cluster_health.problems if problem.severity != SUGGESTION),
         ("counted", f"{format_duration(cluster_health.age_s)} ago" if is_counted else "not yet"),
         ("chunks", f"{report.chunks:,}, {format_size(report.bytes)}" if is_counted else ""),
@@ -445,7 +444,7 @@ async def _say_if_due_elsewhere(client: Client, command: str, outcome: str) -> N
     `status` prints the remedies of all nodes, and a command that is pasted there runs on the wrong one.
     """
     status = await client.status()
-    problems = [problem for problem in status.problems or () if kind_of(problem).command.startswith(command)]
+    problems = [problem for problem in status.problems if kind_of(problem).command.startswith(command)]
     affected_ids = {problem.remedy.node for problem in problems}
     others = [peer.name for peer in status.peers if short_id(peer.node) in affected_ids and peer.node != status.node]
     if others:

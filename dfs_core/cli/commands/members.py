@@ -29,7 +29,6 @@ from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.client.texts.key_replacement import limits_of
-from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.errors import DfsError, InvalidInput, Refused
 from dfs_core.paths import meant_node
 from dfs_core.problems.follow_up_kinds import AFTER_THEFT
@@ -167,8 +166,7 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
         if not yes and not confirmed(f"Remove {removal.label} from the cluster permanently?"):
             out("not confirmed: nothing was changed")
         elif stolen:
-            remaining = [other for other in peers if other is not peer]
-            await _remove_stolen(client, removal, remaining, force=force)
+            await _remove_stolen(client, removal, force=force)
         else:
             await with_wait_notice(client, client.remove_member(removal.member, force, on_progress=say))
             out(f"removed {removal.label}; {removal.aftermath}")
@@ -223,7 +221,7 @@ async def _preview_node_removal(client: Client, peer: PeerStatus, *, force: bool
     return _Removal(peer.node, label, preview.aftermath, preview.old_disk_warning)
 
 
-async def _remove_stolen(client: Client, removal: _Removal, remaining: Sequence[PeerStatus], *, force: bool) -> None:
+async def _remove_stolen(client: Client, removal: _Removal, *, force: bool) -> None:
     await with_wait_notice(client, client.report_theft(removal.member, force, on_progress=say))
     out(f"removed {removal.label}; {_REJECTED}")
     await _show_theft_steps(client)
@@ -231,7 +229,7 @@ async def _remove_stolen(client: Client, removal: _Removal, remaining: Sequence[
 
 async def _show_theft_steps(client: Client) -> None:
     with suppress(DfsError):  # an operator may have removed itself
-        steps = [problem for problem in problems_of(await client.status()) if kind_of(problem) in AFTER_THEFT]
+        steps = [problem for problem in (await client.status()).problems if kind_of(problem) in AFTER_THEFT]
         out_fields(problem_lines(steps))
     say("'dfs-core health' shows each further step")
 

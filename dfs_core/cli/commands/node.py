@@ -242,11 +242,6 @@ def join(
     if joined.shares_name:
         rename = "" if operator else f"; to change that, run 'dfs-core rename {short_id(joined.node_id)} NAME'"
         say(f"warning: another member has this name, so both are shown with a suffix{rename}")
-    if away and not joined.away_s:
-        say(
-            "--away had no effect, because a node runs an older release: upgrade all nodes, then use"
-            " 'dfs-core layout set NODE --away …'"
-        )
     if as_json:
         _out_json_fields(joined, "node_id", "cluster_id", "role", "data_dir")
         return place.start_service() if place.is_system else run_here(data_dir) if start else 0

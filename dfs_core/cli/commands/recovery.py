@@ -531,7 +531,7 @@ def _compare_with_cluster(found: DrillResult, sheet: RecoverySheet, where: NodeS
             result = await found.without_purged(exists)
         if result.ok and (result.read or not result.snapshot.keys):  # a failure may be due to the sheet or to --from
             shown = result.for_status(0)
-            with suppress(DfsError):  # an older node, or an operator who may only read
+            with suppress(DfsError):  # an operator who may only read
                 await client.record_drill(shown.files, shown.read, shown.text)
         return result
 

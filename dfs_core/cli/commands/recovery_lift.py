@@ -21,7 +21,6 @@ from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.operations.lost_files import LostFiles, is_deletion_paused
 from dfs_core.client.texts.cluster_review import access_key_lines, node_lines, operator_lines
 from dfs_core.client.texts.missing_files import missing_summary
-from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.encoding.admin_messages import MissingFilesFound
 from dfs_core.errors import InvalidInput
 from dfs_core.model.members.member import require_permission
@@ -138,8 +137,6 @@ async def _show_review(client: Client, steps: Sequence[Problem], access_keys: Se
 
 
 def _show_missing_files(missing: MissingFilesFound) -> None:
-    if missing is None:
-        return
     if missing.files:
         _show_list(missing_summary(missing), [f"{file.state}: {file.key}" for file in missing.files])
     else:
@@ -158,11 +155,11 @@ async def _resume_deleting(client: Client) -> None:
 
 
 def _open_steps(status: NodeStatus) -> list[Problem]:
-    return [problem for problem in problems_of(status) if kind_of(problem) in BEFORE_LIFT]
+    return [problem for problem in status.problems if kind_of(problem) in BEFORE_LIFT]
 
 
 async def _state_of_recovery(client: Client) -> tuple[MissingFilesFound, NodeStatus]:
-    """Return the files that the recovery has lost, and its status.
+    """Return the files that the recovery has lost, and the node's status.
 
     The status comes second, because the first request makes a node that has just joined fetch the open steps.
     """
@@ -181,7 +178,7 @@ def _open_step_warning(step: Problem) -> str:
 def _lost_file_warnings(status: NodeStatus) -> list[str]:
     """Return a warning for each node or vault whose old catalog lists files that the cluster has lost."""
     warnings = []
-    for problem in problems_of(status):
+    for problem in status.problems:
         if kind_of(problem) is FILES_INCOMPLETE:
             warnings.append(f"{problem.summary}. This makes the remaining parts deletable")
     labels = {peer.node: label_of(peer) for peer in status.peers}
@@ -202,6 +199,5 @@ def _unchecked_warnings(status: NodeStatus, missing: MissingFilesFound) -> list[
                 f"{label_of(peer)} is offline. If it has not rejoined since the recovery, it may know files that the"
                 " cluster lacks, and this makes their data deletable: start it first"
             )
-    if missing is not None:
-        warnings += [f"{why}. The cluster may lack files" for why in missing.unchecked]
+    warnings += [f"{why}. The cluster may lack files" for why in missing.unchecked]
     return warnings

@@ -14,7 +14,6 @@ from dfs_core.cli.options import POINT_IN_TIME, node_options
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.texts.missing_files import THEFT_TIME, missing_summary, recovery_arguments
-from dfs_core.client.texts.problem_list import problems_of
 from dfs_core.client.texts.timespec import last_ms
 from dfs_core.problems.follow_up_kinds import THEFT_REVIEW
 from dfs_core.util.format import shell_line
@@ -46,7 +45,7 @@ def missing(since: datetime | None, where: NodeSelector) -> None:
 
 async def _name_missing_files(client: Client, since: datetime | None, where: NodeSelector) -> None:
     unchecked = []
-    if since is None and any(each.kind == THEFT_REVIEW.name for each in problems_of(await client.status())):
+    if since is None and any(each.kind == THEFT_REVIEW.name for each in (await client.status()).problems):
         if sys.stdin.isatty():
             since = click.prompt(THEFT_TIME, type=POINT_IN_TIME, err=True)
         else:

@@ -29,9 +29,9 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
     VALUE is a whole number, a duration (7d, 12h) for unlock_within and names ending in _ms, or a size (4M) for names
     ending in _bytes or _bytes_s. For 'compress' it is on or off, and for 'unlock_from' same-network or anywhere.
 
-    Changing 'copies' first shows how much data will move, and warns if a node is too small for it. Lowering it
-    needs confirmation. So does lowering history_ms, history_versions, removed_ms or grace_ms, if that could delete
-    anything, and turning 'compress' on, which rules out a downgrade. Without a terminal, confirm with --yes.
+    Changing 'copies' first shows how much data will move, and warns if a node is too small for it. Lowering it needs
+    confirmation. So does lowering history_ms, history_versions, removed_ms or grace_ms, if that could delete anything,
+    and turning 'compress' on. Without a terminal, confirm with --yes.
     """
     if name is not None and value is not None:
         preview = await with_wait_notice(client, preview_setting(client, name, value))

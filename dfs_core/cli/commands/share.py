@@ -76,7 +76,7 @@ async def _drive_link(client: Client, key: str, for_s: float, endpoint: str) -> 
     path = await shareable_path(client, key)
     status = await client.status()
     unheld = unheld_hosts(status)
-    drive = RunningDrive(check_drive_url(endpoint)) if endpoint else choose_drive(status.peers, path, unheld)
+    drive = RunningDrive(check_drive_url(endpoint)) if endpoint else choose_drive(status.peers, unheld)
     address = address_of(drive)
     notes = link_warnings(path, has_own_authority=bool(fingerprint_at(drive, address)))
     notes.append(address_note(address, drive, unheld))

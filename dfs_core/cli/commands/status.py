@@ -17,12 +17,11 @@ from dfs_core.cli.options import (
 from dfs_core.cli.output import health_lines, out_fields, out_json, problem_lines
 from dfs_core.cli.terminal import printable
 from dfs_core.client.connections.connection import repeated_requests
-from dfs_core.client.texts.problem_list import dismissal_hint, problems_of
+from dfs_core.client.texts.problem_list import dismissal_hint
 from dfs_core.client.texts.shared_address_text import holder_text
 from dfs_core.client.texts.space_text import data_size_text
 from dfs_core.client.texts.unfinished_move_text import describe_move
 from dfs_core.encoding.space_messages import Room
-from dfs_core.model.audit.health_finding import findings_of
 from dfs_core.problems.problem import SUGGESTION
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
@@ -50,9 +49,9 @@ async def status(client: Client, as_json: bool) -> None:
 
 
 def _show_status(node_status: NodeStatus, mounts: Sequence[str]) -> None:
-    problems = problems_of(node_status)
+    problems = node_status.problems
     fields = [
-        *health_lines(node_status.health, findings_of(node_status)),
+        *health_lines(node_status.health, node_status.findings),
         *problem_lines(problem for problem in problems if problem.severity != SUGGESTION),
         *_repair_fields(node_status),
     ]
@@ -71,7 +70,7 @@ def _show_status(node_status: NodeStatus, mounts: Sequence[str]) -> None:
 def _cluster_fields(node_status: NodeStatus) -> list[tuple[str, str]]:
     """Return the rows that identify the node and its cluster."""
     nodes = counted(len(node_status.peers), "node")
-    copies = counted(node_status.wanted_copies or node_status.copies, "copy")
+    copies = counted(node_status.wanted_copies, "copy")
     fields = [
         ("node", f"{_node_label(node_status)}, {node_status.role}, {node_status.state}"),
         ("listening", f"{node_status.listen}, for {format_duration(node_status.up_s)}"),
@@ -99,7 +98,7 @@ def _storage_fields(node_status: NodeStatus) -> list[tuple[str, str]]:
 def _free_space_text(node_status: NodeStatus) -> str:
     here = f"{format_size(node_status.free)} left"
     room = node_status.room
-    if room.free_bytes < 0:  # older nodes do not report the cluster's free space
+    if room.free_bytes < 0:  # no node that stores chunks has reported
         return here
     free = f"{format_size(room.free_bytes)} of files, with {_possible_copies_text(node_status)}"
     return f"{here} on this node; the cluster has space for {free}{beyond_vaults_text(room)}"
@@ -111,7 +110,7 @@ def _possible_copies_text(node_status: NodeStatus) -> str:
         peer for peer in node_status.peers if peer.member_state == "joined" and peer.capacity > 0 and peer.free >= 0
     ]
     possible = len(accepting_nodes)
-    # `wanted_copies` is the setting (0 from an older node), and `copies` is that, limited by the number of nodes.
+    # `wanted_copies` is the setting, and `copies` is that, limited by the number of nodes.
     for target in (node_status.copies, node_status.wanted_copies):
         if possible < target:
             return f"{possible} of {counted(target, 'copy')}"

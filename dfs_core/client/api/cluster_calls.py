@@ -54,7 +54,7 @@ class ClusterCalls(RequestSender):
         return (await self._call(ListPeers(), timeout_s=REQUEST_TIMEOUT_S)).peers
 
     async def operators(self) -> list[OperatorStatus]:
-        """Return all operators with their permissions. Nodes of earlier releases return an empty list."""
+        """Return all operators with their permissions."""
         return (await self._call(ListPeers(), timeout_s=REQUEST_TIMEOUT_S)).operators
 
     async def invite(
@@ -68,7 +68,6 @@ class ClusterCalls(RequestSender):
 
         With `addresses=False` the invitation is shorter, but works only on the same local network. For an operator,
         `can` sets the permissions: "read", "store" (add versions, but not delete old ones) or "manage" (the default).
-        Raises Refused if a node runs a release that does not support `can`.
         """
         return await self._call(Invite(role, expires_s, addresses, can), timeout_s=REQUEST_TIMEOUT_S)
 
@@ -89,8 +88,7 @@ class ClusterCalls(RequestSender):
         """Remove a stolen node or operator like `remove_member`, and have the cluster show the next steps as problems.
 
         All earlier invitations end. `node` may already be removed. Leave it empty if the secrets got out in another
-        way, such as a copied recovery sheet. Raises PeerTooOld, and changes nothing, if the connected node is older
-        than release 0.15.0.
+        way, such as a copied recovery sheet.
         """
         await self._remove_member(ReportTheft(node, force), on_progress)
 
@@ -151,14 +149,13 @@ class ClusterCalls(RequestSender):
     ) -> AsyncGenerator[Message, None]:
         """Yield events as they happen, and a StatusReported at least every `interval_s` seconds.
 
-        If the status has not changed, the node waits `quiet_s` seconds before it reports the status again. Nodes of
-        release 0.1.0 ignore `quiet_s`. A caller that reads too slowly loses the oldest events and receives
-        EventsDropped with their count. Raises PeerUnreachable if the connection is lost.
+        If the status has not changed, the node waits `quiet_s` seconds before it reports the status again. A caller
+        that reads too slowly loses the oldest events and receives EventsDropped with their count. Raises
+        PeerUnreachable if the connection is lost.
 
         If `since` is a version number, the stream begins with the changes to keys that came after that version and that
-        the cluster still stores. Raises Refused if the node's release does not support `since`. With `recorded`, the
-        stream begins with the recent events that the node has kept; older nodes send none. With `jobs`, it also
-        has the progress of commands, dashboards and synced folders (JobReported).
+        the cluster still stores. With `recorded`, the stream begins with the recent events that the node has kept. With
+        `jobs`, it also has the progress of commands, dashboards and synced folders (JobReported).
         """
         link = await self._open_link()
         with label_link_errors(link):

@@ -71,12 +71,11 @@ class DownloadCalls(KeyCalls, HistoryCalls):
         only if all data arrived intact (see `Retrieval`).
         """
         request = await self._download_request(name, version, start, end, at)
+        request = msgspec.structs.replace(request, at_once=True)  # short content then comes inside the reply
         async with contextlib.AsyncExitStack() as opened:
 
             async def begin(link: Link) -> Retrieval:
-                # With `at_once`, the node sends short content inside its reply.
-                link_request = msgspec.structs.replace(request, at_once=True)
-                retrieval = await opened.enter_async_context(download.Retrieval(link, link_request))
+                retrieval = await opened.enter_async_context(download.Retrieval(link, request))
                 opened.enter_context(label_link_errors(link))
                 return retrieval
 
@@ -208,10 +207,7 @@ class DownloadCalls(KeyCalls, HistoryCalls):
     async def find_files(
         self, keys: str | Sequence[str], *, small: bool = False
     ) -> list[tuple[KeyEntry, bytes] | DfsError]:
-        """Look up as many as 64 keys with one request, like `find`, and return the result or the error for each.
-
-        Raises Refused if the node is too old.
-        """
+        """Look up as many as 64 keys with one request, like `find`, and return the result or the error for each."""
         send = partial(batch.find_files, keys=as_list(keys, str), small=small)
         reply = await self._repeat_if_allowed(partial(self._send_checked, send))
         return [batch.verify_found_file(file, stale=reply.stale) for file in reply.files]
@@ -219,7 +215,7 @@ class DownloadCalls(KeyCalls, HistoryCalls):
     async def retrieve_files(
         self, entries: KeyEntry | Sequence[KeyEntry], *, views: bool = False
     ) -> list[SmallContent]:
-        """Return the contents of up to 512 files, 8 MiB in total. Older nodes send at most 4 KiB per file.
+        """Return the contents of up to 512 files, 8 MiB in total.
 
         A result whose `known` field is false lacks its content; retrieve that file individually. With `views`, contents
         may be `memoryview`s of the receive buffer instead of copies.

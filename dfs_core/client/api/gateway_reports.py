@@ -92,7 +92,7 @@ class GatewayReporter:
     async def _report_until_changed(self, client: Client, address: str) -> None:
         async def keep_reported() -> NoReturn:
             while True:
-                with contextlib.suppress(DfsError):  # the node is restarting, or older than 0.15.0
+                with contextlib.suppress(DfsError):  # the node is restarting
                     await client._announce(self._report(address))
                 await asyncio.sleep(RETRY_DELAY_S)
 

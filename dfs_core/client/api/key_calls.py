@@ -81,11 +81,11 @@ class KeyCalls(RequestSender):
 
         With `removed`, list removed keys instead; the old names of renamed files have `renamed_to`. With `copies`,
         count the copies of each file. With `folders`, include folder entries (the special keys that represent
-        directories). With `hashes`, include hashes and attributes, unless the node is too old. If the node reaches no
-        majority, the page is marked as stale; with `patient`, the node first waits a few seconds for one to return.
+        directories). With `hashes`, include hashes and attributes. If the node reaches no majority, the page is marked
+        as stale; with `patient`, the node first waits a few seconds for one to return.
 
         With `at`, list the versions that were current at that time (see `version_at`). Versions that have expired since
-        then are missing (see `kept_since`). Raises Refused if the node's release does not support `at`.
+        then are missing (see `kept_since`).
         """
         patient = patient and current_demand() is None  # `confirmed_reads` does the waiting
         request = ListKeys(prefix, after, limit, copies, removed, hashes, at_ms=wall_ms(at), patient=patient)
@@ -164,7 +164,7 @@ class KeyCalls(RequestSender):
         """Return the number and total size of the files in each direct subfolder of `folder`, counted recursively.
 
         The files that are directly in `folder` get a separate total, which has the name of `folder`. With `at` (see
-        `page_keys`), the node needs about two seconds per million keys. Raises Refused if the node is too old.
+        `page_keys`), the node needs about two seconds per million keys.
         """
         name = f"{folder.rstrip('/')}/" if folder.strip("/") else ""
         totals: dict[str, FolderTotal] = {}
@@ -281,8 +281,7 @@ class KeyCalls(RequestSender):
         """Return the checkpoint that this node has saved for the synced folder with the id `base_id`, or 0.
 
         A checkpoint is a version number, by which a sync detects that the cluster has lost later versions. With
-        `advance`, the node first sets the checkpoint to the cluster's highest version number. Raises PeerTooOld if the
-        node is older than release 0.9.0.
+        `advance`, the node first sets the checkpoint to the cluster's highest version number.
         """
         from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
 

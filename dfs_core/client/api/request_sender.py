@@ -203,7 +203,7 @@ class RequestSender(ABC):
             exchange = await link.open(request, timeout_s=REQUEST_TIMEOUT_S)
             try:
                 while await exchange.interim() is not None:
-                    pass  # an older node sends events
+                    pass
             finally:
                 await exchange.reset(Cancelled("the client ended the registration of its gateway, folder or move"))
 

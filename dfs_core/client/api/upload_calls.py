@@ -276,8 +276,7 @@ class UploadCalls(KeyCalls):
         to retrieve. Without `content_hash`, the node reads the parts once to compute the hash, unless there is only one
         part. See `store_path` for `expects` and `attributes`, and `store_stream` for `lock`.
 
-        Raises NotFound if a part does not exist, and Refused if a part is deleted during the call or a node runs an
-        older release.
+        Raises NotFound if a part does not exist, and Refused if a part is deleted during the call.
         """
         request = ComposeFile(
             key=check_key(key),
@@ -295,9 +294,9 @@ class UploadCalls(KeyCalls):
     async def store_files(self, files: SmallFile | Sequence[SmallFile]) -> list[FileStored | DfsError]:
         """Store a batch of up to 512 files, 8 MiB in total, with one log entry.
 
-        Older nodes accept at most 4 KiB per file. Returns the result or the error for each file. Raises NoMajority or
-        NotEnoughCopies if too few nodes are available; no file is stored then. Raises OutcomeUnknown if the connection
-        to the node was lost; it is safe to store the files again.
+        Returns the result or the error for each file. Raises NoMajority or NotEnoughCopies if too few nodes are
+        available; no file is stored then. Raises OutcomeUnknown if the connection to the node was lost; it is safe to
+        store the files again.
         """
         files = as_list(files, SmallFile)
         record_uploads(files)

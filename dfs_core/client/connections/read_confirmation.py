@@ -2,7 +2,7 @@
 
 The confirmation is a separate request, a listing of one key. If the node does not mark it as stale, the node has
 applied every change that was acknowledged before that request. Any later response on the same connection is at least as
-new, whatever its own mark says. This works for every kind of read, and with nodes of earlier releases.
+new, whatever its own mark says. This works for every kind of read.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 from dfs_core.encoding.control_messages import ListKeys
 from dfs_core.errors import DfsError, NoMajority
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S
-from dfs_core.model.audit.health_finding import findings_of
 from dfs_core.problems.advice import Explanation, explained, no_majority_summary
 
 if TYPE_CHECKING:
@@ -35,7 +34,7 @@ def unconfirmed_error(status: NodeStatus) -> NoMajority:
     """Return the error for a read that no leader has confirmed, with the reason that the node's `status` gives."""
     up = {peer.node for peer in status.peers if peer.liveness in ("self", "up")}
     missing = [voter for voter in status.voters if voter not in up]
-    found = [] if status.leader else findings_of(status)
+    found = [] if status.leader else status.findings
     why = explained(found[0].problem, found[0].advice) if found else Explanation()
     if found and found[0].kind == "unreachable" and missing and 2 * len(missing) >= len(status.voters):
         why = why._replace(summary=no_majority_summary(", ".join(node[:12] for node in missing)))

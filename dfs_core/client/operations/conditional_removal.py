@@ -14,30 +14,24 @@ if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
 
 
-class Remover:
-    """Removes a key with a tombstone, like `Client.remove`, but only if a given version is still the current one."""
+async def remove_if_current(client: Client, key: str, version: int) -> None:
+    """Remove `key` with a tombstone. Raises VersionChanged if `version` is no longer its current version.
 
-    def __init__(self, client: Client) -> None:
-        self._client = client
+    The condition makes a repetition safe, but also fails if the lost request has added the tombstone.
+    """
+    attempts = 0
 
-    async def remove(self, key: str, version: int) -> None:
-        """Remove `key`. Raises VersionChanged if `version` is no longer its current version.
+    async def attempt() -> None:
+        nonlocal attempts
+        attempts += 1
+        await client.mark_removed(key, version)
 
-        The condition makes a repetition safe, but also fails if the lost request has added the tombstone.
-        """
-        attempts = 0
-
-        async def attempt() -> None:
-            nonlocal attempts
-            attempts += 1
-            await self._client.mark_removed(key, version)
-
-        try:
-            with naming_unanswered([key]):
-                await with_reconnect(attempt)
-        except VersionChanged:
-            if attempts == 1 or await removal_obstacle(self._client, key, version):
-                raise
+    try:
+        with naming_unanswered([key]):
+            await with_reconnect(attempt)
+    except VersionChanged:
+        if attempts == 1 or await removal_obstacle(client, key, version):
+            raise
 
 
 async def removal_obstacle(client: Client, key: str, version: int, *, purge: bool = False) -> DfsError | None:

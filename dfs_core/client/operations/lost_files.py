@@ -16,8 +16,7 @@ from typing import TYPE_CHECKING
 from dfs_core.client.api.version_notes import note_given_up
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connections.read_scope import confirmed_reads
-from dfs_core.client.operations.conditional_removal import Remover
-from dfs_core.client.texts.problem_list import problems_of
+from dfs_core.client.operations.conditional_removal import remove_if_current
 from dfs_core.errors import DfsError, KeyNotFound, QuotaExceeded, Refused
 from dfs_core.limits import LOOKUP_KEYS_MAX, METADATA_OPS_IN_FLIGHT
 from dfs_core.model.ids import is_hidden
@@ -95,7 +94,7 @@ class GivenUp:
 
 async def is_deletion_paused(client: Client) -> bool:
     """Return whether a recovery has paused deletions, so that no version can be given up."""
-    return any(problem.kind == GC_PAUSED.name for problem in problems_of(await client.status()))
+    return any(problem.kind == GC_PAUSED.name for problem in (await client.status()).problems)
 
 
 async def survey_lost_files(client: Client) -> LostFiles:
@@ -167,7 +166,6 @@ class _Batch:
 
     def __init__(self, client: Client, lost: LostFiles, outcome: GivenUp) -> None:
         self._client, self._lost, self._outcome = client, lost, outcome
-        self._remover = Remover(client)
         self._numbers_by_key: defaultdict[str, list[int]] = defaultdict(list)
 
     async def give_up(self, items: Sequence[HealthItem]) -> None:
@@ -192,7 +190,7 @@ class _Batch:
             await self._client.restore(item.key, intact_number, expects=item.version)
             self._outcome.restored += 1
         else:
-            await self._remover.remove(item.key, item.version)
+            await remove_if_current(self._client, item.key, item.version)
             self._outcome.removed += not is_hidden(item.key)
 
     async def _newest_intact_number(self, item: HealthItem) -> int:

@@ -17,7 +17,7 @@ from dfs_core.client.connections.connection import naming_unanswered, with_recon
 from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.operations.conditional_removal import Remover, removal_obstacle
+from dfs_core.client.operations.conditional_removal import removal_obstacle, remove_if_current
 from dfs_core.client.operations.ending_settings import ending_settings
 from dfs_core.client.operations.execution import UNANSWERED, Caller, KeyEffect, Outcome, current_entry, gather_each
 from dfs_core.client.operations.warning_types import EarlierNames, OperationWarning, SettingsEnd, VersionsKept, of_type
@@ -39,9 +39,7 @@ class RemovalPlan:
     """A removal of the keys in `entries`. `missing` has the names that stand for nothing.
 
     `folders` has the keys of each folder that was named. A purge spares versions with a number above `up_to`.
-
-    A node before release 0.11.0 cannot plan. `up_to` is then 0, the entries list no versions, and a purge names its
-    `folders` instead of their keys. With `is_conditional`, a key that has another version by then is not removed.
+    With `is_conditional`, a key that has another version by then is not removed.
     """
 
     purge: bool = False
@@ -59,20 +57,14 @@ class RemovalPlan:
 
     async def execute(self, call: Caller, outcome: Outcome) -> None:
         """Remove the keys in batches. A key that another client has changed does not stop the others."""
-        is_planned_by_node = self.up_to > 0
-        whole_folders = self.folders if self.purge and not is_planned_by_node else {}
-        keys_in_whole_folders = {key for keys in whole_folders.values() for key in keys}
-        # Folder entries go last: a bucket keeps its settings as long as it has files.
-        keys = sorted((key for key in self.entries if key not in keys_in_whole_folders), key=_removal_order)
         replies: list[KeysRemoved] = []
         try:
-            for batch in _batches(keys):
-                replies.append(await self._remove(call, outcome, batch, prefix=False))
-            for batch in _batches(list(whole_folders)):
-                replies.append(await self._remove(call, outcome, batch, prefix=True))
+            # Folder entries go last: a bucket keeps its settings as long as it has files.
+            for batch in _batches(sorted(self.entries, key=_removal_order)):
+                replies.append(await self._remove(call, outcome, batch))
         except DfsError as error:
             outcome.stopped_by = error
-        if is_planned_by_node and not outcome.errors:  # the plan was carried out, so its warnings are true
+        if not outcome.errors:  # the plan was carried out, so its warnings are true
             outcome.warnings += [warning for warning in self.warnings if not isinstance(warning, SettingsEnd)]
         else:
             earlier_keys = [reply.earlier_keys for reply in replies]
@@ -81,9 +73,8 @@ class RemovalPlan:
         ending = of_type(self.warnings, SettingsEnd)
         outcome.warnings += [warning for warning in ending if warning.bucket in ended_buckets]
 
-    async def _remove(self, call: Caller, outcome: Outcome, names: list[str], *, prefix: bool) -> KeysRemoved:
-        """Remove one batch, and record the result in `outcome`. With `prefix`, `names` are folders, and else keys."""
-        keys = [key for folder in names for key in self.folders[folder]] if prefix else names
+    async def _remove(self, call: Caller, outcome: Outcome, keys: list[str]) -> KeysRemoved:
+        """Remove one batch, and record the result in `outcome`."""
         is_repeated = False  # an earlier attempt may have removed some of the keys
 
         async def send(client: Client) -> KeysRemoved:
@@ -91,7 +82,7 @@ class RemovalPlan:
             try:
                 if not is_repeated and not self.is_conditional:
                     try:
-                        return await self._remove_together(client, names, prefix=prefix)
+                        return await (client.purge_planned(keys, self.up_to) if self.purge else client.remove(keys))
                     except VersionChanged:  # the node gives up a purge, perhaps after some keys
                         is_repeated = True
                 return await self._remove_unchanged(client, keys)
@@ -104,7 +95,7 @@ class RemovalPlan:
                 reply = await call(lambda client: with_reconnect(partial(send, client)))
         except DfsError as error:
             if is_repeated or isinstance(error, UNANSWERED):
-                outcome.unanswered |= {key: self.entries[key].version for key in names if key in self.entries}
+                outcome.unanswered |= {key: self.entries[key].version for key in keys}
             raise
         for key in reply.removed:
             planned_version = self.entries[key].version if key in self.entries else 0
@@ -134,26 +125,18 @@ class RemovalPlan:
             else:
                 outcome.missing.append(key)
 
-    async def _remove_together(self, client: Client, names: list[str], *, prefix: bool) -> KeysRemoved:
-        if not self.purge:
-            return await client.remove(names)
-        if self.up_to:
-            return await client.purge_planned(names, self.up_to)
-        return await client.remove(names, prefix=prefix, purge=True)
-
     async def _remove_unchanged(self, client: Client, keys: list[str]) -> KeysRemoved:
         """Remove those of `keys` that still have their planned versions. The result has the others as missing."""
         reply = KeysRemoved(removed=[], missing=[])
-        remover = Remover(client)
 
         async def remove(key: str) -> None:
             try:
                 if self.purge:
-                    purged = await self._purge_unchanged(client, key)
+                    purged = await client.purge_planned(key, self.up_to)
                     reply.removed.extend(purged.removed)
                     reply.missing.extend(purged.missing)
                     return
-                await remover.remove(key, self.entries[key].version)
+                await remove_if_current(client, key, self.entries[key].version)
                 if bucket_of_entry(key) and await current_entry(client, key):
                     return  # the folder entry of a bucket stays as long as the bucket has any file
                 reply.removed.append(key)
@@ -165,14 +148,6 @@ class RemovalPlan:
         positions = {key: position for position, key in enumerate(keys)}
         reply.removed.sort(key=lambda key: positions[key])
         return reply
-
-    async def _purge_unchanged(self, client: Client, key: str) -> KeysRemoved:
-        if self.up_to:
-            return await client.purge_planned(key, self.up_to)
-        current = await current_entry(client, key)
-        if current and current.version != self.entries[key].version:
-            return KeysRemoved(removed=[], missing=[key])
-        return await client.remove(key, purge=True)
 
 
 def _removal_order(key: str) -> int:

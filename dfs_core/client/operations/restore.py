@@ -34,7 +34,7 @@ async def removed_below(client: Client, prefix: str, *, renamed: bool = False) -
     """
     async for page in pages(client, f"{prefix}/", removed=True):
         for entry in page.entries:
-            if entry.removed and (renamed or not entry.renamed_to):  # older nodes list the current keys instead
+            if renamed or not entry.renamed_to:
                 yield entry
 
 

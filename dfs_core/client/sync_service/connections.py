@@ -25,7 +25,7 @@ class SharedClient:
         self._reading: asyncio.Task[None] | None = None
 
     async def send(self, report: RequestFor[Done]) -> None:
-        """Send a report about a folder. Raises PeerTooOld if the node remembers no folders."""
+        """Send a report about a folder."""
         await self.client._call(report)
 
     async def changes(self) -> AsyncGenerator[Message, None]:

@@ -91,7 +91,7 @@ class FolderState(msgspec.Struct, frozen=True):
     recent: tuple[RecentAction, ...] = ()  # the newest first
     wish_ms: int = 0  # `at_ms` of the last `FolderRequest` that was carried out
     unwatched: int = 0  # the number of directories in which changes are noticed only by polling
-    cause: str = ""  # this and `advice` are the parts of `problem`; empty from an older daemon
+    cause: str = ""  # this and `advice` are the parts of `problem`
     advice: str = ""
 
 

@@ -52,8 +52,6 @@ def effects_of(preview: LayoutPreviewed, files_max: int = 3, *, is_drain: bool =
         effects.append(Effect("copies", f"{preview.copies_after} (before: {preview.copies_before})", "warn"))
 
     storing_nodes = preview.storing_after
-    if storing_nodes < 0:  # older nodes do not report this: count those that would hold data (0 in an empty cluster)
-        storing_nodes = sum(share.after > 0 for share in preview.nodes)
     # A removal lowers the target to the number of nodes.
     wanted_copies = max(preview.copies_before, preview.copies_after, preview.folder_copies)
     has_too_few_nodes = 0 < storing_nodes < wanted_copies
@@ -127,10 +125,7 @@ def effects_of_groups(preview: LayoutPreviewed, named: Callable[[str], str]) -> 
             " it, and uploads may fail"
         )
         effects.append(Effect("warning", with_advice(problem, FREE_SPACE()), "warn"))
-    return [
-        *effects,
-        Effect("warning", "this cannot be undone, and 0.12.0 and older can then no longer run this cluster", "warn"),
-    ]
+    return [*effects, Effect("warning", "this cannot be undone", "warn")]
 
 
 def verification_summary(result: KeyVerified) -> tuple[str, Severity]:
@@ -220,7 +215,7 @@ def drain_targets(layout: LayoutFound) -> int:
 
 def drain_needs(layout: LayoutFound) -> int:
     """Return how many nodes must remain, so that a draining node can give up all its copies."""
-    return layout.most_copies or layout.copies
+    return layout.most_copies
 
 
 def disk_usage_notes(listing: CopiesListed) -> list[str]:
@@ -317,25 +312,15 @@ def effect_of_copies(folder: FolderCopies, copies: int, possible: int) -> str:
     them.
     """
     achievable = min(copies, possible)
-    actual = _actual_copies(folder)
+    actual = folder.possible_copies
     before = counted(folder.copies, "copy")
     if actual < folder.copies:
         before = f"{actual} of {before}"
     after = counted(copies, "copy")
     if achievable < copies:
         after += f" ({achievable} for now, as {few_nodes(achievable)})"
-    bytes_per_copy = folder.chunk_bytes if folder.chunk_bytes >= 0 else folder.bytes  # older nodes report none
-    usage = _change_of_usage(bytes_per_copy * (achievable - actual))
+    usage = _change_of_usage(folder.chunk_bytes * (achievable - actual))
     return f"{folder.path} ({format_size(folder.bytes)}) has {before}. With {after}, {survival(achievable)}. {usage}."
-
-
-def _actual_copies(folder: FolderCopies) -> int:
-    """Return how many copies a folder has now. If the node does not report that, estimate it from the disk usage."""
-    if folder.possible_copies:
-        return folder.possible_copies
-    if folder.bytes:
-        return folder.disk_bytes // folder.bytes
-    return folder.copies
 
 
 def _change_of_usage(added_bytes: int) -> str:

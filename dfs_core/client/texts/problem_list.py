@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from dfs_core.model.audit.health_finding import findings_of
 from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, OTHER_RESTORE, REJECTED, UNREACHABLE
 from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY
 from dfs_core.problems.problem import SUGGESTION, Problem
@@ -17,13 +16,13 @@ if TYPE_CHECKING:
 
 def problems_of(status: NodeStatus) -> list[Problem]:
     """Return the problems and suggestions of the cluster, the gravest first."""
-    return status.problems or []
+    return status.problems
 
 
 def dismissal_hint(status: NodeStatus, problems: Iterable[Problem]) -> str:
     """Return how to dismiss the suggestions among `problems`. Returns "" if there are none, or the node cannot."""
     kinds = list(dict.fromkeys(each.kind for each in problems if each.severity == SUGGESTION))
-    if not kinds or status.problems is None or status.role != "full":
+    if not kinds or status.role != "full":
         return ""
     if len(kinds) == 1:
         return f"to hide this suggestion: 'dfs-core dismiss {kinds[0]}'"
@@ -33,7 +32,7 @@ def dismissal_hint(status: NodeStatus, problems: Iterable[Problem]) -> str:
 def offline_as_expected(status: NodeStatus) -> set[str]:
     """Return the short ids of the intermittent nodes that are offline without being a problem."""
     absences = {kind.name for kind in (UNREACHABLE, NO_MAJORITY, AWAY_TOO_LONG, REJECTED, OTHER_RESTORE, LOCKED)}
-    missed = {node for each in problems_of(status) if each.kind in absences for node in each.nodes}
-    cited = {node for each in findings_of(status) if each.kind == "unreachable" for node in each.nodes}
+    missed = {node for each in status.problems if each.kind in absences for node in each.nodes}
+    cited = {node for each in status.findings if each.kind == "unreachable" for node in each.nodes}
     offline = {short_id(peer.node) for peer in status.peers if peer.liveness not in ("self", "up")}
     return (cited & offline) - missed

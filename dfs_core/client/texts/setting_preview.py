@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client.texts.change_preview_text import fewer_copies, move_to_vaults, survival
 from dfs_core.client.texts.setting_text import COMPRESS, format_with_unit, parse_value
 from dfs_core.errors import InvalidInput
-from dfs_core.problems.advice import ADD_OR_FEWER, UPGRADE, Explanation, explained
+from dfs_core.problems.advice import ADD_OR_FEWER, Explanation, explained
 from dfs_core.util.format import counted, format_size, short_id
 
 if TYPE_CHECKING:
@@ -26,10 +26,9 @@ _RETENTION = {  # what each setting deletes; the fields stand for the values of 
     "grace_ms": "chunks that have been unreferenced for more than {grace_ms} are deleted permanently",
 }
 _COMPRESSION_WARNING = (
-    "new versions will be compressed and stored as deltas; stored files stay as they are. Releases before 0.10.0 can "
-    "then no longer run this cluster. A vault can recognise a compressible file that it already knows by the sizes of "
-    "its chunks. Text that was deleted from a file can stay in the cluster until the file is purged "
-    "(docs/internals/crypto.md)"
+    "new versions will be compressed and stored as deltas; stored files stay as they are. A vault can recognise a "
+    "compressible file that it already knows by the sizes of its chunks. Text that was deleted from a file can stay in "
+    "the cluster until the file is purged (docs/internals/crypto.md)"
 )
 
 
@@ -54,8 +53,6 @@ def find_setting(found: SettingsListed, name: str) -> SettingEntry:
     for setting in found.settings:
         if setting.name == name:
             return setting
-    if name == COMPRESS:
-        raise InvalidInput(explained("this node runs an older dfs, which cannot compress", UPGRADE(it="it")))
     known = ", ".join(setting.name for setting in found.settings)
     raise InvalidInput(f"unknown setting {name!r}; the settings are {known}")
 

@@ -61,8 +61,8 @@ def count_text(kind: Freeable) -> str:
 
 
 def freed_text(kinds: Sequence[Freeable]) -> str:
-    """Return the space that deleting `kinds` frees on all nodes. Older nodes report the size of one copy instead."""
-    return format_size(sum(kind.disk_bytes if kind.disk_bytes >= 0 else kind.bytes for kind in kinds))
+    """Return the space that deleting `kinds` frees on all nodes."""
+    return format_size(sum(kind.disk_bytes for kind in kinds))
 
 
 def folder_bytes(folder: FreeableFolder, kinds: Collection[str]) -> int:
@@ -160,14 +160,13 @@ def notes(survey: FreeableFound) -> list[str]:
 
 
 def _notes_on_accounts(accounts: Sequence[SpaceAccount]) -> list[str]:
-    if not accounts:
-        return ["this node's release does not report the space of each node; that needs dfs 0.10.0"]
     lines = []
     if unreachable := [account.name for account in accounts if not account.reachable]:
         lines.append(f"{some_names(unreachable)}: unreachable, so the last report is shown")
     if incomplete := [account.name for account in accounts if account.reachable and not account.complete]:
-        reason = "the node is older than 0.10.0, or did not finish measuring its directory"
-        lines.append(f"{some_names(incomplete)}: only chunks are counted; {reason}")
+        lines.append(
+            f"{some_names(incomplete)}: only chunks are counted; the node did not finish measuring its directory"
+        )
     if in_object_storage := [account.name for account in accounts if account.object_storage]:
         lines.append(f"{some_names(in_object_storage)}: the chunks are in object storage")
     return lines

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 
 from dfs_core.client import DfsError, KeyEntry, NotEnoughCopies, QuotaExceeded, StoreFull, VersionChanged
 from dfs_core.client.filename_key_mapping import folder_key
-from dfs_core.client.operations.conditional_removal import Remover
+from dfs_core.client.operations.conditional_removal import remove_if_current
 from dfs_core.client.operations.folder_transfer import target_keys, transfer_folder, unfinished_move
 from dfs_core.client.operations.quota_lookup import largest_recent_size, quotas_by_folder
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
@@ -67,7 +67,7 @@ class FileChanges:
             elif may_end_save and await merge_backup(self._files, item.entry, self._awaits_content):
                 return
             elif is_conditional:
-                await Remover(self._client).remove(item.path, item.entry.version)
+                await remove_if_current(self._client, item.path, item.entry.version)
             else:
                 await self._execute(RemovalPlan.of_file(item.path, item.entry.version))
 

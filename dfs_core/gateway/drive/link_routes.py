@@ -5,11 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 from aiohttp import web
 
-from dfs_core.client import AccessKey, LinkEntry, LinkFound, Refused
+from dfs_core.client import AccessKey, LinkFound, Refused
 from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
@@ -18,24 +17,13 @@ from dfs_core.gateway.drive.selections import read_selection, selected_paths
 from dfs_core.gateway.drive_links import url_of_link
 from dfs_core.model.shared_links import PER_ISSUER_MAX, VALID_S_MAX
 
-_Link = TypeVar("_Link", LinkEntry, LinkFound)
-
 _NO_ADDRESS = (
     "Links need the address at which other people reach this drive. Ask the person who runs dfs to set drive_url in"
     " node.toml, or to start the drive with --url."
 )
-_TOO_OLD = "Links need dfs 0.13 on every node, and each node must be running. Ask the person who runs dfs."
 _REFUSALS = {
-    "level": _TOO_OLD,
-    "version": _TOO_OLD,
     "missing": "This folder is empty. Add a file first.",
     "limit": f"You have {PER_ISSUER_MAX} links already. End one of them first.",
-}
-_TOO_OLD_TO_RESUME = "Resuming a link needs dfs 0.15 on every node. Share it again, or ask the person who runs dfs."
-_RESUME_REFUSALS = {
-    "level": _TOO_OLD_TO_RESUME,
-    "version": _TOO_OLD_TO_RESUME,
-    "missing": "Nothing has this name now.",
 }
 
 
@@ -74,7 +62,7 @@ async def _share(request: DriveRequest, drive_url: str) -> web.StreamResponse:
 
 
 async def _links(request: DriveRequest, drive_url: str) -> web.StreamResponse:
-    own = await _listed(request.files.client.find_links, _key_id(request))
+    own = await request.files.client.find_links(_key_id(request))
     rows = [_row(found, drive_url) for found in own]
     return json_reply({"links": rows, "unavailable": "" if drive_url else _NO_ADDRESS})
 
@@ -84,9 +72,9 @@ async def _resume(request: DriveRequest) -> web.StreamResponse:
     try:
         await request.files.client.resume_link(id_)
     except Refused as error:
-        if error.reason not in _RESUME_REFUSALS:
+        if error.reason != "missing":
             raise
-        raise DriveError(409, _RESUME_REFUSALS[error.reason]) from error
+        raise DriveError(409, "Nothing has this name now.") from error
     return reply(204)
 
 
@@ -97,7 +85,7 @@ async def _unshare(request: DriveRequest) -> web.StreamResponse:
 
 async def _own_link_id(request: DriveRequest, parameter: str) -> str:
     id_ = request.http.query[parameter]
-    own = await _listed(request.files.client.list_links, _key_id(request))
+    own = await request.files.client.list_links(_key_id(request))
     if all(link.id != id_ for link in own):
         raise DriveError(404, "You have no such link. It may have ended already.")
     return id_
@@ -107,7 +95,7 @@ async def _count_links(request: DriveRequest) -> web.StreamResponse:
     """Count the working links to the selected paths and below them, as far as the key can see what they share."""
     selected = set(selected_paths(request.path, await read_selection(request)))
     counts = {"own": 0, "others": 0}
-    for link in await _listed(request.files.client.list_links):
+    for link in await request.files.client.list_links():
         if not link.paused and _is_within(link.path, selected) and await _may_see(request, link.path):
             counts["own" if link.issuer_id == _key_id(request) else "others"] += 1
     return json_reply(counts)
@@ -121,10 +109,6 @@ async def _may_see(request: DriveRequest, path: str) -> bool:
     if path.endswith("/"):
         return await request.permissions.may_list(path)
     return await request.permissions.may("GET", path)
-
-
-async def _listed(links_of: Callable[[str], Awaitable[list[_Link]]], issuer_id: str = "") -> list[_Link]:
-    return await links_of(issuer_id)
 
 
 def _key_id(request: DriveRequest) -> str:

@@ -18,7 +18,7 @@ from dfs_core.gateway.drive.deleted_files import DeletedFiles
 from dfs_core.gateway.drive.drive_request import READ_HEADERS, DriveRequest, unchanged
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Item
-from dfs_core.gateway.drive.history import LISTED_MAX, History
+from dfs_core.gateway.drive.history import History
 from dfs_core.gateway.drive.name_search import Words, search
 from dfs_core.gateway.drive.paths import is_shown, name_of, parent_of
 from dfs_core.gateway.drive.permissions import Permissions
@@ -149,16 +149,6 @@ async def _zip(request: DriveRequest, selections: Selections) -> web.StreamRespo
         return await send_zip(request.http, name_of(request.path) or "files", size, archive.blocks())
 
 
-async def _deleted(request: DriveRequest) -> web.StreamResponse:
-    """List the newest deleted files one by one, for the page of release 0.11."""
-    found = await History(request.files).deleted(request.path, is_shown)
-    entries = [
-        {"path": last.key, "version": last.version, "size": last.size, "deleted_ms": deleted_ms}
-        for deleted_ms, last in found[:LISTED_MAX]
-    ]
-    return json_reply({"entries": entries, "more": len(found) > LISTED_MAX})
-
-
 async def _trash(request: DriveRequest) -> web.StreamResponse:
     query = request.http.query
     words = Words(query["name"]) if query.get("name") else None
@@ -217,7 +207,6 @@ ROUTES: dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamRespo
     ("GET", "versions"): _versions,
     ("GET", "version"): _version,
     ("HEAD", "version"): _version,
-    ("GET", "deleted"): _deleted,
     ("GET", "trash"): _trash,
     ("POST", "undelete"): _undelete,
     ("POST", "restore"): _restore,

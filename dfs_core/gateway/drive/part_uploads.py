@@ -1,6 +1,6 @@
 """The requests with which the page uploads a large file in parts. Each is a step of an S3 multipart upload.
 
-All of them are POSTs: an older drive ignores their parameters, and would apply a PUT or a DELETE to the file itself.
+All of them are POSTs, because a PUT or a DELETE stands for the file itself.
 """
 
 from __future__ import annotations

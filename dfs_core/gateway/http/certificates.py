@@ -143,13 +143,6 @@ class OwnCertificate(ServedCertificates):
             self._task.succeeded()
 
 
-async def watch_certificate(context: ssl.SSLContext, certificate: Path, key: Path | None) -> NoReturn:
-    """Poll the certificate files, and use a renewed certificate for new connections. Runs until cancelled."""
-    own = OwnCertificate(context, certificate, key, GatewayReporter())
-    await own.check()
-    await own.keep_current()
-
-
 def _stamps(*files: Path) -> list[tuple[int, int, int]]:
     """Return what changes with the content, also if a copy keeps the time of modification."""
     return [(found.st_ino, found.st_size, found.st_ctime_ns) for found in map(Path.stat, files)]

@@ -139,7 +139,7 @@ class EventNotifier:
         """Post the changes since the checkpoint. Returns if the webhook was so slow that the node has dropped some."""
         if not self._delivered:
             self._delivered = await self._load_checkpoint()
-            await self._save_checkpoint()  # save now: the node may be too old to watch, and stop for an upgrade
+            await self._save_checkpoint()  # now, since the node may stop before its first event
         watch = self._client.watch(_CHECKPOINT_INTERVAL_S, _CHECKPOINT_INTERVAL_S, self._delivered)
         is_first = True  # the node's status, which also precedes a change that fails each time
         async with aclosing(watch) as events:

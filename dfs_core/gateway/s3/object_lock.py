@@ -67,7 +67,7 @@ def requested_lock(headers: Mapping[str, str], bucket: Bucket) -> VersionLock | 
         if headers[_MODE] not in _MODES:
             raise S3Error("InvalidArgument", "Unknown wormMode directive")
         return _retention(headers[_MODE].lower(), _parse_date(headers[_UNTIL]), hold)
-    # The node applies the default too, but one of release 0.10.0 only to uploads without attributes.
+    # The node applies the default too, but `permitted_lock` and the import compare with it.
     if rule := default_lock({f"{DOCUMENT}{OBJECT_LOCK}": bucket.documents[OBJECT_LOCK]}):
         return _retention(rule.mode, datetime.now(UTC) + timedelta(days=rule.days), hold)
     return VersionLock(hold=True) if hold else None

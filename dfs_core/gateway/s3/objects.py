@@ -557,8 +557,8 @@ class Objects:
             )
         if match is not None:
             await self._remove_matching(bucket, key, match)
-        elif not await self._remove_current(stored) and not (bucket.status and await self._add_delete_marker(stored)):
-            return False, ""
+        elif not await self._remove_current(stored) and bucket.status:
+            await self._client.mark_removed(stored)  # S3 adds a delete marker even without a current version
         if not bucket.status:
             return False, ""
         return True, await self._newest_marker_id(bucket, stored)
@@ -592,16 +592,6 @@ class Objects:
             await self._client.mark_removed(key, entries[0].version)
         except (VersionChanged, Refused):
             raise lost from None
-        return True
-
-    async def _add_delete_marker(self, stored: str) -> bool:
-        """Add a delete marker to a key that has no current version. Returns False if a node's release is too old."""
-        try:
-            await self._client.mark_removed(stored)
-        except Refused as error:
-            if error.reason not in ("level", "version"):
-                raise
-            return False
         return True
 
     async def _remove_matching(self, bucket: Bucket, key: str, match: str) -> None:

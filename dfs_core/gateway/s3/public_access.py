@@ -111,7 +111,7 @@ def bucket_policy(bucket: Bucket) -> Policy | None:
 
 @lru_cache(maxsize=256)
 def _rules(text: str, bucket: str) -> Policy | None:
-    document = policy_of(bucket, text)  # an older node renames a bucket without rewriting its policy
+    document = policy_of(bucket, text)  # older releases stored a renamed bucket with its old policy
     return read_policy(document.encode(), bucket) if document else None
 
 
@@ -423,7 +423,7 @@ class PublicAccess:
 
     async def _grant(self, wanted: Permission) -> None:
         try:
-            created = await self._client.create_access(
+            await self._client.create_access(
                 _shortened(_name_of(wanted)),
                 read_only=wanted.kind not in ("WRITES", "CHANGES"),
                 bucket=wanted.bucket,
@@ -436,9 +436,6 @@ class PublicAccess:
             if wanted.scope in _scopes(await self._all_permissions(refresh=True)):
                 return  # another request has already created it
             raise S3Error("InvalidRequest", f"{error}; revoke or rename that access key") from None
-        if not _ID.fullmatch(created.access_key_id):
-            await self._client.revoke_access(created.access_key_id, by="id")
-            raise not_implemented("Public access while a node runs an older release of dfs")
 
 
 def check_public_actions(policy: Policy) -> None:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 class CountBasis(msgspec.Struct, frozen=True):
     """The setting `copies`, each node's latest loss of copies as NODE:BOOT:NUMBER, and the last applied log entry."""
 
-    copies: int = 0  # 0 in the reports of older leaders
+    copies: int = 0  # 0 before the first report
     lost_disks: list[str] = []
     log_index: int = 0  # 0 on a vault
 

@@ -506,7 +506,7 @@ def with_storage_reasons(
 ) -> tuple[str, list[Problem]]:
     """Add the slow nodes to the leader's report, and the failed ones that it does not name.
 
-    The leader may be of an older release, or its audit may hang on its own disk.
+    The leader's audit may hang on its own disk.
     """
     unnamed = [node for node in failed if not is_named_as_failed(node, reasons)]
     reasons = [*reasons, *(_storage_failure(node, failed[node]) for node in unnamed)]
@@ -629,7 +629,7 @@ class LatestSnapshot:
     chunks: frozenset[bytes] = frozenset()  # of all snapshots that the cluster keeps
     deleted: int = 0  # versions that were purged or have expired since the snapshot
     receipts: Mapping[NodeId, Receipt] = field(default_factory=dict)
-    issuers: Sequence[NodeId] = ()  # the vaults whose receipts vouch for it; none if they run an older release
+    issuers: Sequence[NodeId] = ()  # the vaults whose receipts vouch for it
     is_intact: bool = True
     is_reachable: bool = True
 

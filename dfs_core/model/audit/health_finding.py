@@ -1,6 +1,6 @@
-"""The form in which releases up to 0.13.0 send the reasons for the health state, and programs still read them.
+"""The reasons for the health state in the form that `--json` and the Python client document as `findings`.
 
-dfs itself works with `Problem`, and converts only where a report is built or one of an older node is read.
+dfs itself works with `Problem`, and converts where a report is built.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import msgspec
 from dfs_core.problems.advice import with_advice
 from dfs_core.problems.problem import Problem
 
-# The kinds of problem behind each kind of finding. A finding of an older node becomes the first of them.
+# The kinds of problem behind each kind of finding.
 _PROBLEM_KINDS = {
     "unreachable": ("unreachable", "no_majority", "offline_as_expected"),
     "storage_failed": ("storage_failed",),
@@ -33,8 +33,6 @@ _ABOUT_ABSENT_NODES = {
 
 
 class _Report(Protocol):
-    @property
-    def reasons(self) -> Sequence[str]: ...
     @property
     def findings(self) -> Sequence[HealthFinding]: ...
 
@@ -67,7 +65,7 @@ class HealthFinding(msgspec.Struct, frozen=True):
 
 
 def as_finding(reason: Problem) -> HealthFinding:
-    """Return a reason for the health state in its released form."""
+    """Return a reason for the health state as a finding."""
     nodes = reason.nodes if reason.kind in _ABOUT_ABSENT_NODES else []
     return HealthFinding(reason.statement, reason.remedy.text, _FINDING_KINDS.get(reason.kind, ""), nodes)
 

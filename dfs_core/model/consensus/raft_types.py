@@ -108,7 +108,7 @@ class RequestVote(msgspec.Struct, frozen=True, tag="request_vote"):
 class VoteAnswer(msgspec.Struct, frozen=True, tag="vote_answer"):
     """The response to RequestVote. `term` is the requested term if the vote was granted, otherwise the voter's term.
 
-    The voter's log ends at `last_index` and `last_term`, which are -1 if an older release sent the message.
+    The voter's log ends at `last_index` and `last_term`; -1 stands for no statement, and never for an empty log.
     `configuration_index` is the index of the last configuration that the voter knows to be committed. `voters` are the
     voters of that configuration and of all newer ones. If the voter's log may have lost entries, `incomplete` lists the
     voter and all nodes that have reported the same to it.

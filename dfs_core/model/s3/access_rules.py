@@ -15,8 +15,7 @@ import msgspec
 from dfs_core.errors import InvalidInput, NotAllowed
 from dfs_core.model.ids import check_key
 
-# The values of `can`, apart from "" for no restriction. A gateway of 0.10.0 treats a value that it does not know like
-# ADD, without any deletions. OBJECTS therefore needs no level of its own, as long as it allows all that ADD allows.
+# The values of `can`, apart from "" for no restriction.
 ADD, OBJECTS, WRITE_ONLY, POLICY = "add", "objects", "write-only", "policy"
 RULES = "rules"  # `can` in the log and the catalog, if `prefix` holds encoded `AccessRules`
 RULES_BYTES_MAX = 32 * 1024  # of one access key

@@ -68,7 +68,7 @@ class SpaceAccount(msgspec.Struct, frozen=True):
     reserve: int = -1  # disk space that chunks must leave free; -1 if unknown
     reservations: int = 0  # reserved by uploads through this node, and not yet written
     reachable: bool = True  # if false, the figures come from its last report, and its chunks are `unlisted`
-    complete: bool = False  # its directory was measured; false if it is unreachable or older than release 0.10.0
+    complete: bool = False  # its directory was measured; false if it is unreachable or took too long
     object_storage: bool = False  # its chunks are not in its data directory
 
     @property

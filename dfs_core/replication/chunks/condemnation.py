@@ -101,7 +101,7 @@ class Condemnation:
     async def not_running(self, uploads: Collection[bytes], consent: Consent) -> list[bytes]:
         """Return those of the version ids in `uploads` whose upload no node is running.
 
-        Raises DfsError if a node whose consent is needed cannot be queried, for example because its release is old.
+        Raises DfsError if a node whose consent is needed cannot be queried.
         """
         if not uploads:
             return []

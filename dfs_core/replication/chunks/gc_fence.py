@@ -40,7 +40,7 @@ from dfs_core.transport.mesh import Mesh
 from dfs_core.util.changes import Changes
 from dfs_core.util.task_record import TaskRecord
 
-FENCE_WAIT_S = 1.5  # below the two seconds after which requesters up to 0.13.0 time out
+FENCE_WAIT_S = 1.5  # short, because the requester repeats its query
 
 RETRY_S = 1.0  # after a disk error, or without a majority of the voters
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 # accepts uploads, or for a surplus copy to be deleted.
 DELETION_WAIT_S = 3.0
 PIN_QUERY_TIMEOUT_S = 2.0  # shorter than the wait above, so that an approval is still valid when it arrives
-PIN_QUERY_CHUNKS_MAX = 256  # released nodes refuse more
+PIN_QUERY_CHUNKS_MAX = 256  # a node refuses more
 
 
 class ChunkPins:
@@ -118,23 +118,21 @@ async def approve_on_all_nodes(
 ) -> list[bool]:
     """Return for each chunk in `request` whether all full nodes approve its deletion.
 
-    With `only_reachable`, unreachable nodes are skipped unless they are expected to reconnect soon.
-    Raises DfsError if any other node cannot be queried, unless `ignore_errors`
-    is set, in which case that node counts as approving.
+    With `only_reachable`, unreachable nodes are skipped unless they are expected to reconnect soon. Raises DfsError if
+    any other node cannot be queried, unless `ignore_errors` is set, in which case that node counts as approving.
     """
     full = uploading_nodes(chunks, only_reachable=only_reachable)
-    ignored = (DfsError,) if ignore_errors else ()
-    answers = await asyncio.gather(*(_query_node(chunks, node, request, ignored) for node in full))
+    answers = await asyncio.gather(*(_query_node(chunks, node, request, ignore_errors) for node in full))
     return [all(flags) for flags in zip(*answers, strict=True)]
 
 
-async def _query_node(
-    chunks: ChunkManager, node: NodeId, request: AskRelied, ignored: tuple[type[DfsError], ...]
-) -> Sequence[int]:
+async def _query_node(chunks: ChunkManager, node: NodeId, request: AskRelied, ignore_errors: bool) -> Sequence[int]:
     if node == chunks.node:
         return await approve_locally(chunks, request)
     try:
         reply = await chunks.peers.call(node, request, timeout_s=PIN_QUERY_TIMEOUT_S)
-    except ignored:
+    except DfsError:
+        if not ignore_errors:
+            raise
         return [1] * (len(request.addresses) // Address.size)
     return reply.free

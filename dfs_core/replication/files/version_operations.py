@@ -337,13 +337,12 @@ class KeyRemover:
         missing: list[str] = []
         parts = [key for key in keys if purge and is_hidden(key)]
         part_chunks = await asyncio.to_thread(self._chunks_of, parts) if parts else {}
-        is_planned = up_to > 0
         id_ = self._writer.command_id
         for start in range(0, len(keys), ENTRY_COMMANDS_MAX):
             part = keys[start : start + ENTRY_COMMANDS_MAX]
             wall_ms = int(self._clock.wall() * 1000)
             commands = [
-                PurgePlanned(id_(), key, up_to) if is_planned else Remove(id_(), key, wall_ms, purge) for key in part
+                PurgePlanned(id_(), key, up_to) if up_to > 0 else Remove(id_(), key, wall_ms, purge) for key in part
             ]
             for key, outcome in zip(part, await self._writer.consensus.propose_all(commands), strict=True):
                 if outcome.reason not in ("", "missing"):

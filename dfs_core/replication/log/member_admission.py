@@ -294,8 +294,8 @@ class Admission:
         """Commit the new member to the log and refresh this node's member list. Idempotent.
 
         `spent` is the hash of the invitation secret, and `level` is the highest feature level that the new node
-        supports. Raises NotAllowed if the invitation was already used or has ended, or if the new node or a member runs
-        too old a release.
+        supports. Raises NotAllowed if the invitation was already used or has ended, or if the new node does not support
+        the cluster's level.
         """
         if not await self._consensus.catch_up(patient=True):
             raise self._consensus.no_majority()

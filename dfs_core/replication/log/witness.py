@@ -353,8 +353,6 @@ class Witness:
         leader = consensus.leader
         if leader is None:
             return
-        # Read before the request, since a 0.5.0 leader also reports uncommitted entries
-        committed = consensus.commit_index
         place = await self._peers.call(leader, AskLogPlace(), timeout_s=REQUEST_TIMEOUT_S)
         wanted = self._wanted
         if wanted is not None and place.index >= wanted.index:
@@ -362,7 +360,7 @@ class Witness:
             self._wanted = None
             consensus.offer_snapshot(SnapshotPlace(place.index, place.term, voting, place.configuration_index))
             return
-        self._compaction.record(leader.digest, min(place.leader_index, committed))
+        self._compaction.record(leader.digest, place.leader_index)
         full = consensus.possible_voters() - {self._node.digest}
         index = min(self._compaction.last(full, place.index), self._catalog.applied_index)
         if index >= self.log.first_index:

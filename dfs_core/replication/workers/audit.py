@@ -269,7 +269,7 @@ class Audit:
                 self.recheck_all()
             worked = await self._check_due()
             self._adopt_checked_bases()
-        await self._backlog.announce(self._counting, self._term, self._layout.revision, self)
+        await self._backlog.announce(self._counting, self._term, self._layout.revision)
         now = self._clock.now()
         self.stats.waiting = sum(due <= now for due in self._due.values())
         self.stats.is_late = bool(self._unchecked) or now - self._first_due() >= LATE_S

@@ -10,8 +10,8 @@
 A grace period of less than an hour also shortens the wait of hints and orphans.
 
 A shortage of space makes the last three due at once, and `dfs-core free` all four. Such chunks are *hurried*. Every
-full node acts on the hints of its own uploads, so that no hint depends on a leader or its release. Only the leader
-schedules the rest. Hinted chunks and orphans wait in the table of *candidates* (`gc_candidates.py`).
+full node acts on the hints of its own uploads, so that no hint depends on a leader. Only the leader schedules the rest.
+Hinted chunks and orphans wait in the table of *candidates* (`gc_candidates.py`).
 
 The collector only proposes (`chunks/condemnation.py`). Waiting periods save work but protect no data, so it is safe for
 the collector to be wrong or late, or to run on several nodes. It sleeps until the log or the audit reports a change, or

@@ -298,13 +298,13 @@ class RepairBacklog:
 
     # -- announcing
 
-    async def announce(self, nodes: Collection[NodeId], term: int, revision: int, audit: Examiner) -> None:
+    async def announce(self, nodes: Collection[NodeId], term: int, revision: int) -> None:
         """Tell each of `nodes` its totals, if they have changed or it may have lost them."""
         for node in self._nodes.keys() - nodes:
             self._nodes[node].announced_to = _NOT_ANNOUNCED
-        await asyncio.gather(*(self._announce_to(node, term, revision, audit) for node in nodes))
+        await asyncio.gather(*(self._announce_to(node, term, revision) for node in nodes))
 
-    async def _announce_to(self, node: NodeId, term: int, revision: int, audit: Examiner) -> None:
+    async def _announce_to(self, node: NodeId, term: int, revision: int) -> None:
         backlog = self._nodes.setdefault(node, _NodeBacklog())
         now = self._clock.now()
         recipient = (self._nonce(node), revision)
@@ -312,13 +312,12 @@ class RepairBacklog:
             backlog.announced_to = recipient
             backlog.has_news = True
             backlog.start_over(0, SURPLUS, now)
-        if now < backlog.silent_until:
+        if now < backlog.silent_until or not backlog.has_news:
             return
+        backlog.has_news = False
+        backlog.silent_until = now + ANNOUNCE_S
         try:
-            if backlog.has_news:
-                backlog.has_news = False
-                backlog.silent_until = now + ANNOUNCE_S
-                await self._send_totals(node, term, backlog.chunk_counts)
+            await self._send_totals(node, term, backlog.chunk_counts)
         except DfsError:
             backlog.announced_to = _NOT_ANNOUNCED
             backlog.silent_until = self._clock.now() + RETRY_S

@@ -6,9 +6,6 @@ A paused worker therefore requests nothing.
 
 Repairs are *postponed* while the node could store no chunk at its last attempt, as on a full disk. It then stops asking
 once its queue has enough to try. A worker is *idle* if none of its queued repairs is due, and none is postponed.
-
-A leader of release 0.10 or older sends all addresses without a request. They are accepted as far as they fit into the
-queue, and that leader repeats the others.
 """
 
 from __future__ import annotations
@@ -95,10 +92,6 @@ class RepairRequests:
             self._leader = leader
             self._set_announcement(due)
 
-    def forget_leader(self) -> None:
-        """Discard the last announcement, because its sender no longer leads."""
-        self._set_announcement(_NOTHING_DUE)
-
     def _set_announcement(self, announcement: RepairsDue) -> None:
         self._announcement = announcement
         for schedule in self._schedules:
@@ -149,7 +142,8 @@ class RepairRequests:
         listed = await self._request(schedule, SURPLUS, SURPLUS, is_idle=True)
         if listed is not None:
             addresses = [Address(address) for address in split_addresses(listed.addresses)]
-            self.accept_surplus(addresses, listed.as_of, listed.copies)
+            self._release(addresses, listed.as_of, listed.copies)
+            self._pending.wake()
 
     def wake_at(self, schedule: Schedule) -> float:
         """Return when an idle worker should next call `request_missing`, unless the queue wakes it earlier."""
@@ -175,7 +169,7 @@ class RepairRequests:
         except DfsError as error:
             _log.debug("cannot get repair work from %s: %s", self._leader.short, error)
             if isinstance(error, NotLeader) and announcement is self._announcement:  # no new leader has announced
-                self.forget_leader()
+                self._set_announcement(_NOTHING_DUE)
             schedule.due_at = min(schedule.due_at, self._clock.now() + RETRY_S)
             schedule.again |= again
             return None
@@ -213,8 +207,3 @@ class RepairRequests:
         for address, copy_count, is_held in zip(addresses, copies, held, strict=True):
             priority = 0 if is_held else max(1, copy_count)
             self._pending.add(address, self._node, priority, is_first=copy_count == 0)
-
-    def accept_surplus(self, addresses: Sequence[Address], as_of: int, copies: bytes) -> None:
-        """Queue surplus copies for deletion. The arguments are those of `SurplusCopies.release`."""
-        self._release(addresses, as_of, copies)
-        self._pending.wake()

@@ -1,9 +1,8 @@
-"""Store the incidents and notices of single things so that nodes of 0.15.0 still find the records that they know.
+"""Store the incidents and notices of single things in groups, which is their format since 0.15.0.
 
-Those nodes have one condition for some groups of things, such as the lost disks of a machine. They would send an
-all-clear for a name that they do not know, and repeat the alert under their own. A group is therefore one record under
-its released name, whose gravest thing stands for it, and whose field `things` has them all. If such a node writes the
-record, that field is gone, and the next newer coordinator splits it again (`AlertRecords.split_groups`).
+That release had one condition for some groups of things, such as the lost disks of a machine. A group is therefore one
+record under the name that it had then, whose gravest thing stands for it, and whose field `things` has them all. A
+record that 0.15.0 has stored lacks that field, and the coordinator splits it (`AlertRecords.split_groups`).
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ _BY_MACHINE = (condition_name(DISK_LOST.name), condition_name(LINK_BROKEN.name))
 
 
 class ReleasedNames:
-    """The names under which 0.15.0 knows the conditions."""
+    """The names under which the conditions are stored."""
 
     def __init__(self, context: NodeContext, store: RecordStore) -> None:
         self._context = context
@@ -50,7 +49,7 @@ class ReleasedNames:
         return self._folder_groups().get(name, name)
 
     def _folder_groups(self) -> dict[str, str]:
-        """Return the groups of the folders that 0.15.0 calls waiting. It has one for each machine, by its host name."""
+        """Return the groups of the waiting folders. There is one for each machine, by its host name."""
         records = self._folders.all()
         if records is not self._read_from:
             self._read_from, self._of_folders = records, {}

@@ -16,27 +16,28 @@ from dfs_core.model.alerts import Notice
 from dfs_core.model.incidents import ERROR_LEVEL, Incident
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.alerts.receivers import Receivers
-from dfs_core.server.alerts.records import OLDER_NODES, AlertRecords
+from dfs_core.server.alerts.records import AlertRecords
 from dfs_core.server.problems.alert_names import HEALTH_NAMES, node_of
 from dfs_core.server.records.record_store import Topic
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.saved_document import SavedDocument
 
 QUEUE = "alerts owed"  # the document in `NodeState` in which 0.14.0 kept the texts that it could not deliver
+_PROGRESS = "older-nodes"  # the stored name of the record
 _LOST_TEXTS = Notice("some earlier alerts did not reach this receiver; 'dfs-core alerts list' shows them")
-_HEALTH = HEALTH_NAMES[0]  # the older nodes' only name for problems of the health
+_HEALTH = HEALTH_NAMES[0]  # the list's only name for problems of the health
 
 
 class _Progress(msgspec.Struct, frozen=True):
-    """How far the list of the older nodes was read. It is saved, so its fields keep their names."""
+    """How far the list was read. It is saved, so its fields keep their names."""
 
     number: int = 0  # of the last alert that was read or added
     told: dict[str, Known] = {}  # the open problems after that alert, as in `AlertSent.told`
-    added: list[int] = []  # the numbers of the alerts that newer nodes have added
+    added: list[int] = []  # the numbers of the alerts that 0.15.0 to 0.17.0 have added, which the records have too
 
 
 class AlertListMigration:
-    """Translate between the shared records and the list of the older nodes."""
+    """Reads the stored list into the shared records."""
 
     def __init__(self, context: FullContext, state: NodeState, receivers: Receivers, records: AlertRecords) -> None:
         """Does blocking I/O."""
@@ -56,12 +57,12 @@ class AlertListMigration:
             await asyncio.to_thread(self._state.delete, QUEUE)
 
     def sent(self) -> list[AlertSent]:
-        """Return the alerts that older nodes have sent."""
+        """Return the alerts that only the list has."""
         added = self._current_progress().added
         return [each for each in self._receivers.book.value.sent if each.number not in added]
 
     def read_list(self, now_ms: int) -> None:
-        """Record the problems that older nodes have reported as new or as ended since the last call."""
+        """Record the problems that the unread part of the list reports as new or as ended."""
         alerts = self._receivers.book.value.sent
         progress = self._current_progress()
         if not alerts or alerts[-1].number <= progress.number:
@@ -74,7 +75,7 @@ class AlertListMigration:
         for receiver_id in (each.id for each in self._receivers.of_alerts() if each.changed <= last_alert.at_ms):
             self._note_delivery(receiver_id, started, ended, now_ms)
         self._open_incidents(started, last_alert.at_ms)
-        self._progress.note({OLDER_NODES: replace(progress, number=last_alert.number, told=last_alert.told)})
+        self._progress.note({_PROGRESS: replace(progress, number=last_alert.number, told=last_alert.told)})
 
     def _note_delivery(self, receiver_id: str, started: Mapping[str, str], ended: Collection[str], now_ms: int) -> None:
         """Record that a receiver knows of these problems. `started` has the text for the end of each new problem."""
@@ -98,17 +99,17 @@ class AlertListMigration:
         return Incident(kind="", summary=summary, resolved=resolved, since_ms=at_ms, is_due=True)
 
     def _current_progress(self) -> _Progress:
-        return self._progress.all().get(OLDER_NODES, _Progress())
+        return self._progress.all().get(_PROGRESS, _Progress())
 
 
 def _resolved_texts(problems: Mapping[str, Known]) -> dict[str, str]:
-    """Return the text for the end of each of the older nodes' `problems`, under the name that newer nodes use.
+    """Return the text for the end of each of the list's `problems`, under the name that the records use.
 
-    Older nodes treat the health as one problem with a level. Newer nodes have a problem for each level (HEALTH_NAMES).
+    The list has the health as one problem with a level. The records have a problem for each level (HEALTH_NAMES).
     """
     texts = {}
     for name, problem in problems.items():
-        newer_names = HEALTH_NAMES[: problem.level] if name == _HEALTH else (name,)
-        for newer_name in newer_names:
-            texts[newer_name] = problem.over if newer_name == name else "the health of the cluster has improved"
+        record_names = HEALTH_NAMES[: problem.level] if name == _HEALTH else (name,)
+        for record_name in record_names:
+            texts[record_name] = problem.over if record_name == name else "the health of the cluster has improved"
     return texts

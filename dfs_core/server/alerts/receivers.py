@@ -1,11 +1,10 @@
 """Store the receivers of alerts, and share them among the full nodes.
 
-The *book* (`AlertBook`) has the receivers, and the list of sent alerts that nodes of 0.14.0 read. A removed receiver
-stays in it as a record with `removed`, so that a merge does not bring it back.
+The *book* (`AlertBook`) has the receivers, and the sent alerts that 0.14.0 has stored (`list_migration.py`). A removed
+receiver stays in it as a record with `removed`, so that a merge does not bring it back.
 
 A receiver can be a shell command. Such a command is never copied to other nodes, because that would let anyone who can
-add a receiver run anything on them. Heartbeats are records of their own, which nodes of 0.14.0 never get: those would
-take any unknown kind for ntfy.
+add a receiver run anything on them. Heartbeats are records of their own, outside the book.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ HEARTBEAT = "heartbeat"
 
 
 def merged(one: AlertBook, other: AlertBook) -> AlertBook:
-    """Merge two books exactly as nodes of 0.14.0 do, because they compare checksums."""
+    """Merge two books. The last release must get the same result, because nodes compare checksums."""
     records = latest(
         [*other.receivers, *one.receivers],
         key=lambda record: (record.id, record.node),
@@ -71,7 +70,7 @@ class SharedBook(SharedState[AlertBook]):
     def _changed(self) -> None:
         self.checksum = checksum(self.value)
 
-    def _differs(self, node: NodeId, report: NodeReport) -> bool:
+    def _differs(self, report: NodeReport) -> bool:
         return report.alerts not in ("", self.checksum)
 
     async def _exchange(self, node: NodeId) -> AlertBook:

@@ -20,13 +20,11 @@ from dfs_core.server.alerts.receivers import SENT_MAX
 from dfs_core.server.problems.alert_names import HEALTH_NAMES
 from dfs_core.server.records.record_store import RecordStore, Topic
 
-OLDER_NODES = "older-nodes"  # in place of a receiver's id, for what the nodes of 0.14.0 were told
-
 
 class Mute(msgspec.Struct, frozen=True):
     """The conditions that send no alert until the wall time `until_ms`, each with the highest level that is muted.
 
-    `levels` also has the groups of its things, for nodes of 0.15.0. They set only those, and leave `has_things` false.
+    `levels` also has the groups of its things. A mute that 0.15.0 has stored has only those, and no `has_things`.
     """
 
     until_ms: int
@@ -42,7 +40,7 @@ class Failure(msgspec.Struct, frozen=True):
 
 
 class Delivery(msgspec.Struct, frozen=True):
-    """An alert, and the ids of the receivers that have got it. Nodes of 0.14.0 do not record those."""
+    """An alert, and the ids of the receivers that have got it. 0.14.0 has stored no ids."""
 
     alert: AlertSent
     receivers: list[str] = []
@@ -79,7 +77,7 @@ class AlertRecords:
         self._notices.note({f"{receiver} {name}": each for name, each in notices.items()})
 
     def released_name(self, receiver: str, name: str) -> str:
-        """Return the name under which older nodes know the notice `name` of `receiver`."""
+        """Return the name of the group in which the notice `name` of `receiver` is stored."""
         return self._notices.group_of(f"{receiver} {name}").partition(" ")[2]
 
     def _released_key(self, key: str) -> str:
@@ -87,7 +85,7 @@ class AlertRecords:
         return f"{receiver} {self.incidents.group_of(name)}"
 
     def split_groups(self, present: Mapping[str, Condition]) -> None:
-        """Apply what an older node has recorded about a group to each of its things that is failing now."""
+        """Apply what 0.15.0 has stored about a group to each of its things that is failing now."""
         self._split_incidents(present)
         incidents = self.incidents.all()
         things: dict[str, Incident | Condition] = {**incidents, **present}

@@ -158,7 +158,7 @@ class Alerts:
         return min(self._outbox.send_due(), self._checked_at + self._timer.next_change_s)
 
     def _observe(self, health: HealthFound) -> tuple[Observer, Observation]:
-        """Observe the conditions, once more if that has split the incidents of older nodes."""
+        """Observe the conditions, once more if that has split stored groups of incidents."""
         incidents = self.records.incidents.all()
         observer = Observer(self._context, health, self._info.all_reports(), incidents, self._out_s())
         seen = observer.observe()

@@ -27,7 +27,7 @@ from dfs_core.encoding.admin_messages import (
     ListAccess,
 )
 from dfs_core.encoding.commands import GrantAccess, RevokeAccess
-from dfs_core.errors import InvalidInput, KeyNotFound, NotAllowed
+from dfs_core.errors import InvalidInput, KeyNotFound
 from dfs_core.model.s3.access_key_names import ADVICE, key_to_revoke
 from dfs_core.model.s3.access_rules import (
     ADD,
@@ -152,13 +152,6 @@ class AccessApi:
         if not matches:
             raise KeyNotFound(request.access_key_id, ADVICE, noun="access key")
         (key,) = matches
-        # The request says which restrictions its gateway enforces.
-        ignores_limits = bool(key.can or key.prefix) and not request.limits
-        ignores_rules = key.can == RULES and not request.rules
-        if ignores_limits or ignores_rules:
-            raise NotAllowed(
-                "this S3 gateway is too old to enforce the access key's permissions: restart 'dfs-core serve'"
-            )
         if key.sealed:
             secret = open_secret(
                 key.sealed, key_id=key.access_key_id, secrets=self._secrets(), cluster_id=self._cluster

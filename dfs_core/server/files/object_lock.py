@@ -22,7 +22,7 @@ class ObjectLockApi:
     """Sets the Object Lock of versions through the log."""
 
     def __init__(self, context: FullContext, *, reader: FileReader, writer: FileWriter) -> None:
-        self._catalog, self._clock = context.catalog, context.clock
+        self._clock = context.clock
         self._clock_trust = context.clock_trust
         self._reader, self._writer = reader, writer
 

@@ -16,7 +16,7 @@ from dfs_core.limits import STALLED_AFTER_S, TRANSFERS_MAX, TRANSFERS_WITHOUT_SP
 from dfs_core.replication.files.spool import has_room
 from dfs_core.transport.exchange import Exchange
 
-_THE_NODE = "the node"  # released clients try again only after an error with this name
+_THE_NODE = "the node"  # clients try again only after an error with this name
 
 
 class TransferPlaces:

@@ -142,8 +142,8 @@ class AuditService:
 
         The search may stop early, and then sets `key` in the result. Removing `node` is therefore safe only if both
         `items` and `key` are empty. Raises NoMajority if there is no leader, and PeerError if a node did not respond.
-        Raises NotLeader if the leader has changed, or runs an older release and has not counted all copies yet.
-        Raises Refused("searching") if the search takes long; the next call continues it.
+        Raises NotLeader if the leader has changed. Raises Refused("searching") if the search takes long; the next call
+        continues it.
         """
         return await self._query_leader(AskItems(limit=limit, only_on=str(node)), ONLY_ON_TIMEOUT_S)
 

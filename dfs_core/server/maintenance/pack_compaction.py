@@ -1,8 +1,7 @@
 """Compact the packs of all nodes on request, so that the space of deleted chunks becomes free now.
 
-Left alone, a node compacts a pack only when a good part of it is deleted (`store/local/packs.py`). A node of a release
-that does not know the request keeps to that rule. A full node also shrinks its log and its catalog
-(`space/log_space.py`).
+Left alone, a node compacts a pack only when a good part of it is deleted (`store/local/packs.py`). A full node also
+shrinks its log and its catalog (`space/log_space.py`).
 """
 
 from __future__ import annotations

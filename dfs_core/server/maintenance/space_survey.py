@@ -167,7 +167,7 @@ class SpaceSurvey:
 
     async def _node_space(self, node: NodeId, *, walk: bool) -> NodeSpaceKnown:
         if walk:
-            with suppress(DfsError):  # the node runs an older release, or has just failed
+            with suppress(DfsError):  # the node has just failed
                 if node == self._context.node:
                     return await self._meter.measure()
                 return await self._context.peers.call(node, AskNodeSpace(), timeout_s=WALK_TIMEOUT_S)

@@ -3,7 +3,7 @@
 Nodes compare when they connect and after a jump, and repeat that only while clocks differ. Only a response counts as a
 reading, because the age of a request is unknown.
 
-Each node reports its own clock, so that a coordinator of alerts that runs dfs 0.15.0 learns of it too.
+Each node reports only its own clock as a problem.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from dfs_core.util.changes import sleep_until
 from dfs_core.util.format import format_duration
 
 RETRY_S = 5.0
-REPEAT_S = 60.0  # while clocks differ: a time server may correct one without a jump, and older nodes announce none
+REPEAT_S = 60.0  # while clocks differ: a time server may correct one without a jump
 
 
 class ClockComparison:

@@ -122,8 +122,7 @@ class LayoutApi:
     async def _leader_counts(self) -> HeldBy:
         """Return a function that gives the number of chunks that a node holds, according to the leader.
 
-        Falls back to this node's own `held_by` if the leader is unreachable, or runs an older release that rejects the
-        request.
+        Falls back to this node's own `held_by` if the leader is unreachable.
         """
         leader = self._consensus.leader
         if leader is None or self._consensus.leads:
@@ -300,7 +299,7 @@ class LayoutApi:
             raise InvalidInput(
                 "a layout change cannot remove a node: use 'dfs-core remove', which first checks what would be lost"
             )
-        if request.dry_run:  # the preview says whether placement groups are possible
+        if request.dry_run:
             await catch_up_or_fail(self._consensus)
             return
         if request.placement_groups and not before.placement_groups:

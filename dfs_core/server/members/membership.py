@@ -10,7 +10,7 @@ from dfs_core.encoding.admin_messages import SEARCHING, ItemsListed
 from dfs_core.encoding.commands import SetMember
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
-from dfs_core.errors import LOSES_MAJORITY, InvalidInput, NotAllowed, NotLeader, PeerError, Refused
+from dfs_core.errors import InvalidInput, NotAllowed, NotLeader, PeerError, Refused
 from dfs_core.model.audit.replacement_advice import add_instead_of
 from dfs_core.model.audit.single_copies import warnings_before_join
 from dfs_core.model.ids import NodeId
@@ -76,7 +76,7 @@ class RemovalCheck:
             raise Refused(
                 "majority",
                 explained(
-                    f"cannot remove {name}: too many other voters are offline, so {LOSES_MAJORITY}",
+                    f"cannot remove {name}: too many other voters are offline, so the cluster would lose its majority",
                     START(it="them"),
                 ),
             )

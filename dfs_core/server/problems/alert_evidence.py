@@ -22,7 +22,6 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.problems.alert_names import (
     AWAY,
     BACKUP,
-    HEALTH_KIND,
     HEALTH_NAMES,
     MAJORITY,
     needs_majority,
@@ -102,7 +101,6 @@ class Evidence:
         of_node = node is not None and kind not in _KEPT_BY_CLUSTER
         has_reported = node is not None and self._has_reported(node, kind)
         depends_on_date = kind in KINDS and KINDS[kind].by_date
-        is_older_health_alert = name in HEALTH_NAMES and kind != HEALTH_KIND and incident.is_due
         table = (
             _Row(case=not of_node, needs=self.has_leader),
             _Row(case=of_node, needs=has_reported),
@@ -112,8 +110,6 @@ class Evidence:
             _Row(case=kind == node_kinds.CLOCK_WRONG.name, needs=not self._is_cut_off),
             _Row(case=name == BACKUP.name, needs=not self.permitted.include_all_vaults),
             _Row(case=name in HEALTH_NAMES, needs=not self._is_counting_copies),
-            # An older node alerts even about a permitted absence. If this node ended the alert, it would be sent again.
-            _Row(case=is_older_health_alert, needs=not self.permitted.are_only_cause_of(name)),
         )
         return _is_satisfied(table)
 

@@ -1,7 +1,7 @@
 """Name the conditions of alerts. A *condition* is one problem on one machine, as the alerts track it.
 
-Full nodes share conditions by name, which consists of a topic, a thing and a machine. Released nodes do so too: their
-names must stay (`alerts/grouped_records.py`), and they take whatever follows a space in a name for the id of a node.
+Full nodes share conditions by name, which consists of a topic, a thing and a machine. The names are stored, so they
+must stay (`alerts/grouped_records.py`). Whatever follows a space in a name is the id of a node.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dfs_core.replication.log.node_context import NodeContext
 
 # The conditions that are not made from a listed problem.
 HEALTH_NAMES = ("health", "health-2", "health-3")  # at least DEGRADED, at least AT RISK, LOST
-HEALTH_KIND = "health_state"  # their kind; 0.15.0, which alerts even about a permitted absence, gives them another
+HEALTH_KIND = "health_state"  # their kind
 MAJORITY = "majority"  # this node has none
 OFFLINE_KIND = "offline"  # only times the absence of an intermittent node
 

@@ -1,6 +1,6 @@
 """Turn the synced folders into problems. A summary names only the machine, because alerts send it.
 
-`sync --watch` and the sync service of dfs 0.14.0 are known only by their registrations, which end with them.
+A folder of `sync --watch` is known only by its registration, which ends with that command.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Check the members from this node's links and their reports, which works without a leader and for older nodes."""
+"""Check the members from this node's links and their reports, which works without a leader."""
 
 from __future__ import annotations
 

@@ -76,7 +76,7 @@ class ProblemList:
         return self._own_starts.dated(for_report(problem for check in self._node_checks for problem in check()))
 
     def alarms(self) -> list[str]:
-        """Return the released field `NodeStatus.alarms`. Damaged copies have a field of their own."""
+        """Return the field `NodeStatus.alarms`. Damaged copies have a field of their own."""
         return self._alarms(self.own(), self._of_cluster())
 
     async def health(self, *, for_alerts: bool = False) -> HealthFound:

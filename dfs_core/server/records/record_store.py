@@ -1,8 +1,8 @@
 """Store small records by topic and name, and share them among the full nodes. The later change of a record wins.
 
-They are not in the log, because they must change without a majority, and beside older nodes. Nodes of 0.14.0 know only
-the owner's choices (`Choice`), so those keep their format and their own checksum, and such a node gets nothing else.
-A choice is a dismissed suggestion or an expected backup. All other records are read and changed through a `Topic`.
+They are not in the log, because they must change without a majority. The owner's choices (`Choice`) are stored in a
+format of their own, and have their own checksum. A choice is a dismissed suggestion or an expected backup. All other
+records are read and changed through a `Topic`.
 
 Records name keys and folders, so a vault gets neither them nor their checksums.
 """
@@ -38,7 +38,7 @@ V = TypeVar("V")
 
 
 def _latest(records: Iterable[R]) -> list[R]:
-    """Return the latest version of each record, in the order that nodes of 0.14.0 use for the checksum of choices.
+    """Return the latest version of each record, in a fixed order, because nodes compare checksums.
 
     A withdrawal is a record without a name. It is kept so that another node cannot bring the withdrawn record back.
     """
@@ -125,7 +125,7 @@ class RecordStore(SharedState[Records]):
         self.choices_checksum = checksum(self.value.choices) if self.value.choices else ""
         self.records_checksum = checksum(self.value.records) if self.value.records else ""
 
-    def _differs(self, node: NodeId, report: NodeReport) -> bool:
+    def _differs(self, report: NodeReport) -> bool:
         return (report.choices, report.records) != (self.choices_checksum, self.records_checksum)
 
     async def _exchange(self, node: NodeId) -> Records:

@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 
 def checksum(value: object) -> str:
-    """Return a short hash of `value`. Released nodes compute it in the same way."""
+    """Return a short hash of `value`. The last release computes it in the same way."""
     return blake3(msgspec.msgpack.encode(value, order="deterministic")).hexdigest(8)
 
 
@@ -64,8 +64,8 @@ class SharedState(ABC, Generic[T]):
         """Compute the checksum of the new value, for this node's report."""
 
     @abstractmethod
-    def _differs(self, node: NodeId, report: NodeReport) -> bool:
-        """Return whether `node` can merge this state, and reports another checksum."""
+    def _differs(self, report: NodeReport) -> bool:
+        """Return whether `report` has another checksum than this copy."""
 
     @abstractmethod
     async def _exchange(self, node: NodeId) -> T:
@@ -106,7 +106,7 @@ class SharedState(ABC, Generic[T]):
         return sorted(
             node
             for node, report in context.reports.items()
-            if node in alive and self._differs(node, report) and context.members.layout.has_role(node, "full")
+            if node in alive and self._differs(report) and context.members.layout.has_role(node, "full")
         )
 
     def _next_partners(self) -> list[NodeId]:

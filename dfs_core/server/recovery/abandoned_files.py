@@ -116,7 +116,7 @@ class AbandonedFiles:
         return sum(self._counts.values())
 
     def count_with_incomplete(self) -> int:
-        """Return the number for this node's report, which is all that makes an older node pause garbage collection."""
+        """Return the number for this node's report, by which other nodes pause garbage collection at once."""
         return self.count() + self.alarm.of_node(self._context.node).gone.count
 
     def findings(self) -> dict[NodeId, Findings]:
@@ -267,7 +267,7 @@ class AbandonedFiles:
                 await self.alarm.share(findings)
         finally:  # garbage collection must pause even if the disk is full
             self._counts = counts
-        if self.count_with_incomplete() > before:  # until older nodes have the count, they collect garbage
+        if self.count_with_incomplete() > before:  # the findings may reach the other nodes later
             _log.error("%s", self.gc_pause_reason)
             for peer in sorted(self._context.peers.alive()):
                 await self._send_report(peer)
@@ -292,10 +292,10 @@ class AbandonedFiles:
                 await self._give_up()
 
     async def dismiss(self) -> None:
-        """End the alarm about lost files on all nodes. An offline one of 0.15.0 raises it again when it returns."""
+        """End the alarm about lost files on all nodes."""
         await self.dismiss_here()
         await self.alarm.close(self.findings())
         for node in self.alarm.reported():
-            if node in self._context.peers.alive():  # only a release that accepts this request reports such files
+            if node in self._context.peers.alive():
                 await self._context.peers.call(node, LiftForcedHold(), timeout_s=REQUEST_TIMEOUT_S)
             self.alarm.ignore_last_report(node)

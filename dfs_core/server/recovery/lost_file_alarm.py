@@ -1,6 +1,6 @@
 """The alarm about lost files as all full nodes show it, from the findings that each shares with the others.
 
-A node of 0.15.0 or earlier shares none, and sends only a number in its report.
+Until a node's findings arrive, the number in its report stands for them.
 """
 
 from __future__ import annotations

@@ -26,19 +26,10 @@ class PointerSharing:
 
     async def run(self) -> None:
         """Send the pointers until cancelled."""
-        sent_snapshot: dict[NodeId, int] = {}  # the newest one that each connected peer was sent
         watch = self._context.watch(SHARE_PAUSE_S)
         while True:
             message = self._pointers.to_share()
-            newest = self._pointers.newest
-            receivers = self._peers_behind()
-            # After a recovery, vaults of older releases still report the numbers of an earlier generation of the log.
-            # They would seem up to date, so every peer gets each new pointer once.
-            if self._context.members.known.generation:
-                alive = self._peers.alive()
-                receivers |= {node for node in alive if sent_snapshot.get(node) != newest}
-                sent_snapshot = dict.fromkeys(alive, newest)
-            for node in sorted(receivers):
+            for node in sorted(self._peers_behind()):
                 self._peers.notify(node, message)
                 watch.check_soon()
             await self.backup.update()

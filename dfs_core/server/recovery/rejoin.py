@@ -274,7 +274,7 @@ def replace_member(
     it does not match the invitation, and OSError or StoreError if the disk fails.
     """
     path, marker = directory.path, directory.marker
-    if admitted.cluster != marker.cluster.digest:  # older releases do not check this before they admit the node
+    if admitted.cluster != marker.cluster.digest:  # the admitting node checks this too
         raise NotAllowed(
             f"this invitation is from another cluster than {path}, whose node is unchanged. In that other cluster, run"
             f" 'dfs-core remove {identity.node_id.short}'"

@@ -153,7 +153,7 @@ class DrillWorker:
         for node in sorted(self._peers.alive()):
             member = self._members.member(node)
             if member is not None and member.holds_secrets:
-                with suppress(DfsError):  # an older leader keeps its own result until its next test
+                with suppress(DfsError):  # that node keeps its own result until its next test
                     await self._peers.call(node, request, timeout_s=REQUEST_TIMEOUT_S)
 
     def _is_due(self) -> bool:

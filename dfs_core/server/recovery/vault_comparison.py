@@ -166,9 +166,7 @@ class VaultComparison:
 
     @asynccontextmanager
     async def reading(
-        self,
-        vaults: Sequence[NodeId],
-        unpacker: SnapshotUnpacker | None = None,
+        self, vaults: Sequence[NodeId], unpacker: SnapshotUnpacker | None = None
     ) -> AsyncIterator[VaultSnapshots]:
         """Yield the snapshots of connected `vaults`, not searched yet."""
         sheet, work_dir = RecoverySheet(self._context.cluster, self._keyring.secrets), self._data_dir / "tmp" / "vaults"

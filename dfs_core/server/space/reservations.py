@@ -34,7 +34,6 @@ from dfs_core.clock import Clock
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import MakeRoom, PromiseRoom, Reservation, RoomPromised
 from dfs_core.errors import (
-    LARGEST_RESERVATIONS,
     NO_ROOM,
     NotAllowed,
     NotEnoughCopies,
@@ -132,15 +131,12 @@ class SpaceReservations:
         stored: StoredContent,
         admission: LogAdmission,
         reclaim_space: Callable[[NodeId], Awaitable[None]],
-        left_over: Callable[[], int],
     ) -> None:
         """`reports()` returns the newest report of each node, including this one.
 
         `reclaim_space(node)` deletes the chunks of this node's failed uploads, and then sends `node` a fresh report.
-        `left_over()` returns the current size of those chunks.
         """
         self._reclaim_space = reclaim_space
-        self._left_over = left_over
         self._context = context
         self._reports = reports
         self._clock = context.clock
@@ -471,8 +467,7 @@ class SpaceReservations:
         if not outstanding:
             return "", ""
         names = (f"{each.key!r} on {NodeId.parse(each.node).short}: {format_size(each.bytes)}" for each in others)
-        # LARGEST_RESERVATIONS opens the parenthesis.
-        keys_text = f"{LARGEST_RESERVATIONS}{', '.join(names)})" if others else ""
+        keys_text = f" (the largest: {', '.join(names)})" if others else ""
         return f", and other uploads need {format_size(outstanding)}", keys_text
 
 

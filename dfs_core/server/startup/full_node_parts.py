@@ -573,7 +573,6 @@ def _build_space_parts(
         StoredContent(writer, context.catalog),
         replica.admission,
         gc.make_room,
-        gc.aborted_uploads.left_over_bytes,
     )
     bucket_settings = BucketSettings(context.consensus, reader)
     object_lock = ObjectLockApi(context, reader=reader, writer=writer)

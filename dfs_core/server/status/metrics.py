@@ -74,16 +74,16 @@ def _copies(scrape: Scrape) -> dict[str, float]:
 
 
 def _severities(scrape: Scrape) -> dict[str, float]:
-    found = Counter(each.severity for each in scrape.status.problems or ())
+    found = Counter(each.severity for each in scrape.status.problems)
     return {severity: found[severity] for severity in SEVERITIES}
 
 
 def _kinds(scrape: Scrape) -> dict[str, float]:
-    return dict(Counter(each.kind for each in scrape.status.problems or ()))
+    return dict(Counter(each.kind for each in scrape.status.problems))
 
 
 def _error_kinds(scrape: Scrape) -> dict[str, float]:
-    return dict(Counter(each.kind for each in scrape.status.problems or () if each.severity == ERROR))
+    return dict(Counter(each.kind for each in scrape.status.problems if each.severity == ERROR))
 
 
 METRICS: dict[str, MetricDefinition] = {

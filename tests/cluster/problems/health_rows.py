@@ -6,11 +6,9 @@ from random import Random
 from unittest.mock import patch
 
 import pytest
-from msgspec.structs import replace
 
 from dfs_core.errors import NotEnoughCopies, StoreError, StoreFull
 from dfs_core.limits import SNAPSHOTS_KEPT
-from dfs_core.server.maintenance import health
 from tests.cluster.problems.cluster_setup import join_voters, start_again, store_everywhere
 from tests.cluster.problems.machine_setup import succeed
 from tests.cluster.problems.table import Caused, row
@@ -196,16 +194,3 @@ async def only_vault_is_full(world, monkeypatch):
     await succeed(world, "layout", "set", vault.node_id, "--capacity", "1M")
     yield Caused()
     await world.join("vault")
-
-
-@row("unclassified")
-async def leader_of_an_older_release(world, monkeypatch):
-    """Its reports lack the field `problems`, and give no kind for a full vault."""
-    share = health.ShareHealth
-    other = await world.join("full")
-    vault = await world.join("vault")
-    monkeypatch.setattr(health, "ShareHealth", lambda report: share(replace(report, problems=[])))
-    await store_everywhere(world, chunks=16)
-    await succeed(world, "layout", "set", vault.node_id, "--capacity", "1M")
-    yield Caused(seen_on=other)
-    await succeed(world, "layout", "set", vault.node_id, "--capacity", "1G")

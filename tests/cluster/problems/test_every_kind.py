@@ -35,7 +35,6 @@ SEEN_ON_ITS_NODE = {
 WITHOUT_STEPS = {
     "disk_size_misread": "its command belongs to another installation",
     "lagging": "its command shows what `doctor` does, to which every problem leads",
-    "unclassified": "the advice of an older release is only text",
     "node_stopped": "the page of a machine without a running node has the steps",
     "operator_invalid": "the dashboard cannot open without a certificate",
 }
@@ -47,7 +46,6 @@ NOT_FOLLOWED = {
     "alerts_lost": "it exists only while there is no receiver",
     "refused": "the node is cut off from the others, whose alert is `rejected`",
     "vaults_full": "it leaves the health state as it is; `node_full` alerts",
-    "unclassified": "the advice of an older release is only text",
 }
 
 

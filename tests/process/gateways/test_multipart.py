@@ -12,7 +12,8 @@ from blake3 import blake3
 from botocore.exceptions import ClientError
 
 from dfs_core.client import Client, FileVersion, IntegrityError
-from dfs_core.gateway.run import serve
+from dfs_core.gateway.http.endpoint import Endpoint as Listen
+from dfs_core.gateway.run import serve_s3
 from dfs_core.local import LocalCluster
 from tests.support.certificates import self_signed
 
@@ -55,8 +56,8 @@ async def served(cluster: LocalCluster, endpoint: Endpoint, work: Callable[[Any,
     """Run `work` against an S3 gateway in this process. Return the content hashes that it sent to the node."""
     async with SpyingClient.connect(cluster.nodes()[0].control) as client:
         client.hashes, ready = [], asyncio.get_running_loop().create_future()
-        serving = asyncio.create_task(serve(client, "127.0.0.1", 0, ready=ready.set_result))
-        s3 = Endpoint(await ready, endpoint.key, endpoint.secret).client()
+        serving = asyncio.create_task(serve_s3(client, Listen("127.0.0.1", 0), ready.set_result))
+        s3 = Endpoint((await ready).bound_url, endpoint.key, endpoint.secret).client()
         await asyncio.to_thread(work, s3, client)
         serving.cancel()
         await asyncio.wait({serving})

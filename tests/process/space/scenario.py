@@ -20,7 +20,8 @@ from botocore.exceptions import ClientError
 
 from dfs_core.client import Client, DfsError, NotEnoughCopies, SmallFile
 from dfs_core.encoding.space_messages import FreeableFound
-from dfs_core.gateway.run import serve
+from dfs_core.gateway.http.endpoint import Endpoint as Listen
+from dfs_core.gateway.run import serve_s3
 from dfs_core.gateway.s3.multipart import PART_BYTES_MIN
 from dfs_core.limits import INLINE_BYTES_MAX, KIB, MIB
 from dfs_core.model.space.space_account import COPIES, DELETED, KINDS, REMOVED, UNFINISHED, VERSIONS
@@ -166,8 +167,8 @@ class Scenario:
         """Run a gateway in this process, and yield a function that calls a method of boto3."""
         ready = asyncio.get_running_loop().create_future()
         async with Client.connect(data_dir=self.node.data_dir) as client:
-            serving = asyncio.create_task(serve(client, "127.0.0.1", 0, ready=ready.set_result))
-            s3 = Endpoint(await ready, self.access.access_key_id, self.access.secret_access_key).client()
+            serving = asyncio.create_task(serve_s3(client, Listen("127.0.0.1", 0), ready.set_result))
+            s3 = Endpoint((await ready).bound_url, self.access.access_key_id, self.access.secret_access_key).client()
             try:
                 yield lambda method, **arguments: asyncio.to_thread(getattr(s3, method), **arguments)
             finally:

@@ -268,7 +268,7 @@ async def test_a_drained_node_is_not_safe_to_remove_while_a_file_cannot_be_moved
 async def test_the_progress_of_a_drain_is_reported(world):
     async with watched(world) as (source, heard, _):
         draining = LayoutNode(str(world.node.node_id), "full", "", 1, "draining", True, 9, 9, 9)
-        world.answers[GetLayout] = LayoutFound(1, 3, [draining], 1, 1, False)
+        world.answers[GetLayout] = LayoutFound(1, 3, [draining], 1, 1, False, most_copies=3)
         source.refresh()
         await heard.has(events.DrainsReported)
 
@@ -310,7 +310,7 @@ class Layout:
         self.looks += 1
         if self.failure is not None:
             raise self.failure
-        return LayoutFound(1, 3, self.nodes, 1, 1, False)
+        return LayoutFound(1, 3, self.nodes, 1, 1, False, most_copies=3)
 
     def empty(self, state, held=-1):
         """n2 is so now."""

@@ -70,10 +70,9 @@ def test_the_problems_of_an_outage_become_one_sentence_which_needs_a_current_cou
     assert health(view) == ["! n2 and n3 are missing", "! some data has 2 of 3 copies"]
 
 
-@pytest.mark.parametrize("problems", [None, []])
-def test_a_sleeping_laptop_is_named_although_it_is_no_problem(problems):
+def test_a_sleeping_laptop_is_named_although_it_is_no_problem():
     asleep = HealthFinding("offline", kind="unreachable", nodes=[IDS["n2"][:12]])
-    view = reporting(findings=[asleep], problems=problems, peers=report("n1", n2="down").peers)
+    view = reporting(findings=[asleep], peers=report("n1", n2="down").peers)
     assert health(view)[1:] == ["! n2 is offline, as expected"]
 
 
@@ -243,7 +242,8 @@ def test_a_practice_cluster_gives_no_warnings_about_disasters_until_another_mach
     ],
 )
 def test_the_vault_status_is_shown_as_a_sentence(vaults, words):
-    assert words in " ".join(map(text_of, storage_lines(picture_of(reporting(vaults=vaults)), 44, 6)))
+    view = reporting(vaults=vaults, problems=[NO_VAULT("there is no vault")])
+    assert words in " ".join(map(text_of, storage_lines(picture_of(view), 44, 6)))
 
 
 def test_a_screen_without_the_storage_box_shows_the_fill_of_a_vault():

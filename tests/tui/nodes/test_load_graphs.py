@@ -39,11 +39,11 @@ def test_a_graph_moves_only_with_new_samples():
     assert drawn(rows, history, 320.1) == drawn(rows, history, 321.9) != drawn(rows, history, 322.1)
 
 
-def test_a_node_of_an_older_version_says_so():
+def test_a_node_that_has_reported_no_load_says_so():
     lines = drawn([row("n1", IDLE), row("old", Load())], LoadHistory(), 10.0)
-    assert any(line.startswith("old") and "runs an older release" in line for line in lines)
-    assert "runs an older release" in load_summary(Load(), UNICODE)
-    assert "older release" in text_of(node_load_lines(row("old", Load()), LoadHistory(), 1.0, 40, 9, UNICODE)[0])
+    assert any(line.startswith("old") and "has just started" in line for line in lines)
+    assert "has just started" in load_summary(Load(), UNICODE)
+    assert "just started" in text_of(node_load_lines(row("old", Load()), LoadHistory(), 1.0, 40, 9, UNICODE)[0])
 
 
 def test_overloaded_machines_come_first():

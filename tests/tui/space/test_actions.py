@@ -71,8 +71,6 @@ async def test_missing_figures_are_marked(drive):
     drive.app.bridge.receive(SpaceMeasured(FreeableFound([], [], [away]), 0.0))
     await drive.sees(">2.00 KiB data + overhead")
     assert "unreachable" in next(line for line in drive.text.splitlines() if "attic" in line)
-    drive.app.bridge.receive(SpaceMeasured(FreeableFound([], []), 0.0))
-    await drive.sees("reported by dfs 0.10.0 and later")
 
 
 async def test_a_filter_may_match_no_row(drive):

@@ -36,10 +36,8 @@ def test_the_machines_that_give_away_the_files(nodes, expected):
     assert exposure(nodes) == expected
 
 
-def test_a_replaced_sheet_unlocks_a_node_that_reports_no_sheet_until_the_confirmation():
-    nodes = [on("a", sheet_epoch=1), on("b", sheet_epoch=2), on("c")]
-    assert exposure(nodes, 2, is_confirmed=False).with_replaced_sheet == ["a", "c"]
-    assert exposure(nodes, 2, is_confirmed=True).with_replaced_sheet == ["a"]
+def test_a_replaced_sheet_unlocks_the_nodes_that_still_have_its_slot():
+    assert exposure([on("a", sheet_epoch=1), on("b", sheet_epoch=2)], 2).with_replaced_sheet == ["a"]
 
 
 def known(needs, passphrase_on="", sheet_on=""):

@@ -38,6 +38,7 @@ async def well(world):
         answers[control.ListPeers] = control.PeersListed([here, replace(attic, banned_s=request.for_s), friend])
         return Done()
 
+    photos = space.FolderCopies("photos", 3, False, 9, 64 * MIB, 192 * MIB, chunk_bytes=64 * MIB, possible_copies=3)
     answers: Answers = {
         control.GetStatus: replace(
             status,
@@ -45,12 +46,12 @@ async def well(world):
             cluster="12" * 16, keys=9, logical_bytes=64 * MIB, chunks=64, bytes=64 * MIB, free=960 * MIB,
             listen="0.0.0.0:7420", data_dir="/srv/dfs", peers=[here, attic, friend],
             vaults=control.VaultCover(vaults=1, text="yes, everything as of noon"), recovery_confirmed=True,
-            health="HEALTHY", reasons=[], problems=None,
+            health="HEALTHY", reasons=[], problems=[],
         ),
         control.ListPeers: control.PeersListed([here, attic, friend]),
-        admin.GetLayout: admin.LayoutFound(7, 3, nodes, 1 << 30, 64 * MIB, False),
+        admin.GetLayout: admin.LayoutFound(7, 3, nodes, 1 << 30, 64 * MIB, False, most_copies=3),
         admin.PreviewLayout: preview,
-        space.ListCopies: space.CopiesListed([space.FolderCopies("photos", 3, False, 9, 64 * MIB, 192 * MIB)]),
+        space.ListCopies: space.CopiesListed([photos]),
         admin.ChangeLayout: Done(),
         control.RemoveMember: Done(),
         admin.BanPeer: ban,

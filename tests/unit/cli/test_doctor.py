@@ -48,12 +48,12 @@ async def examined(at):
 
 
 @pytest.mark.parametrize(("is_full", "snapshot"), [(True, "wrong"), (False, "note")])
-async def test_a_node_without_a_list_of_problems_keeps_its_lines(at, world, is_full, snapshot):
+async def test_a_vault_gets_the_lines_that_its_list_of_problems_lacks(at, world, is_full, snapshot):
     status = await world.client.status()
     own = replace(status.peers[0], full=is_full)
     vault = replace(own, node="ef" * 32, name="nas", role="vault", liveness="up", version="0.12.0")
     cover = VaultCover(snapshot=9, snapshot_on={vault.node: 1})
-    world.answers[GetStatus] = replace(status, peers=[own, vault], vaults=cover, problems=None)
+    world.answers[GetStatus] = replace(status, peers=[own, vault], vaults=cover, problems=[], role="vault")
     _, findings = await examined(at)
     assert [findings[check]["state"] for check in ("snapshot", "versions")] == [snapshot, "note"]
     assert (findings["room"]["state"] == "wrong") == is_full

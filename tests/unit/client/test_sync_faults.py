@@ -9,11 +9,11 @@ from unittest.mock import patch
 
 import pytest
 
+from dfs_core.client.api.client import Client
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.local_files.partial_files import Afterwards
 from dfs_core.client.local_files.substitute_names import substitute_name
-from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
 from dfs_core.errors import FileUnusable, IntegrityError
@@ -188,7 +188,7 @@ async def test_a_folder_entry_is_removed_after_the_content_of_its_directory(worl
         (folder / name).chmod(0o700)
     await both(world, folder)
     shutil.rmtree(folder / "d")
-    with patch.object(Remover, "remove", autospec=True, side_effect=Remover.remove) as remove:
+    with patch.object(Client, "mark_removed", autospec=True, side_effect=Client.mark_removed) as remove:
         await both(world, folder)
     order = ["d/写真/猫", folder_key("d/写真"), folder_key("d")]
     assert [call.args[1] for call in remove.call_args_list] == [world.key(f"k/{name}") for name in order]

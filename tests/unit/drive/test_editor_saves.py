@@ -76,7 +76,7 @@ async def test_an_ordinary_deletion_after_a_rename_goes_to_the_trash(world, dav,
         await dav("PUT", f"{box}/first", b"new")
     with patch.object(editor_saves, "SAVE_S", -3600 if case == "late" else 3600):
         await dav("DELETE", old)
-    assert [each["path"] for each in (await dav("GET", box, query="deleted")).json["entries"]] == [old]
+    assert [each["path"] for each in (await dav("GET", box, query="trash")).json["entries"]] == [old]
 
 
 async def test_an_edit_during_the_merge_of_a_backup_stays_current(world, dav, box):

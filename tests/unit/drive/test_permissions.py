@@ -196,7 +196,7 @@ LINK_REQUESTS = (  # method, path, query, and the status for a link to the folde
     *(
         ("GET", path, query, 403, 403)
         for path in ("b", "b/", "b/a.jpg", "b/gone")
-        for query in ("versions", "version=1", "deleted", "trash", "space", "room", "session", "checksum")
+        for query in ("versions", "version=1", "trash", "space", "room", "session", "checksum")
     ),
     *(
         ("POST", path, query, 403, 403)

@@ -29,7 +29,7 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
     async def answers():
         found = []
         for path in ("", box, f"{box}/home", other, f"{other}/file", f"{other}/gone", f"{other}/d"):
-            found += [await one("GET", path, query=query) for query in ("", "list", "deleted", "versions", "version=1")]
+            found += [await one("GET", path, query=query) for query in ("", "list", "trash", "versions", "version=1")]
             found += [await one(method, path, to=f"{mine}2") for method in ("PUT", "MKCOL", "DELETE", "MOVE", "COPY")]
             found += [await one("PROPFIND", path, body, depth="1") for body in (None, space)]
             found += [await one("GET", path, query=query) for query in ("picture=320", "picture=320&version=1")]
@@ -149,7 +149,7 @@ async def test_a_file_that_moves_to_a_shared_folder_leaves_its_drafts_private(wo
         assert await one.status("POST", shared, query=f"restore={draft}") == 404
         assert (await two("GET", shared, query=f"version={draft}")).body == b"private draft"
         await one("DELETE", shared)
-    (deleted,) = (await one("GET", "", query="deleted")).json["entries"]
+    (deleted,) = (await one("GET", "", query="trash&name=a")).json["entries"]
     for status in (204, 412):
         assert await one.status("POST", shared, query=f"restore={deleted['version']}", if_none_match="*") == status
     assert (await one("GET", shared)).body == b"final"
@@ -183,7 +183,7 @@ async def test_a_file_that_is_taken_back_cannot_be_read_under_its_shared_name(wo
         assert await one.status("GET", f"{shared}2", query="versions") == 404
         assert await one.status("GET", shared, query=f"version={version}") == 404
         assert await one.status("POST", shared, query=f"restore={version}") == 404
-        assert 6 not in [each["size"] for each in (await one("GET", "", query="deleted")).json["entries"]]
+        assert 6 not in [each["size"] for each in (await one("GET", "", query="trash&name=a")).json["entries"]]
     sizes = [each["size"] for each in (await one("GET", shared, query="versions")).json]
     assert sizes == {"none": [4], "deleted": [4, 3], "replaced": [4]}[earlier]
 
@@ -209,7 +209,7 @@ async def test_a_key_that_may_not_delete_gets_no_history(world, visitor, dav, bo
             403
         ] * 2
         assert await limited.status("POST", path, query=f"restore={version}") == 403
-        for query in ("deleted", "trash", "trash&name=first"):
+        for query in ("trash", "trash&name=first"):
             assert (await limited("GET", box, query=query)).json["entries"] == []
         for selection in (None, b'["first"]'):
             await limited("POST", box, selection, query="undelete")

@@ -193,7 +193,7 @@ async def test_finder_s_cancelled_upload_changes_nothing_and_its_own_files_are_h
     await dav("DELETE", f"{box}/~$first")
     assert len((await dav("PROPFIND", box, depth="1")).paths) == 3
     assert [each["name"] for each in (await dav("GET", box, query="list")).json["entries"]] == ["first"]
-    assert (await dav("GET", box, query="deleted")).json == {"entries": [], "more": False}
+    assert (await dav("GET", box, query="trash")).json["entries"] == []
 
 
 @pytest.mark.parametrize(("stored", "sent"), [("NFC", "NFD"), ("NFD", "NFC"), ("NFD", "NFD")])

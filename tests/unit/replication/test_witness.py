@@ -1,6 +1,5 @@
 """The witness: encryption of its log entries, compaction, and a full or damaged log."""
 
-import asyncio
 import os
 from contextlib import asynccontextmanager, closing
 from random import Random
@@ -32,7 +31,7 @@ from dfs_core.replication.log.witness import EntrySealer, Witness
 from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.support.virtual_time import advance_until, settle
+from tests.support.virtual_time import advance_until
 
 from .chunk_world import beside
 
@@ -117,22 +116,6 @@ async def test_a_witness_with_a_full_log_accepts_no_entry_and_still_votes(tmp_pa
         vote = await here.answer(RequestVote(2, 2, 1))
         assert isinstance(vote, VoteAnswer) and vote.granted
         assert here.witness.log.term == 2, "on disk, before it is told"
-
-
-async def test_a_witness_keeps_what_an_earlier_leader_of_0_5_0_lacks(tmp_path):
-    voting = LogEntry(1, 1, CONFIGURATION, Configuration.of([FULL, OTHER, VAULT]).encode())
-    others = [LogEntry(2, 2, COMMAND, b""), LogEntry(3, 2, COMMAND, b"")]
-    async with started(tmp_path) as here, asyncio.timeout(20):
-        for sender, message in (
-            (FULL, AppendEntries(1, 0, 0, 1, [voting])),
-            (OTHER, AppendEntries(2, 1, 1, 3, others)),
-        ):
-            await here.answer(message, sender)
-            here.places[NodeId(sender)] = LogPlace(0, leader_index=3)  # FULL: two entries that nobody else has got
-            here.clock.advance(witness_module.TRIM_S)
-            await settle()
-            assert not here.places
-        assert here.witness.log.first_index == 2
 
 
 async def test_a_witness_with_a_damaged_log_stops_voting_and_nothing_else(tmp_path):

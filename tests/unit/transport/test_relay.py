@@ -160,7 +160,7 @@ async def test_a_relay_uses_only_direct_links_to_nodes_that_support_relaying(mon
     monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 5)
     async with apart() as (ann, ben, cat):
         link = await way_to(ann, ben, cat)
-        assert not relay.supports_relay(link)
+        assert not relay.is_direct(link)
         link.connection.hello = replace(link.hello, protocol_max=Relay.protocol)  # only the target is too old
         with pytest.raises(PeerUnreachable, match="too old for relaying"):
             await relay.open_tunnel(link, ben.id)

@@ -23,7 +23,7 @@ from dfs_core.client.local_files.download_destination import IfExists, Place
 from dfs_core.client.local_files.file_metadata import set_metadata
 from dfs_core.client.local_files.safe_renames import FinalName
 from dfs_core.client.local_files.substitute_names import SupportedNames
-from dfs_core.client.operations.conditional_removal import Remover
+from dfs_core.client.operations.conditional_removal import remove_if_current
 from dfs_core.client.units.sqlite.journals import apply_journals, install, set_journals_aside
 from dfs_core.client.units.sqlite.snapshot import hash_copy, private_path, snapshot_hash
 from dfs_core.client.units.sqlite.stored_journals import retrieve_combined
@@ -110,7 +110,7 @@ async def _remove_stored_side_files(run: Execution, unit: Database) -> None:
     """Remove the stored side files before an upload, because an old journal would damage the new version."""
     for suffix in sqlite.SIDE_FILES:
         if (entry := unit.stored.get(suffix)) is not None:
-            await Remover(run.client).remove(entry.key, entry.version)
+            await remove_if_current(run.client, entry.key, entry.version)
         if suffix in unit.bases:
             run.recorder.forget(unit.key + suffix)
 

@@ -30,7 +30,7 @@ from dfs_core.client.local_files.partial_files import random_partial_name
 from dfs_core.client.local_files.safe_renames import is_untouched, move_users_file
 from dfs_core.client.local_files.sqlite_files import require_replaceable
 from dfs_core.client.local_files.substitute_names import BAD_NAME_ERRNOS
-from dfs_core.client.operations.conditional_removal import Remover
+from dfs_core.client.operations.conditional_removal import remove_if_current
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
@@ -192,11 +192,10 @@ def _has_no_entry(execution: Execution, folder: str) -> bool:
 
 async def remove_keys(execution: Execution, steps: Sequence[Step]) -> None:
     """Carry out REMOVE steps. A key stays if a newer version was stored since the comparison."""
-    remover = Remover(execution.client)
 
     async def remove(entry: KeyEntry) -> None:
         try:
-            await remover.remove(entry.key, entry.version)
+            await remove_if_current(execution.client, entry.key, entry.version)
         except PER_FILE_ERRORS as error:
             execution.report.failed(Problem(entry.key, error, entry.key))
             return

@@ -78,7 +78,7 @@ class IgnoreFiles:
             mode = own.pair.found.facts.st_mode
         try:
             await run.client.store(key, b"", mode=mode, expects=entry.version if entry else 0, attributes=attributes)
-        except Refused:  # a node is too old for attributes, so the other machines keep the rules
+        except Refused:  # the folder entry has changed meanwhile, so the other machines keep the rules
             return []
         run.report.retry()  # to enter the new folder entry into the sync base
         return [key]

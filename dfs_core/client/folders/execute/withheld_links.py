@@ -15,7 +15,7 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.partial_files import random_partial_name
-from dfs_core.client.operations.conditional_removal import Remover
+from dfs_core.client.operations.conditional_removal import remove_if_current
 
 _NO_SYMLINKS = (errno.EPERM, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP)
 
@@ -65,7 +65,6 @@ async def follow_directories(run: Execution, steps: Sequence[Step], renamed: Map
     emptied = {above for key in done for above in folders_above(key)}.union(renamed)
     folders = emptied.intersection(above for entry in absent for above in folders_above(entry.key))
     gone = await asyncio.to_thread(_missing_directories, run, folders)
-    remover = Remover(run.client)
     for entry in absent:
         parents = [above for above in folders_above(entry.key) if above in gone]
         old = next((above for above in parents if above in renamed), None)
@@ -75,7 +74,7 @@ async def follow_directories(run: Execution, steps: Sequence[Step], renamed: Map
                 await run.client.move(entry.key, key, entry.version, expects=0)
                 run.report.done("rename", key, run.seen.disk_path(key), entry.size, entry.key)
             elif parents and entry.version <= run.seen.checkpoint.number:
-                await remover.remove(entry.key, entry.version)
+                await remove_if_current(run.client, entry.key, entry.version)
                 run.report.done("remove", entry.key, "", entry.size)
 
 
