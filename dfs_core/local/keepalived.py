@@ -34,6 +34,8 @@ _RELEASED_CONFIGS = {
     "dbd0db09e4f15d4b",  # 0.15.0
     "9b7c17102fa1fbde",  # 0.16.0 with Perl
     "be2332482b33252f",  # 0.16.0 with curl
+    "629c0a762b26a673",  # 0.17.0 with Perl
+    "baa991fb1711a077",  # 0.17.0 with curl
 }
 _PROGRAM_DIRECTORIES = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _CHECK_TIMEOUT_S = 3
