@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import signal
 import subprocess
 import tarfile
 from collections.abc import Iterator, Mapping
@@ -56,8 +57,13 @@ def running(home: Path) -> Iterator[LocalCluster]:
 
 
 @contextmanager
-def node_running(cli: Cli, folder: Path, *addresses: str, listen: str = "127.0.0.1:0") -> Iterator[dict[str, Any]]:
-    """Run an additional node from `folder` that connects to `addresses`, and yield its parsed ready line."""
+def node_running(
+    cli: Cli, folder: Path, *addresses: str, listen: str = "127.0.0.1:0", is_killed: bool = False
+) -> Iterator[dict[str, Any]]:
+    """Run an additional node from `folder` that connects to `addresses`, and yield its parsed ready line.
+
+    At the end of the block, the node stops cleanly unless it `is_killed`.
+    """
     bootstrap = [word for address in addresses for word in ("--bootstrap", address)]
     process = cli.start("node", "--data-dir", folder, "--listen", listen, *bootstrap)
     try:
@@ -66,7 +72,7 @@ def node_running(cli: Cli, folder: Path, *addresses: str, listen: str = "127.0.0
         assert line, process.communicate(timeout=60)[1].decode()
         yield json.loads(line)
     finally:
-        process.terminate()
+        process.send_signal(signal.SIGKILL if is_killed else signal.SIGTERM)
         try:
             process.communicate(timeout=20)
         except subprocess.TimeoutExpired:
