@@ -10,29 +10,19 @@ from tests.support.waiting import TEST_TIMEOUT_S
 
 from ..process.conftest import nodes_start_quickly
 from .archives import running, unpacked
-from .program import program as released
 
 __all__ = ["nodes_start_quickly"]
 
 HERE = Path(__file__).parent
-# The beginnings of test IDs. Tests that run a release extract it from the git history.
-RUN_A_RELEASE = (
-    "test_access_keys.py",
-    "test_compression.py::test_a_new_cluster_",
-    "test_compression.py::test_below_level_9_",
-    "test_compression.py::test_compression_waits_",
-    "test_databases.py::test_a_data_directory_survives_downgrades_",
-    "test_upgrade.py",
-)
 START_NO_PROCESS = ("test_databases.py", "test_messages.py", "test_names.py")
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_itemcollected(item: pytest.Item) -> None:
     """Mark the tests that need the git history, and keep those that need nothing out of `make integration`."""
-    if f"{item.path.name}::{item.name}".startswith(RUN_A_RELEASE) or {"program", "release"} & set(item.fixturenames):
+    if "release" in item.fixturenames:
         item.add_marker(pytest.mark.needs("history"))
-    elif item.path.name in START_NO_PROCESS:
+    elif item.path.name in START_NO_PROCESS and not item.get_closest_marker("needs"):
         item.add_marker(pytest.mark.smoke)
     if not item.get_closest_marker("timeout"):
         item.add_marker(pytest.mark.timeout(TEST_TIMEOUT_S))
@@ -41,14 +31,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
-        if {"program", "home", "cluster"} & set(item.fixturenames) and HERE in item.path.parents:
+        if {"home", "cluster"} & set(item.fixturenames) and HERE in item.path.parents:
             item.add_marker(pytest.mark.xdist_group("released"))
-
-
-@pytest.fixture(scope="session")
-def program() -> Path:
-    """The source directory of release 0.1.0. Set PYTHONPATH to it to run that release."""
-    return released()
 
 
 @pytest.fixture(scope="module")  # with session scope, the nodes would take CPU time from other tests

@@ -1,4 +1,4 @@
-"""Nodes with autolock work with those of 0.12.0."""
+"""Nodes with autolock work with those of the last release, and open with the keys that this release has kept."""
 
 import asyncio
 import os
@@ -7,34 +7,32 @@ from pathlib import Path
 import pytest
 
 from dfs_core.autolock.slots import read_slots
-from dfs_core.errors import NodeFailed
 from dfs_core.local import LocalCluster, NodeWish
 from tests.support.cli import Cli, draw_base_port
 
-from .program import TWELFTH_COMMIT
-from .program import program as released
+from ..process.test_unlocking import cut_power, wait_for_keepers
+from .old_programs import local_cluster
+from .program import LAST_RELEASE, environment_of
 
-pytestmark = pytest.mark.needs("sqlite3mc", "tmpfs")
+pytestmark = pytest.mark.needs("history", "sqlite3mc", "tmpfs")
 
 
 def memory() -> dict[str, str]:
     return {"DFS_KEY_MEMORY": os.environ["DFS_KEY_MEMORY"], "DFS_MDNS": "off"}
 
 
-@pytest.mark.needs("history")
-@pytest.mark.parametrize("release", ["today"])
+@pytest.mark.parametrize("release", [LAST_RELEASE, "today"])
 def test_snapshots_pass_between_nodes_with_and_without_autolock(tmp_path, release):
     """n1 has autolock and sends a snapshot to n2, which has none. Alone, n2 then sends one to n3, which has it."""
-    old = {"PYTHONPATH": str(released(TWELFTH_COMMIT))}
     cluster, cli = LocalCluster(tmp_path / "local", environment=memory()), Cli(tmp_path, memory())
-    other = LocalCluster(cluster.root, environment=old) if release == "0.12.0" else cluster
+    of_n2 = memory() | (environment_of(release) if release == LAST_RELEASE else {})
 
     def on(name, *arguments, given=b""):
         return cli.ok(*arguments, "--data-dir", cluster.root / name / "data", given=given)
 
-    def join(name, inviter, *options):
+    def join(program, name, inviter, *options):
         line, path = on(inviter, "invite").decode().strip(), cluster.root / name / "data"
-        cli.ok("join", line, "--data-dir", path, "--listen", "127.0.0.1:0", *options)
+        program.ok("join", line, "--data-dir", path, "--listen", "127.0.0.1:0", *options)
         return path
 
     def has_snapshot(name):
@@ -48,22 +46,32 @@ def test_snapshots_pass_between_nodes_with_and_without_autolock(tmp_path, releas
         on("n1", "free", "--yes")
         sheet = on("n1", "recovery", "show")
         on("n1", "autolock", "on", "--yes", given=sheet)
-        if release == "0.12.0":
-            asyncio.run(cluster.stop("n1"))
-            with pytest.raises(NodeFailed, match="written by a newer dfs"):
-                asyncio.run(other.start("n1"))
-            asyncio.run(cluster.start("n1"))
-            asyncio.run(other.add())  # it overlooks the flag in the invitation
-        else:
-            join("n2", "n1", "--no-autolock")
-            asyncio.run(cluster.add())
+        join(Cli(tmp_path, of_n2), "n2", "n1", "--no-autolock")
+        asyncio.run(LocalCluster(cluster.root, environment=of_n2).add())
         assert on("n2", "cat", "file") == b"content"
         assert has_snapshot("n2") and read_slots(Path(cluster.node("n2").data_dir)) is None
 
         asyncio.run(cluster.remove("n1", force=True))
-        path = join("n3", "n2", "--autolock")
+        path = join(cli, "n3", "n2", "--autolock")
         asyncio.run(cluster.add(wish=NodeWish(name="n3")))
         assert on("n3", "cat", "file") == b"content"
         assert has_snapshot("n3") and b"CREATE TABLE" not in (path / "catalog.sqlite").read_bytes()
     finally:
         asyncio.run(cluster.down())
+
+
+def test_keepers_unlock_a_node_at_each_stage_of_an_upgrade(tmp_path):
+    """Only n2 has autolock, so n1 keeps its key."""
+    old = Cli(tmp_path, environment_of(LAST_RELEASE))
+    with local_cluster(old, 2) as new:
+        last = LocalCluster(new.root, environment=environment_of(LAST_RELEASE))
+        on_n2 = ("--data-dir", Path(new.node("n2").data_dir))
+        old.ok("put", "-", "--key", "file", given=b"content")
+        old.ok("autolock", "on", "--yes", *on_n2, given=old.ok("recovery", "show"))
+        for keeper, locked in ((last, new), (new, last), (new, new)):
+            wait_for_keepers(on_n2[1], "n1")
+            cut_power(new, "n1", "n2")
+            asyncio.run(keeper.start("n1"))
+            asyncio.run(locked.start("n2"))
+            asyncio.run(new.wait_ready())
+            assert Cli(tmp_path).ok("cat", "file", *on_n2) == b"content"

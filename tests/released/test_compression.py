@@ -1,4 +1,4 @@
-"""Compression and deltas (feature level 9) next to the nodes, clients and data of releases that lack them."""
+"""Compression and deltas (feature level 9) with the logs and data of the releases around their introduction."""
 
 import asyncio
 
@@ -21,6 +21,7 @@ async def chunks_of(client: Client, key: str, version: int = 0) -> tuple[set[str
     return {each.address for each in chunks if each.length}, {each.address for each in chunks if not each.length}
 
 
+@pytest.mark.needs("history")
 def test_below_level_9_its_pages_and_its_setting_have_the_outcomes_of_0_9_0(tmp_path):
     then = run("tests.released.level_8_outcomes", released(RELEASES["0.9.0"]), str(tmp_path / "then")).splitlines()
     assert outcomes(tmp_path / "now") == then

@@ -13,7 +13,7 @@ import pytest
 from blake3 import blake3
 from botocore.exceptions import ClientError
 
-from dfs_core.client import Client
+from dfs_core.client import Client, FileVersion
 from dfs_core.local import LocalCluster
 from tests.support.cli import Cli
 
@@ -103,6 +103,33 @@ async def test_a_vault_and_an_operator_from_the_release_are_still_members(cluste
             stored = await operator.store("by the operator", b"x" * 5000)
             assert stored.copies >= 3
         await an_edit_becomes_a_delta(cluster, "history/copy")
+
+
+async def test_the_features_of_later_releases_work_on_the_data_of_the_first(tmp_path):
+    """Each needs a higher feature level. At the old one, the catalog would ignore the limits of the access key."""
+    cluster = LocalCluster(await asyncio.to_thread(unpacked, "stopped", tmp_path) / "local")
+    try:
+        await cluster.up(3)
+        async with clients_of(cluster, "n2", "n3") as (client, other):
+            key = await client.create_access("reader", read_only=True, buckets=["sizes", "history"])
+            assert await other.find_access(key.access_key_id) == key
+            assert (key.read_only, len(key.buckets)) == (True, 2)
+
+            parts = [entry async for entry in client.keys("sizes/")]
+            contents = [await client.retrieve(part.key) for part in parts]
+            await client.set_quota("sizes", 10**9)
+            assert [each.used_bytes for each in await other.quotas()] == [sum(map(len, contents))]
+            link = (await client.create_link(key.access_key_id, "sizes/", 3600)).link
+            assert [each.id for each in await other.list_links()] == [link.id]
+
+            await client.compose(
+                "whole", [FileVersion(part.key, part.version) for part in parts], attributes={"a": "b"}
+            )
+            await client.remove("sizes", prefix=True, purge=True)
+            assert await other.retrieve("whole") == b"".join(contents)
+            assert (await other.stat("whole")).entry.attributes == {"a": "b"}
+    finally:
+        await cluster.down()
 
 
 async def test_after_a_power_cut_all_that_was_acknowledged_is_there(tmp_path):

@@ -86,9 +86,11 @@ def disk_full(path: Path) -> None:
     raise apsw.FullError(path)
 
 
+@pytest.mark.needs("history")
 @pytest.mark.xdist_group("second program")  # one fork server for that release
 @pytest.mark.parametrize("full_at", [0, 2, 9], ids=["disk full", "disk fills up later", "enough space"])
 def test_a_data_directory_survives_downgrades_to_0_2_0_and_upgrades(tmp_path, monkeypatch, full_at):
+    """Earlier releases allowed that downgrade, so stored databases may have been written with and without checksums."""
     folder, entries = unpacked(2, tmp_path), ENTRIES
     for step, older in enumerate((False, True, True, False, False, True)):
         if step == full_at:

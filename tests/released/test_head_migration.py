@@ -1,4 +1,4 @@
-"""The catalog keeps the format of 0.11.0 while any node runs that release, and what 0.12.0 has migrated opens whole."""
+"""A large catalog of 0.11.0 is migrated after the upgrade, and what 0.12.0 has migrated opens whole."""
 
 import json
 import os
@@ -11,9 +11,27 @@ from tests.support.waiting import eventually, eventually_sync
 
 from ..process.helpers import clients_of
 from .archives import node_running, unpacked
+from .catalogs import common_catalog_state
 from .make_disks import CARD, DOWNLOADS, PACKED, dashboard_transfers
-from .recording import HOME_MARK, replace_path
+from .make_migrated import SMALL, has_rowid
+from .old_programs import cli_of, local_cluster, upgrade_at_once
+from .recording import HOME_MARK, replace_path, write_files
 from .test_disks_and_jobs import hashes_in, stored_hashes
+
+
+@pytest.mark.needs("history")
+def test_the_catalog_of_0_11_is_migrated_on_each_node(tmp_path):
+    old, files = cli_of("0.11.0", tmp_path), tmp_path / "files"
+    write_files(files, *SMALL)
+    with local_cluster(old, 2) as cluster:
+        old.ok("store", "-r", files)
+        assert not has_rowid(cluster.node("n1").data_dir)
+        upgrade_at_once(cluster)
+        for node in cluster.nodes():
+            eventually_sync(lambda node=node: has_rowid(node.data_dir))
+            Cli(tmp_path).ok("get", "-r", "files", "-o", tmp_path / node.name, node=node.name)
+            assert hashes_in(tmp_path / node.name) == hashes_in(files)
+        common_catalog_state(cluster)
 
 
 @pytest.fixture

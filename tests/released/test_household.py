@@ -8,6 +8,7 @@ import aiohttp
 import pytest
 
 from dfs_core.client import Client, QuotaExceeded
+from dfs_core.tls.certificate_authority import fingerprint_of
 from tests.support.cli import Cli
 from tests.support.drive import Visitor, opened, serving
 from tests.support.waiting import eventually, eventually_sync
@@ -73,6 +74,12 @@ async def test_a_device_that_has_installed_the_authority_reaches_the_drive(cli, 
         assert page.status == 200
 
 
+async def test_a_shared_address_takes_over_the_installed_authority(cli, client):
+    await eventually(client.peers, lambda nodes: nodes[0].drives)
+    shared = await client.set_shared_address("192.0.2.100", HOST)
+    assert shared.authority_for(HOST).fingerprint == fingerprint_of((cli.home / "installed.crt").read_bytes())
+
+
 async def test_each_receiver_learns_that_the_backup_has_arrived(cli, client, accepted):
     assert sorted(each.kind for each in (await client.alerts()).receivers) == sorted(RECEIVERS)
     cli.ok("recovery", "confirm")  # a message is good only if nothing is wrong
@@ -80,6 +87,8 @@ async def test_each_receiver_learns_that_the_backup_has_arrived(cli, client, acc
     await client.expect_backup(BACKUP, 86_400)
     eventually_sync(lambda: any(json.loads(each)["good"] for each in accepted["webhook"]))
     assert BACKUP in json.loads(accepted["webhook"][-1])["text"]
+    lines = [line for each in accepted["webhook"] for line in json.loads(each)["text"].splitlines() if BACKUP in line]
+    assert all("resolved" in line or "still wrong" in line for line in lines), "the open alert was sent again"
     eventually_sync(lambda: BACKUP in "".join(accepted["ntfy"]))
     mail = cli.home / MAIL_FILE
     eventually_sync(lambda: mail.exists() and BACKUP in mail.read_text())

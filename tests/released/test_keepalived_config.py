@@ -1,17 +1,16 @@
 """An upgrade tells the `keepalived.conf` of each release from one that the owner has edited."""
 
 import os
-import subprocess
-import sys
 
 import pytest
 
 from dfs_core.local import keepalived
-from tests.released.program import RELEASES, program
 
-pytestmark = [pytest.mark.integration, pytest.mark.needs("keepalived", "curl")]
+from .old_programs import is_before, run_script
+from .program import RELEASES
 
-VERSIONS = list(RELEASES)
+pytestmark = [pytest.mark.integration, pytest.mark.needs("history", "keepalived", "curl")]
+
 PLANS = [("5e" * 16, "192.0.2.100", "eth0.7"), ("a1" * 16, "10.0.7.1", "a")]
 WRITE = f"""
 import shutil, sys
@@ -24,9 +23,9 @@ for missing in ("", "perl"):
 """
 
 
-@pytest.mark.parametrize("version", VERSIONS[VERSIONS.index("0.15.0") :])
+@pytest.mark.parametrize("version", [each for each in RELEASES if not is_before(each, "0.15.0")])
 def test_an_upgrade_keeps_a_released_configuration_only_if_it_was_edited(version, tmp_path, monkeypatch):
-    output = subprocess.check_output([sys.executable, "-c", WRITE], cwd=program(RELEASES[version]), text=True)
+    output = run_script(version, WRITE)
     (tmp_path / "systemctl").write_text("#!/bin/sh\n")
     (tmp_path / "systemctl").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")

@@ -1,46 +1,40 @@
-"""Links beside nodes of older releases."""
+"""The upgrade pauses a link of 0.14.0 whose folder has been replaced, which that release did not notice."""
 
 import pytest
 
-from dfs_core.client import Client, Refused
-from dfs_core.local import LocalCluster
-from tests.support.cli import draw_base_port
-from tests.support.waiting import eventually
+from dfs_core.client import SyncClient
+from tests.support.waiting import eventually_sync
 
-from .program import RELEASES
-from .program import program as released
+from .old_programs import cli_of, local_cluster, run_script, upgrade_at_once
+
+RELEASE = "0.14.0"
+SHARE_AND_REPLACE = """
+import sys
+from dfs_core.client import SyncClient
+
+with SyncClient.connect(sys.argv[1]) as client:
+    for name in ("plan", "Photos/party"):
+        client.store(name, b"shared")
+    for path in ("plan", "Photos/"):
+        client.share_path(path, 3600)
+    client.store("plan", b"edited")
+    client.remove("Photos/party")
+    client.store("Photos/passport", b"private")
+"""
 
 
-async def test_a_link_of_0_14_that_shows_another_folder_is_paused_by_the_upgrade(tmp_path):
-    old = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(RELEASES["0.14.0"]))})
-    new = LocalCluster(tmp_path / "local")
+@pytest.mark.needs("history")
+def test_a_link_of_0_14_that_shows_another_folder_is_paused_by_the_upgrade(tmp_path):
+    def paused() -> dict[str, bool]:
+        return {link.path: link.paused for link in client.list_links()}
 
-    async def upgrade(name: str) -> Client:
-        await new.stop(name)
-        await new.start(name)
-        await new.wait_ready()
-        return await Client.connect(new.node(name).control)
-
-    async def paused(client: Client) -> dict[str, bool]:
-        return {link.path: link.paused for link in await client.list_links()}
-
-    try:
-        await old.up(2, base_port=draw_base_port())
-        async with await Client.connect(old.node("n1").control) as client:
-            for name in ("plan", "Photos/party"):
-                await client.store(name, b"shared")
-            link = (await eventually(lambda: client.share_path("Photos/", 3600))).link
-            await client.remove("Photos/party")
-            await client.store("Photos/passport", b"private")
-        async with await upgrade("n2") as client:
-            await eventually(lambda: client.share_path("plan", 3600))
-            await client.store("plan", b"edited")
-            assert await paused(client) == {"Photos/": True, "plan": False}
-            with pytest.raises(Refused, match="an older dfs"):
-                await client.resume_link(link.id)
-        async with await upgrade("n1") as client:
-            assert await paused(client) == {"Photos/": True, "plan": False}
-            await eventually(lambda: client.resume_link(link.id), lambda _: True)
-            assert await paused(client) == {"Photos/": False, "plan": False}
-    finally:
-        await new.down()
+    with local_cluster(cli_of(RELEASE, tmp_path), 1) as cluster:
+        run_script(RELEASE, SHARE_AND_REPLACE, cluster.node("n1").control)
+        upgrade_at_once(cluster)
+        with SyncClient.connect(cluster.node("n1").control) as client:
+            assert paused() == {"Photos/": True, "plan": False}
+            client.store("plan", b"edited again")
+            (link,) = eventually_sync(lambda: [each for each in client.list_links() if each.resumable])
+            assert paused() == {"Photos/": True, "plan": False}
+            client.resume_link(link.id)
+            assert paused() == {"Photos/": False, "plan": False}

@@ -10,10 +10,11 @@ from datetime import datetime
 from itertools import count
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
-from dfs_core.client import Client, DfsError, Refused
+from dfs_core.client import Client, DfsError
 from dfs_core.limits import KIB
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.cli import Cli, draw_base_port
@@ -21,7 +22,7 @@ from tests.support.fork_server import forked
 from tests.thrash.long.report import until
 from tests.thrash.nodes import READY_WITHIN_S, ThrashNode
 
-from .program import TWELFTH_COMMIT, program
+from .old_programs import cli_of
 
 FILES = {f"old/{number}": Random(number).randbytes(20 * KIB) for number in range(600)}
 REPAIR_LIMIT = "100K"  # so that the move outlasts the kills
@@ -37,7 +38,7 @@ class Cluster:
     def __init__(self, root: Path, vaults: int) -> None:
         self.root, self.sheet = root, root / "sheet.txt"
         self.new = Cli(root)
-        self.old = Cli(root, {"PYTHONPATH": str(program(TWELFTH_COMMIT)), "PYTHONSAFEPATH": "1"})
+        self.old = cli_of("0.12.0", root)
         names = [f"n{number}" for number in range(1, 6)] + [f"v{number}" for number in range(1, vaults + 1)]
         self.nodes = [ThrashNode(name, root / name, port) for name, port in zip(names, count(draw_base_port()))]
         self.full, self.vaults = self.nodes[:5], self.nodes[5:]
@@ -77,11 +78,14 @@ class Cluster:
         async with await Client.connect(self.full[0].control, timeout_s=READY_WITHIN_S) as client:
             return await question(client)
 
-    async def until_settled(self) -> None:
-        """Wait until every copy is where it belongs, and the vaults have a restore point."""
+    async def until_settled(self, cli: Cli) -> None:
+        """Wait until `cli` reports that every copy is where it belongs, and that the vaults have a restore point."""
 
         async def is_settled() -> bool:
-            report = (await self.ask(Client.health)).report
+            done = await asyncio.to_thread(cli.run, "health", "--json", "--data-dir", self.full[0].data_dir)
+            if not done.stdout:
+                return False
+            report = json.loads(done.stdout, object_hook=lambda fields: SimpleNamespace(**fields)).report
             is_counted = report.chunks >= len(FILES) and not report.uncounted_buckets and not report.behind_s
             return is_counted and report.state == "HEALTHY" and not report.surplus_copies and report.vaults.restorable
 
@@ -133,19 +137,11 @@ async def store_until(is_over: asyncio.Event, cluster: Cluster, acknowledged: di
 
 
 async def upgrade(cluster: Cluster) -> None:
-    """Upgrade node by node. The switch is refused until the last one is upgraded."""
-    switch = ("layout", "groups", "--yes", "--data-dir", cluster.full[0].data_dir)
     for node in cluster.nodes:
-        if node in (cluster.nodes[0], cluster.nodes[-1]):
-            refused = await asyncio.to_thread(cluster.new.run, *switch)
-            assert refused.returncode and b"upgrade" in refused.stderr
-        if node is cluster.nodes[-1]:
-            assert f"runs on {node.name} " in refused.stderr.decode()
-            with pytest.raises(Refused, match="an older dfs"):
-                await cluster.ask(lambda client: client.change_layout([], placement_groups=True))
         await cluster.stop(node, signal.SIGTERM)
+    for node in cluster.nodes:
         await cluster.start(node, cluster.new)
-        await cluster.until_settled()
+    await cluster.until_settled(cluster.new)
 
 
 async def switch_under_kills(cluster: Cluster, before: Copies, expected: int) -> dict[Path, int]:
@@ -182,7 +178,7 @@ async def test_an_upgraded_cluster_switches_under_load_and_kills_and_its_vaults_
             (tmp_path / key).write_bytes(content)
         await cluster.dfs("put", "-r", tmp_path / "old", cli=cluster.old)
         await cluster.dfs("recovery", "snapshot", cli=cluster.old)
-        await cluster.until_settled()
+        await cluster.until_settled(cluster.old)
         before = cluster.copies()
 
         await upgrade(cluster)
@@ -195,7 +191,7 @@ async def test_an_upgraded_cluster_switches_under_load_and_kills_and_its_vaults_
             group.create_task(store_until(is_over, cluster, acknowledged))
             moments = await switch_under_kills(cluster, before, estimate["moved_chunks"])
             is_over.set()
-        await cluster.until_settled()
+        await cluster.until_settled(cluster.new)
         moved = cluster.copies_made(before)
         assert moved == pytest.approx(estimate["moved_chunks"], rel=0.05) and moved > len(FILES) / 2
         assert min(moments.values()) < moved and len(acknowledged) > len(FILES), "nothing happened during the move"
@@ -211,6 +207,3 @@ async def test_an_upgraded_cluster_switches_under_load_and_kills_and_its_vaults_
         if vaults > 1:  # with two copies on vaults, any one of them may be lost too
             del copies[number % vaults]
         assert FILES.items() <= cluster.restore(copies, moment / "restored").items(), moment.name
-
-    refused = cluster.old.run("node", "--data-dir", cluster.full[0].data_dir)
-    assert refused.returncode and b"newer dfs" in refused.stderr
