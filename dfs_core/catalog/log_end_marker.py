@@ -10,7 +10,7 @@ log, which would look like lost entries.
 
     entry 8 | term 8 | voted 1 | check 8 | start 8 | check 8
 
-Releases up to 0.7.0 know only the first four fields, and leave the others unchanged.
+Releases up to 0.7.0 wrote only the first four fields, and left the others unchanged.
 """
 
 from __future__ import annotations

@@ -72,7 +72,7 @@ def why_rejected(data_dir: Path | str) -> str:
 def rejection_message(data_dir: Path, reason: str) -> str:
     """Return the message for the node in `data_dir`, which a peer has rejected with `reason`.
 
-    The advice in `reason` is replaced, because the peer knows no paths and may run a release without `recovery rejoin`.
+    The advice in `reason` is replaced, because the peer knows no paths.
     """
     forced = decode_refusal(reason).destroyed
     folder, has_catalog = shell_word(str(data_dir)), os.path.lexists(data_dir / "catalog.sqlite")

@@ -8,7 +8,7 @@ STANDBY = "standby"  # keepalived runs there, and it could serve the devices
 # The two questions of keepalived, as paths of HTTP requests. The status 200 means yes.
 SERVES = "/{address}/serves"  # if not, the machine must not have the address
 PREFERRED = "/{address}/preferred"  # if not, it has the address only if no preferred machine wants it
-# This header of a question names keepalived's interface. Release 0.15.0 neither sends nor reads it.
+# This header of a question names keepalived's interface. A configuration that 0.15.0 has written lacks it.
 INTERFACE_HEADER = "Interface:"
 
 CONFIG_FILE = "/etc/dfs/keepalived.conf"

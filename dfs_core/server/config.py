@@ -221,7 +221,7 @@ def merged_config(data_dir: Path, values: Mapping[str, object]) -> str:
 def edited_config(data_dir: Path, name: str, value: str) -> str:
     """Return the text of node.toml with one setting changed, and with the owner's comments and other lines.
 
-    An empty `value` removes the setting, because an older release would refuse even its name.
+    An empty `value` removes the setting.
     """
     path = data_dir / CONFIG_NAME
     return with_setting(path, _read_text(path), name, value)

@@ -1,9 +1,8 @@
 """Node names: announce this node's name, remember the names of other members, and show names in place of ids.
 
-Each node owns its name. Names are not in the log, so they do not affect nodes of older releases. Instead, signed name
-records are sent along with addresses (`ShareAddresses`) and saved, so that an offline node keeps its name. Code that
-writes messages, logs and events refers to a node by its short id, and `NameRegistry.in_text` substitutes the name when
-the text leaves the node.
+Each node owns its name. Names are not in the log. Instead, signed name records are sent along with addresses
+(`ShareAddresses`) and saved, so that an offline node keeps its name. Code that writes messages, logs and events refers
+to a node by its short id, and `NameRegistry.in_text` substitutes the name when the text leaves the node.
 """
 
 from __future__ import annotations

@@ -405,7 +405,7 @@ def _batch_addresses(request: StoreChunks | CopyChunks) -> list[Address]:
 
 
 def _refuse_if_failed(context: NodeContext) -> None:
-    """Raise StoreError if this node's storage has failed, so that no peer relies on it, whatever its release."""
+    """Raise StoreError if this node's storage has failed, so that no peer relies on it."""
     if context.is_out_of_service:
         raise StoreError(context.why_unusable(context.node))
 

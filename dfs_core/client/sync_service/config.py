@@ -28,7 +28,7 @@ from dfs_core.problems.advice import Explanation
 from dfs_core.util.format import shell_word
 
 LIST_NAME, LOCK_NAME, PID_FILE_NAME = "folders.json", "lock", "runner"
-_PROGRAM_FILE_NAME = "runner.program"  # beside the pid file, whose format older releases must still be able to read
+_PROGRAM_FILE_NAME = "runner.program"  # beside the pid file
 WAKE_SIGNAL = signal.SIGUSR1
 ID_PREFIX_MIN = 4  # minimum length of an id prefix; a shorter one could be the name of a folder that is not listed
 

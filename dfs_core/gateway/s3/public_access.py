@@ -146,7 +146,7 @@ class PublicAccess:
         if (await self._buckets.get(bucket)).documents.get(PUBLIC_MARKER) != bucket:
             return []
         permissions = [each for each in await self._all_permissions() if each.bucket == bucket]
-        if "ACL" not in {each.kind for each in permissions}:  # releases before 0.5.0 revoke ACL but leave WRITES
+        if "ACL" not in {each.kind for each in permissions}:  # releases before 0.5.0 left a WRITES key behind
             permissions = [each for each in permissions if each.kind != "WRITES"]
         return [each for each in permissions if not kinds or each.kind in kinds]
 

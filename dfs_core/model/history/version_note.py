@@ -37,6 +37,6 @@ class NoteKind(NamedTuple):
         return size % NOTE_ITEM.size == 0 and size <= self.bytes_max
 
 
-# Leaders keep the keys with this prefix for a year, also those of older releases. Each note is small enough to be
-# stored in the catalog, because a note in chunks could itself be lost.
+# Leaders keep the keys with this prefix for a year. Each note is small enough to be stored in the catalog, because
+# a note in chunks could itself be lost.
 GIVEN_UP = NoteKind(f"{IMPORT_RECORDS}given-up-", INLINE_BYTES_MAX)

@@ -46,7 +46,7 @@ NO_KEYS, ALL_KEYS = ImportedKeys(), ImportedKeys(all_but=True)
 def admitted_keys(bucket: str, attributes: Mapping[str, str]) -> ImportedKeys:
     """Return the keys that the attributes of a bucket's folder entry admit.
 
-    The attribute names its bucket, because a node of release 0.9.0 copies it to another folder like any attribute.
+    The attribute names its bucket, because 0.9.0 has stored copies of it in other folders.
     """
     try:
         name, all_but, listed, has_denials = msgspec.json.decode(

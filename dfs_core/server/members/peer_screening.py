@@ -8,8 +8,8 @@ passed to that check. The newcomer is refused temporarily until one of two thing
 - The old link is still active `CLONE_AFTER_S` after the newcomer first appeared. Two processes are running, and the
   newcomer is refused permanently.
 
-This needs nothing from the newcomer, so it also works for vaults, disk images and older releases. It does not delay an
-ordinary restart: the operating system resets the connections of a dead process.
+This needs nothing from the newcomer, so it also works for vaults and disk images. It does not delay an ordinary
+restart: the operating system resets the connections of a dead process.
 """
 
 from __future__ import annotations

@@ -127,7 +127,7 @@ class RollbackCheck:
         """Return the fields that describe this node's log in the handshake (HELLO).
 
         A node that knows it has lost entries reports KNOWN_LOSS as the end of its log, so that peers do not mistake it
-        for a node restored from a backup. Older releases treat that value as an ordinary log index.
+        for a node restored from a backup.
         """
         number, id_ = self._generation
         fields: dict[str, Any] = {"generation": number, "generation_id": id_}

@@ -41,9 +41,9 @@ _FOLDER = "sync"
 _GONE_PATHS_MAX = 5000
 _REMOVALS_MAX = 100_000
 _UNUSED_MARK = "unused"  # a file next to a sync base that only transfers have written (see `transfer_base`)
-# Releases before 0.9.0 need `agreed` to have exactly these columns. They do not update `stored`, so a row of `stored`
-# counts only if its version is that of the row in `agreed`. Likewise, 0.9.0 needs the columns of `sent` and does
-# not update `sent_hashes`, so an upload counts only if it has a row in both. Releases before 0.15.0 do not update
+# A stored base may have rows that an older release has changed in one table only. Releases before 0.9.0 did not update
+# `stored`, so a row of it counts only if its version is that of the row in `agreed`. 0.9.0 did not update
+# `sent_hashes`, so an upload counts only if it also has a row in `sent`. Releases before 0.15.0 did not update
 # `inodes`, so a row of it counts only if it has the ctime of the row in `agreed`.
 _SYNC_BASE_SCHEMA = """
 CREATE TABLE IF NOT EXISTS stored (

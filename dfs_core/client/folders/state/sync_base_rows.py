@@ -92,7 +92,7 @@ class SyncBaseEntry(KnownFile):
     def is_version_reused(self, entry: KeyEntry | None) -> bool:
         """Return whether the cluster reused the version number recorded here: `entry` has it, with a different size.
 
-        After a recovery, nodes of releases before 0.8.0 assign version numbers a second time.
+        A recovery under a release before 0.8.0 has assigned stored version numbers a second time.
         """
         return entry is not None and self.version == entry.version and self.size != entry.size
 
@@ -130,7 +130,7 @@ class SyncBaseEntry(KnownFile):
 class GuardRecord(NamedTuple):
     """A change that the guard holds, with its `plan.losses.Loss`, or that it has let pass recently, with `held` 0.
 
-    `noticed_s` is 0 for a deletion, so that release 0.10.0 does not take it for a file that went back.
+    In the stored rows, `noticed_s` is 0 for a deletion.
     """
 
     noticed_s: int
@@ -140,7 +140,7 @@ class GuardRecord(NamedTuple):
 class ExcludedPath(NamedTuple):
     """A directory of `excluded_paths`. `size` and `mtime_ns` are those of its path plus `sample`.
 
-    Only release 0.11.0 reads `parent` and `size`.
+    `parent` and `size` are columns of the stored table.
     """
 
     inode: int
