@@ -78,7 +78,7 @@ HeadCache = dict[bytes, ListedHead]
 CACHED_HEADS_MAX = 8192  # an approximate limit, at which the cache takes 8 MiB
 CACHED_HEAD_BYTES_MAX = 512  # larger heads are not cached
 _MEASURED_FOLDER_BYTES = 16  # the size of a measured folder in a message, without its name
-_FOLDERS_MAX = 100_000  # in one reply, since the protocol limits a list or map to 131,072 items
+FOLDERS_MAX = 100_000  # in one reply, since the protocol limits a list or map to 131,072 items
 
 
 class KeyListings:
@@ -239,7 +239,7 @@ class KeyListings:
 
         folder = await asyncio.to_thread(known_normal_form, request.folder, has_keys)
         sums, after = await asyncio.to_thread(
-            self._catalog.folder_sums, folder, request.after, _FOLDERS_MAX, at_ms=request.at_ms
+            self._catalog.folder_sums, folder, request.after, FOLDERS_MAX, at_ms=request.at_ms
         )
         totals = [FolderTotal(*total) for total in sums if is_hidden(folder) or not is_hidden(total.folder)]
         await exchange.respond(FoldersSummed(totals, after, stale))
@@ -251,7 +251,7 @@ class KeyListings:
         with contextlib.suppress(StoreFull):  # sorting very many files needs a temporary file
             sizes = await asyncio.to_thread(self._catalog.physical_folder_sizes, request.folder, request.at_ms)
         longest_name_bytes = max((len(folder.encode()) for folder in sizes), default=0)
-        folders_max = min(PAGE_BYTES_MAX // (longest_name_bytes + _MEASURED_FOLDER_BYTES), _FOLDERS_MAX)
+        folders_max = min(PAGE_BYTES_MAX // (longest_name_bytes + _MEASURED_FOLDER_BYTES), FOLDERS_MAX)
         # Among equal sizes the shorter name wins, so that a folder comes before its subfolders.
         largest = nlargest(folders_max, sizes, key=lambda folder: (sizes[folder], -len(folder)))
         await exchange.respond(FoldersMeasured({folder: sizes[folder] for folder in largest}))

@@ -460,3 +460,11 @@ async def test_a_page_of_changes_ends_when_its_message_is_full(world, monkeypatc
     last = await world.client.page_changes(world.key(), long_ago, after=first.after)
     assert [[change.now.key for change in page.changes] for page in (first, last)] == [keys[:1], keys[1:]]
     assert last.after == ""
+
+
+async def test_of_more_folders_than_a_reply_may_have_the_largest_are_measured(world, monkeypatch):
+    monkeypatch.setattr(key_listings, "FOLDERS_MAX", 2)
+    top = world.key("top/")
+    for size in (1, 3, 2):
+        await world.client.store(f"{top}{size}/file", bytes(range(50 * size)))
+    assert (await world.client.physical_sizes(top)).keys() == {top, f"{top}3/"}
