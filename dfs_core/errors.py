@@ -15,6 +15,7 @@
     │   ├── LocalProtocolError                a bug on this side
     │   ├── RemoteProtocolError
     │   └── HelloRefused        hello_refused the operator: versions, codecs, clusters or limits do not match
+    │       └── NoCommonProtocol              the operator: upgrade the machine that the message names
     ├── PeerError               peer          try again later; has node and reason
     │   ├── PeerUnreachable
     │   │   └── NotAdmitted     not_admitted  the operator of that cluster
@@ -235,6 +236,17 @@ class HelloRefused(ProtocolError):
     """The handshake between two sides failed because they are incompatible. The peer is sent the error message."""
 
     code = "hello_refused"
+
+
+class NoCommonProtocol(HelloRefused):
+    """One side of a connection runs a release that is too old for the other. The message names it.
+
+    This is no PeerError, because trying again does not help. `is_peer_older` is false if this side is the older one.
+    """
+
+    def __init__(self, message: str | Explanation, *, is_peer_older: bool = True) -> None:
+        super().__init__(message)
+        self.is_peer_older = is_peer_older
 
 
 class PeerError(DfsError):

@@ -166,6 +166,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         IntegrityError as IntegrityError,
         InvalidInput as InvalidInput,
         KeyNotFound as KeyNotFound,
+        NoCommonProtocol as NoCommonProtocol,
         NoMajority as NoMajority,
         NodeBusy as NodeBusy,
         NodeLocked as NodeLocked,
@@ -243,7 +244,7 @@ _EXPORTS = {  # module → the public names that it defines
         "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere FileUnusable "
         "IntegrityError InvalidInput KeyNotFound NoMajority NodeBusy NodeLocked NodeNotRunning NotAdmitted "
         "NotAllowed NotEnoughCopies NotFound OutcomeUnknown PeerError PeerTimeout PeerUnreachable ProtocolError "
-        "QuotaExceeded "
+        "NoCommonProtocol QuotaExceeded "
         "Refused StoreError StoreFull VersionChanged VersionNotFound"
     ),
     "dfs_core.transport.control_socket": "find_control_socket",

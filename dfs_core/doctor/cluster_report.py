@@ -82,7 +82,8 @@ def _confirmations(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[
         yield passed("vault backup", cover.text) if cover.restorable else noted("vault backup", cover.text)
     versions = {status.version, *(peer.version for peer in status.peers if peer.version)}
     if len(versions) == 1:
-        yield passed("versions", f"all nodes run {status.version}")
+        nodes = "connected nodes" if any(peer.too_old for peer in status.peers) else "nodes"
+        yield passed("versions", f"all {nodes} run {status.version}")
     elif status.role != "full":  # a vault makes no suggestions about the cluster
         yield noted("versions", f"nodes run {' and '.join(sorted(versions))}")
     if settings.get("compress"):

@@ -35,7 +35,12 @@ def check_connections(status: NodeStatus, members: list[MemberExamined] | None) 
     if members is None:
         yield noted("links", "the node could not check its connections")
         return
-    failed = [each for each in members if each.error and (not each.away_s or decode_refusal(each.error).is_permanent)]
+    too_old = {peer.node for peer in status.peers if peer.too_old}
+
+    def may_be_offline(member: MemberExamined) -> bool:
+        return bool(member.away_s) and member.node not in too_old and not decode_refusal(member.error).is_permanent
+
+    failed = [each for each in members if each.error and not may_be_offline(each)]
     yield from condensed(_not_listed(status, failed))
     if members and not failed:
         intermittent = [member.name for member in members if member.error]
@@ -48,7 +53,7 @@ def check_connections(status: NodeStatus, members: list[MemberExamined] | None) 
 
 def _not_listed(status: NodeStatus, failed: list[MemberExamined]) -> Iterator[Problem]:
     """Yield the nodes that failed the test but are in no problem, because that is newer or the examined node older."""
-    absence_kinds = ("unreachable", "rejected", "other_restore", "locked")
+    absence_kinds = ("unreachable", "too_old", "rejected", "other_restore", "locked")
     absences = [each for each in status.problems if each.kind in absence_kinds]
     listed = {node for each in absences for node in each.nodes}
     names = {short_id(member.node): member.name for member in failed}

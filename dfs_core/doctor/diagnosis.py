@@ -17,7 +17,7 @@ from dfs_core.doctor.connections import check_connections
 from dfs_core.doctor.finding import Finding, Result, as_finding, noted, passed
 from dfs_core.doctor.node_machine import check_locked_node, check_running_node, check_stopped_node
 from dfs_core.doctor.user_services import check_user_services
-from dfs_core.errors import ConfigError, DfsError, NodeLocked, NodeNotRunning, NotAdmitted, PeerError
+from dfs_core.errors import ConfigError, DfsError, NoCommonProtocol, NodeLocked, NodeNotRunning, NotAdmitted, PeerError
 from dfs_core.paths import is_practice
 from dfs_core.problems import machine_kinds as kinds
 from dfs_core.problems.advice import JOIN_AS_OPERATOR_AGAIN, START
@@ -116,7 +116,7 @@ def diagnose_operator(directory: Path, examine_any: Callable[[list[str]], Examin
     role = passed("operator", f"this machine is an operator, and needs no node; its certificate is in {directory}")
     try:
         found = examine_any(addresses)
-    except NotAdmitted as error:
+    except (NotAdmitted, NoCommonProtocol) as error:
         return _with_user_services([role, kinds.NO_CONNECTION(str(error))])
     except (PeerError, NodeNotRunning) as error:
         return _with_user_services(

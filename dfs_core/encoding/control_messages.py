@@ -664,6 +664,7 @@ class PeerStatus(msgspec.Struct, frozen=True):
     locked: UnlockRefusal | None = None  # set while it waits to be unlocked
     joining: bool = False  # it has just been admitted, and has not connected yet
     address_state: str = ""  # "holder" if its machine has the shared address, "standby" if it can take it
+    too_old: bool = False  # its release is too old to connect
 
 
 class Transfer(msgspec.Struct, frozen=True):
@@ -801,6 +802,7 @@ class OperatorStatus(msgspec.Struct, frozen=True):
     can: str
     invited_by: str
     seen_s: float
+    too_old: bool = False  # its release is too old to connect
 
 
 class PeersListed(Message, frozen=True, tag="peers_listed"):

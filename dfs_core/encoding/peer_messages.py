@@ -644,6 +644,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     records: str = ""  # the same for each `Record`
     address_state: str = ""  # holder | standby (`model/address_holding.py`); empty if it is neither
     follows_log: bool = True  # `AddressCheck.is_fit`; if False, no machine yields the shared address to it
+    too_old: dict[str, int] = {}  # which members are too old to connect (`transport/too_old_members.py`)
 
 
 class ReportDelta(Message, frozen=True, tag="report_delta"):
@@ -868,6 +869,7 @@ class RecoveryKept(Message, frozen=True, tag="recovery_kept"):
     arrivals: bool = False
     lost_disks: list[str] = []
     full_nodes: list[str] = []
+    too_old: list[str] = []  # those of `full_nodes` that run, but are too old to connect
 
 
 class AskRecovery(Message, frozen=True, tag="ask_recovery"):

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from itertools import count
 
 from dfs_core.client import Client, DfsError
-from dfs_core.errors import NodeFailed
+from dfs_core.errors import NoCommonProtocol, NodeFailed
 from dfs_core.local.nodes import LocalNode
 from dfs_core.problems.name_lists import some_names
 
@@ -51,6 +51,8 @@ class Readiness:
         try:
             async with await Client.connect(node.control) as client:
                 status = await client.status()
+        except NoCommonProtocol as error:  # waiting does not help
+            raise NodeFailed(node.name, str(error)) from error
         except DfsError as error:
             return str(error)
         self._links.update((node.name, peer.node) for peer in status.peers if peer.liveness in ("self", "up"))

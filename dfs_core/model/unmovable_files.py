@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dfs_core.problems.advice import REMOVE_AFTERWARDS, REPLACE_OR_GIVE_UP, START, Explanation, explained
-from dfs_core.problems.name_lists import some_names
+from dfs_core.problems.advice import REMOVE_AFTERWARDS, REPLACE_OR_GIVE_UP, Explanation, explained
 
 if TYPE_CHECKING:
     from dfs_core.encoding.admin_messages import HealthItem
+    from dfs_core.problems.too_old import Absence
 
 NAMED_MAX = 5
 
@@ -24,12 +24,12 @@ def name_files(items: Sequence[HealthItem], *, has_more: bool) -> str:
     return f"{named or 'some files'}{more}"
 
 
-def explain_unmovable(node: str, files: str, unreachable: Sequence[str]) -> Explanation:
-    """Explain that `files` cannot be moved off `node`. `unreachable` are the other nodes that may have copies.
+def explain_unmovable(node: str, files: str, others: Absence) -> Explanation:
+    """Explain that `files` cannot be moved off `node`. `others` are the absent nodes that may have copies.
 
-    Nodes are given by their short ids.
+    `node` is a short id.
     """
     problem = f"{files} cannot be moved: neither {node} nor another reachable node has an intact copy"
     # Nobody should give up a file that an offline node may still have.
-    first_step = START(it=some_names(unreachable)) if unreachable else REPLACE_OR_GIVE_UP()
-    return explained(problem, first_step, REMOVE_AFTERWARDS(node=node))
+    first_steps = others.steps(named=True) or [REPLACE_OR_GIVE_UP()]
+    return explained(problem, *first_steps, "" if others.to_upgrade else REMOVE_AFTERWARDS(node=node))

@@ -140,6 +140,7 @@ GET_NEW_INVITATION = Advice(
     "ask for a new invitation: 'dfs-core invite' on a node of the cluster, with the same options as before"
 )
 UPGRADE = Advice("upgrade {it}")
+UPGRADE_MACHINE = Advice("upgrade dfs on {machine} and restart dfs there, which keeps all data", machine="that machine")
 USE_GROUPS = Advice("'dfs-core layout groups' shows how much data the switch would move, and asks before it starts")
 
 # too few copies or votes

@@ -11,6 +11,14 @@ UNREACHABLE = Kind(
     " 7420. Nodes behind different routers need [an open port or a relay](../multi-site.md). If the machine is dead,"
     " [replace it](../machines.md#replacing-a-machine).",
 )
+TOO_OLD = Kind(
+    "too_old",
+    ERROR,
+    "links",
+    "A node, or an operator's machine, runs a release that is [too old to"
+    " connect](../troubleshooting.md#a-machine-is-too-old). Upgrade dfs there, and restart it. The machine keeps all"
+    " its data, so do not remove or replace it.",
+)
 REJECTED = Kind(
     "rejected",
     ERROR,

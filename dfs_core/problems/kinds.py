@@ -38,6 +38,7 @@ _POSITIONS = {name: position for position, name in enumerate(KINDS)}
 # Absent nodes, and then the errors that they explain. They stand together, in the place of FEW_NODES.
 _OUTAGE = (
     dashboard_kinds.LOCAL_NODE_FAILED.name,
+    cluster_kinds.TOO_OLD.name,
     cluster_kinds.REJECTED.name,
     cluster_kinds.OTHER_RESTORE.name,
     cluster_kinds.UNREACHABLE.name,

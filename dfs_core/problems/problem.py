@@ -22,12 +22,14 @@ class Remedy(msgspec.Struct, frozen=True):
     """What to do about a problem.
 
     `command` has the arguments of `dfs-core`, if one command is the remedy or its first step. `node` is the short id of
-    the node on whose machine it must run, and is empty if any full node will do.
+    the node on whose machine it must run, and is empty if any full node will do. `upgrade` has the short ids of the
+    machines that are too old to connect, if upgrading them comes before any other step.
     """
 
     text: str = ""
     command: list[str] = []
     node: str = ""
+    upgrade: list[str] = []
 
 
 class Problem(msgspec.Struct, frozen=True):
@@ -67,6 +69,10 @@ class Problem(msgspec.Struct, frozen=True):
     def prefixed(self, prefix: str) -> Problem:
         """Return the problem with `prefix` before its summary and its details."""
         return replace(self, summary=prefix + self.summary, details=self.details and prefix + self.details)
+
+    def awaiting_upgrade(self, machines: Iterable[str], advice: str) -> Problem:
+        """Return the problem with the remedy `advice`, which is to upgrade the `machines` with these short ids."""
+        return replace(self, remedy=Remedy(advice, upgrade=list(machines)))
 
     def without_remedy(self) -> Problem:
         return replace(self, remedy=Remedy())

@@ -110,6 +110,17 @@ OTHER_RESTORE = "it belongs to another restore of this cluster"  # true of eithe
 # These two refusals are temporary, and therefore lack the prefix REFUSED.
 WAIT = "an earlier process of the same node may still be running; this one is accepted as soon as that one is gone"
 STOPPED = "this node is stopped"  # `recovery force-quorum` is using the node's identity
+# A listener that shares no protocol with the dialler says with these two which side is older. Neither has the prefix
+# REFUSED, for which released nodes advise to rejoin.
+NO_PROTOCOL = "no protocol in common: "  # begins the goodbye of the older side, in every release
+RUNS_TOO_OLD = "runs a release that is too old for"  # without NO_PROTOCOL, this is in the goodbye of the newer side
+
+
+def is_sender_older(goodbye: str) -> bool | None:
+    """Return whether the side that has sent `goodbye` is the older one, or None if protocols are not the reason."""
+    if goodbye.startswith(NO_PROTOCOL):
+        return True
+    return False if RUNS_TOO_OLD in goodbye else None
 
 
 class Refusal(NamedTuple):

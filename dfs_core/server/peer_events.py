@@ -123,6 +123,8 @@ class PeerEvents:
                     self.context.changes.notify()
                 self.local.info.reports.of_peers[link.peer] = report
                 self.activity.receive(link.peer, report)
+                members = (member.node for member in self.context.members.layout.members)
+                self.context.peers.releases.merge(report.too_old, members)
                 if had_failed and report.storage != FAILED:
                     self.chunk_service.peer_returned(link.peer)
         elif isinstance(message, ResendReport):

@@ -13,7 +13,7 @@ from typing import Literal
 import msgspec
 
 from dfs_core.encoding.codec import CODECS as _ALL_CODECS
-from dfs_core.errors import HelloRefused, RemoteProtocolError
+from dfs_core.errors import HelloRefused, NoCommonProtocol, RemoteProtocolError
 from dfs_core.limits import (
     FRAME_BYTES_MAX,
     HELLO_BYTES_MAX,
@@ -127,11 +127,6 @@ def decode_hello(payload: bytes | memoryview) -> Hello:
         raise RemoteProtocolError(f"not a HELLO: {error}") from error
 
 
-def _too_old(release: str) -> str:
-    older = f"dfs {release[:20]}" if release else "the other side's dfs"
-    return f"{older} is too old to connect to this release: upgrade dfs on that machine, which keeps all its data"
-
-
 def negotiate(dialler: Hello, listener: Hello, *, dialled: bool) -> LinkTerms:
     """Negotiate the terms of a link from both HELLOs. `dialled` is true if this side is the dialler.
 
@@ -141,7 +136,7 @@ def negotiate(dialler: Hello, listener: Hello, *, dialled: bool) -> LinkTerms:
     theirs = listener if dialled else dialler
     protocol = min(dialler.protocol_max, listener.protocol_max)
     if protocol < max(dialler.protocol_min, listener.protocol_min):
-        raise HelloRefused(_too_old(min(dialler, listener, key=lambda each: each.protocol_max).version))
+        raise NoCommonProtocol("no protocol in common", is_peer_older=theirs.protocol_max == protocol)
     codec = next((name for name in dialler.codecs if name in listener.codecs), None)
     if codec is None:
         raise HelloRefused(

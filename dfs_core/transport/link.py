@@ -24,6 +24,7 @@ from dfs_core.errors import (
     Cancelled,
     DfsError,
     LocalProtocolError,
+    NoCommonProtocol,
     NotAdmitted,
     PeerTimeout,
     PeerTooOld,
@@ -39,6 +40,7 @@ from dfs_core.limits import (
 )
 from dfs_core.model.ids import NodeId
 from dfs_core.problems.text_parsers import GOODBYE
+from dfs_core.problems.too_old import THIS_MACHINE, too_old
 from dfs_core.transport.exchange import Exchange, Handler, Responder, Signal, failure
 from dfs_core.transport.hello import CODECS, Hello, HelloFields
 from dfs_core.transport.link_state_machine import (
@@ -92,10 +94,12 @@ class Link:
         notified: Notified | None,
         timing: Timing | None = None,
         via: NodeId | None = None,
+        peer_name: str = "",
     ) -> None:
         """Set up the link; the caller must call `greet` next.
 
         `hello` is this side's HELLO. `handler` handles incoming requests, and `notified` receives one-way messages.
+        A listener passes the `peer_name` of a member.
         """
         loop = asyncio.get_running_loop()
         self._timing = timing or Timing()
@@ -107,7 +111,9 @@ class Link:
             timing=self._timing,
             judge=self._check_hello,
             on_ping=self._queue_waiting,
+            peer_name=peer_name,
         )
+        self._peer_name = peer_name
         self.address = address  # "host:port" or the socket's path, for logs
         self.dialled = dialled  # whether this side dialled
         self.peer = peer  # None for a local client, a joining node, or the node behind a control socket
@@ -302,7 +308,8 @@ class Link:
         """Perform the handshake by exchanging HELLOs.
 
         `judge` returns a reason to reject the peer's HELLO, or "" to accept it. Raises PeerUnreachable, and closes the
-        link, if either side rejects the other or no HELLO arrives in time.
+        link, if either side rejects the other or no HELLO arrives in time. Raises NoCommonProtocol instead if one side
+        is too old for the other.
         """
         self._judge = judge
         self.wire.start(transport, self.connection, on_events=self._on_events, on_closed=self._on_closed)
@@ -422,8 +429,24 @@ class Link:
             lane.on_link_closed()
         self._may_send.wake()
         if not self._opened.done():
-            self._opened.set_exception(PeerUnreachable(self.name, reason))
+            self._opened.set_exception(self._handshake_error(reason))
         self._ended.set_result(reason)
+
+    def _handshake_error(self, reason: str) -> DfsError:
+        is_peer_older = self.connection.is_peer_older
+        if is_peer_older is None:
+            return PeerUnreachable(self.name, reason)
+        other, where = self._other_side(), THIS_MACHINE if self.role == "local" else ""
+        if is_peer_older:
+            return NoCommonProtocol(too_old(other, where=where), is_peer_older=True)
+        return NoCommonProtocol(too_old(THIS_MACHINE, newer=other, where=THIS_MACHINE), is_peer_older=False)
+
+    def _other_side(self) -> str:
+        """Describe the other side for a user. Without a handshake, a dialler knows no name."""
+        if not self.dialled:
+            return self._peer_name or "the program that has connected"
+        node = "the node" if self.peer is None else f"the node {self.peer.short}"
+        return f"{node} at {self.address}" if self.via is None else node
 
 
 async def connect_local(
@@ -436,6 +459,7 @@ async def connect_local(
     """Connect to a node's control socket. Raises NodeNotRunning if no node is listening there.
 
     The link is closed if the node responds to no ping for `silent_s`, which happens when its process is suspended.
+    Raises NoCommonProtocol if the node or this program is too old for the other.
     """
     transport, wire = await open_local(path, timeout_s=timeout_s)
     hello = Hello.of(HelloFields(), purpose="control", codecs=codecs)
@@ -480,7 +504,7 @@ async def connect_tls(
     given, applies once the other machine has accepted the connection.
 
     Raises PeerUnreachable if the connection fails, or if the node has another key or belongs to another cluster. Raises
-    NotAdmitted if it does not know this node.
+    NotAdmitted if it does not know this node, and NoCommonProtocol if one of the two is too old for the other.
     """
     from dfs_core.transport.tls import node_of  # imported here, since clients of a control socket need no cryptography
 

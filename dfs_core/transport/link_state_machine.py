@@ -48,7 +48,14 @@ from dfs_core.encoding.frame import (
     encode_header,
 )
 from dfs_core.encoding.message_base import is_understood
-from dfs_core.errors import HelloRefused, LocalProtocolError, PeerTooOld, ProtocolError, RemoteProtocolError
+from dfs_core.errors import (
+    HelloRefused,
+    LocalProtocolError,
+    NoCommonProtocol,
+    PeerTooOld,
+    ProtocolError,
+    RemoteProtocolError,
+)
 from dfs_core.limits import (
     FRAME_TIMEOUT_S,
     HELLO_TIMEOUT_S,
@@ -58,6 +65,8 @@ from dfs_core.limits import (
     WINDOW_RECENT_S,
 )
 from dfs_core.model.members.round_trips import RoundTrips, timeout_factor
+from dfs_core.problems.text_parsers import NO_PROTOCOL, is_sender_older
+from dfs_core.problems.too_old import THIS_MACHINE, too_old
 from dfs_core.transport.hello import CODECS, Hello, LinkTerms, decode_hello, encode_hello, negotiate
 from dfs_core.transport.streams import Inbox, ReceiveStream, SendStream
 
@@ -558,14 +567,18 @@ class LinkStateMachine:
         timing: Timing | None = None,
         judge: Callable[[Hello], str] = lambda hello: "",
         on_ping: Callable[[], None] = lambda: None,
+        peer_name: str = "",
     ) -> None:
         """Start a connection with this side's `hello`.
 
         A dialler queues its HELLO immediately; a listener waits for the dialler's and adopts its `purpose`. `judge`
         returns a reason to reject the peer's HELLO, or "" to accept it. `on_ping` is called when a PING or PONG was
-        queued, so that the caller can send its waiting messages in the same packet.
+        queued, so that the caller can send its waiting messages in the same packet. `peer_name` is the name of the
+        member at the other end, for the GOODBYE that it gets if it is too old.
         """
         self._on_ping = on_ping
+        self._peer_name = peer_name
+        self.is_peer_older: bool | None = None  # set if the handshake has failed for lack of a common protocol
         self.state = State.GREETING
         self.hello: Hello | None = None  # the peer's
         self.own_hello = hello  # it has the limits that the peer must respect
@@ -609,6 +622,9 @@ class LinkStateMachine:
         frames_before = self._inbox.frames_count
         try:
             self._inbox.received(size)
+        except NoCommonProtocol as error:
+            self.is_peer_older = error.is_peer_older
+            raise self._protocol_error(self._goodbye_without_protocol()) from error
         except HelloRefused as error:
             raise self._protocol_error(str(error)) from error
         except ProtocolError as error:
@@ -616,6 +632,14 @@ class LinkStateMachine:
             raise self._protocol_error(f"{prefix}{error}") from error
         completed = self._inbox.frames_count != frames_before
         self.deadlines.on_received(now, mid_frame=self._inbox.mid_frame, completed=completed)
+
+    def _goodbye_without_protocol(self) -> str:
+        """Return the reason for the other side's user. A release that is too old shows it as it is."""
+        if not self.is_peer_older:
+            return f"{NO_PROTOCOL}{too_old('the other side', newer='yours')}"
+        if self._peer_name:
+            return str(too_old(self._peer_name))
+        return str(too_old("this program", where=THIS_MACHINE))
 
     def receive_eof(self) -> None:
         """Handle the end of the peer's data by closing the connection and ending all exchanges."""
@@ -848,9 +872,12 @@ class LinkStateMachine:
             self._end(exchange)
 
     def _on_goodbye(self, payload: memoryview) -> None:
+        reason = bytes(payload).decode("utf-8", "replace")
+        if self.state is State.GREETING:
+            self.is_peer_older = is_sender_older(reason)
         self.state = next_state(self.state, Input.GOODBYE)
         self._inbox.stop()
-        self._events.append(GoodbyeReceived(bytes(payload).decode("utf-8", "replace")))
+        self._events.append(GoodbyeReceived(reason))
         self._end_all()
 
     def _on_hello(self, payload: memoryview) -> None:

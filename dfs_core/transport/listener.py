@@ -24,7 +24,7 @@ import msgspec
 from dfs_core import __version__
 from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.message_base import Done
-from dfs_core.errors import InvalidInput, NotAllowed, PeerUnreachable, StoreError
+from dfs_core.errors import InvalidInput, NoCommonProtocol, NotAllowed, PeerUnreachable, StoreError
 from dfs_core.limits import (
     HANDSHAKE_TIMEOUT_S,
     HELLO_TIMEOUT_S,
@@ -71,8 +71,8 @@ class Acceptor:
     def __init__(self, greet: Greet, accepted: Callable[[Link], None]) -> None:
         """`greet` performs the handshake on a socket and returns the link, which is then passed to `accepted`.
 
-        `greet` returns None if the connection was not a link (such as a lane). If it raises PeerUnreachable, it must
-        have closed the socket.
+        `greet` returns None if the connection was not a link (such as a lane). If it raises PeerUnreachable or
+        NoCommonProtocol, it must have closed the socket.
         """
         self._greet, self._accepted = greet, accepted
         self._sockets: list[socket.socket] = []
@@ -128,6 +128,9 @@ class Acceptor:
         except PeerUnreachable as error:
             level = logging.INFO if decode_refusal(error.reason).is_expected else logging.WARNING
             _log.log(level, "%s: dropped: %s", address, reworded(error.reason, advised=False))
+            return
+        except NoCommonProtocol as error:
+            _log.warning("%s: dropped: %s", address, error)
             return
         if link is None:
             return
@@ -237,6 +240,8 @@ class LinkCallbacks:
     notified: Notified
     judge: Callable[[NodeId, Hello], str] = lambda node, hello: ""  # a reason to reject a HELLO, or ""
     lanes: LaneServer | None = None  # serves connections that are lanes
+    name: Callable[[NodeId], str] = lambda node: node.short  # of a member
+    refused: Callable[[NodeId, NoCommonProtocol], None] = lambda node, error: None  # a member has dialled in vain
 
 
 class Listener:
@@ -322,10 +327,16 @@ class Listener:
             notified=callbacks.notified,
             timing=self._timing,
             via=via,
+            peer_name="" if peer is None or role == RECOVERY else callbacks.name(peer),
         )
-        await link.greet(
-            transport, timeout_s=self._timing.hello_s, judge=lambda theirs: self._check_hello(peer, role, theirs)
-        )
+        try:
+            await link.greet(
+                transport, timeout_s=self._timing.hello_s, judge=lambda theirs: self._check_hello(peer, role, theirs)
+            )
+        except NoCommonProtocol as error:
+            if peer is not None:
+                callbacks.refused(peer, error)
+            raise
         return link
 
     def _check_hello(self, peer: NodeId | None, role: str, theirs: Hello) -> str:

@@ -15,7 +15,7 @@ import logging
 import socket
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Any, NamedTuple, cast
 
@@ -25,7 +25,7 @@ from dfs_core.clock import Clock
 from dfs_core.crypto.identity import node_id_of_certificate
 from dfs_core.encoding.message_base import Message, Reply, RequestFor
 from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk, StoreChunks
-from dfs_core.errors import DfsError, PeerUnreachable, RemoteProtocolError
+from dfs_core.errors import DfsError, NoCommonProtocol, PeerUnreachable, RemoteProtocolError
 from dfs_core.limits import (
     CHUNK_BYTES_MIN,
     DIAL_BACKOFF_S_MAX,
@@ -38,6 +38,7 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.members.liveness import Liveness, PeerState
 from dfs_core.model.members.member import Member, split_host_port
 from dfs_core.problems.text_parsers import OTHER_RESTORE, REMOVED, decode_refusal, names_privacy_setting
+from dfs_core.problems.too_old import Absence, too_old
 from dfs_core.transport.data_lanes import Lane, LaneLost, LanePool, LaneServer
 from dfs_core.transport.dial_slots import DialSlots
 from dfs_core.transport.exchange import Buffer, Handler
@@ -48,6 +49,7 @@ from dfs_core.transport.progress import call_with_progress
 from dfs_core.transport.relay import RelayServer, is_direct, open_tunnel
 from dfs_core.transport.sender_authorization import RECOVERY
 from dfs_core.transport.sockets import open_socket
+from dfs_core.transport.too_old_members import TooOldMembers
 
 RELAY_AFTER_S = 2.0  # time without a link before looking for a relay: most lost peers soon come back
 DIRECT_RETRY_S = 60.0  # between attempts to replace a relayed link with a direct one
@@ -294,6 +296,8 @@ class Mesh:
         on_address_record: Callable[[NodeId, bytes], None] | None = None,
         judge: Callable[[NodeId, Hello], str] = lambda node, hello: "",
         rejection: Callable[[NodeId], str] = lambda node: "",
+        name: Callable[[NodeId], str] = lambda node: node.short,
+        releases: TooOldMembers | None = None,
         codecs: Collection[str] = CODECS,
         network: Network,
     ) -> None:
@@ -302,8 +306,9 @@ class Mesh:
         `connected(node, address)` and `lost(node, reason)` are called once each time a member comes up or goes down.
         `on_address_record(node, record)` receives the address record from a peer's HELLO, whose signature has not been
         verified yet. `judge(node, hello)` returns a reason to reject a link, or "" to accept it. `rejection(node)`
-        returns the reason if `judge` has rejected the node permanently, or "".
+        returns the reason if `judge` has rejected the node permanently, or "". `name(node)` returns a member's name.
         """
+        self.releases = releases or TooOldMembers()
         self._here, self._cluster, self._local_hello = here, cluster, local_hello
         self._clock, self._random = clock, random
         self._connected, self._lost, self._on_address_record = connected, lost, on_address_record
@@ -328,7 +333,14 @@ class Mesh:
             handler = self._lane_server.handle
         handler = RelayServer(handler, here, self.link, network.take_relayed).handle
         self._callbacks = LinkCallbacks(
-            self._role_including_removed, self._hello, handler, notified, self._check_hello, self._lane_server
+            self._role_including_removed,
+            self._hello,
+            handler,
+            notified,
+            self._check_hello,
+            self._lane_server,
+            name,
+            self.record_refusal,
         )
 
     # -- configuration
@@ -637,10 +649,12 @@ class Mesh:
     def why_down(self, node: NodeId) -> str:
         """Return a human-readable reason why `node` is not alive, or "" if it is."""
         peer = self._peers.get(node)
-        return NO_MEMBER.error if peer is None else peer.why_down(self._clock.now())
+        return NO_MEMBER.error if peer is None else self._upgrade_message(node) or peer.why_down(self._clock.now())
 
     def without_address(self, node: NodeId, why: str) -> str:
         """Return `why`, a failure of `node`, without the address that was dialled, so that equal reasons are equal."""
+        if node in self.too_old():
+            return too_old("it").problem
         peer = self._peers.get(node)
         return why if peer is None else peer.dial_reason.get(why, why)
 
@@ -669,7 +683,51 @@ class Mesh:
     def status(self, node: NodeId) -> PeerLink:
         """Return the status of the connection to `node`."""
         peer = self._peers.get(node)
-        return NO_MEMBER if peer is None else peer.status(self._clock.now())
+        if peer is None:
+            return NO_MEMBER
+        status = peer.status(self._clock.now())
+        return replace(status, error=message) if (message := self._upgrade_message(node)) else status
+
+    # -- members whose release shares no protocol with this one
+
+    def record_refusal(self, node: NodeId, error: NoCommonProtocol) -> None:
+        """Record that a handshake with `node` has failed with `error`."""
+        if node not in self._members or node == self._here or self.is_linked(node):  # beside a link, it is a clone
+            return
+        if error.is_peer_older:
+            self.releases.record_too_old(node, self._clock.now())
+        elif node in self._peers:  # a newer operator does not keep this node from working
+            self.releases.record_newer(node)
+
+    def too_old(self) -> list[NodeId]:
+        """Return the members, operators included, that cannot connect until they are upgraded."""
+        others = (node for node in self.releases.nodes if node in self._members and node != self._here)
+        return sorted(node for node in others if not self.is_linked(node))
+
+    def too_new(self) -> list[NodeId]:
+        """Return the nodes that cannot connect until this node is upgraded."""
+        return sorted(self.releases.newer & self._peers.keys())
+
+    def awaiting_upgrade(self) -> frozenset[NodeId]:
+        """Return the nodes that are absent because they or this node must be upgraded. Starting them cannot help."""
+        return frozenset(node for node in (*self.too_old(), *self.too_new()) if node in self._peers)
+
+    def absence(self, nodes: Iterable[NodeId]) -> Absence:
+        """Return why the disconnected `nodes` are absent, for the advice on them."""
+        nodes, old, new = list(nodes), self.too_old(), self.too_new()
+        to_upgrade = [node for node in nodes if node in old]
+        if any(node in new for node in nodes):
+            to_upgrade.append(self._here)
+        offline = [node for node in nodes if node not in old and node not in new]
+        return Absence([node.short for node in offline], [node.short for node in to_upgrade])
+
+    def _upgrade_message(self, node: NodeId) -> str:
+        if node in self.releases.newer:
+            return str(too_old(self._here.short, newer=node.short))
+        is_too_old = node in self.releases.nodes and not self.is_linked(node)
+        return str(too_old(node.short)) if is_too_old else ""
+
+    # -- dialling
 
     async def _dial_loop(self, peer: Peer) -> None:
         """Keep `peer` connected, redialling with backoff whenever it has no direct link, until cancelled."""
@@ -715,6 +773,9 @@ class Mesh:
         try:
             exchange = await open_tunnel(relay_link, peer.node)
             link = await self._network.dial_through(exchange, self._callbacks, expected=peer.node, role=self._role)
+        except NoCommonProtocol as error:
+            self.record_refusal(peer.node, error)
+            return False
         except DfsError as error:
             _log.debug("%s: not reachable through the relay %s: %s", peer.node, relay.short, error)
             return False
@@ -736,6 +797,9 @@ class Mesh:
             peer.address = address
             try:
                 link = await self._dial(address, peer.node, role)
+            except NoCommonProtocol as error:
+                self.record_refusal(peer.node, error)
+                return False
             except PeerUnreachable as error:
                 is_refused = decode_refusal(error.reason).by_peer
                 if not peer.links and (is_refused or not is_blocked):
@@ -743,6 +807,7 @@ class Mesh:
                     peer.dial_reason = {peer.error: error.reason}
                 _log.debug("%s: %s", address, error)
                 if is_refused:  # also at its other addresses
+                    self.releases.record_compatible(peer.node)  # it has got as far as judging this node
                     return False
                 continue
             self._adopt(link)
@@ -760,6 +825,8 @@ class Mesh:
                 link = await self._network.dial(address, self._callbacks, expected=node, role=self._role)
             except PeerUnreachable as error:
                 failure = f"{address}: {error.reason}"
+            except NoCommonProtocol as error:
+                failure = str(error)
             else:
                 self._adopt(link)  # the peer adopts it too, so both must decide which link to keep
                 return DialResult(address)
@@ -785,6 +852,8 @@ class Mesh:
                     if self._members and (not expected or address in self._reassigned):
                         self._adopt(await self._dial(address, None, role))
                         return
+            except NoCommonProtocol as error:
+                self.record_refusal(owners.pop(), error)
             except PeerUnreachable as error:
                 if self._here in owners:
                     _log.info("ignoring the bootstrap address %s: it is this node itself", address)
@@ -815,6 +884,7 @@ class Mesh:
         return self._role(node) or (removed.role if removed is not None else None)
 
     def _check_hello(self, node: NodeId, hello: Hello) -> str:
+        self.releases.record_compatible(node)
         peer = self._peers.get(node)
         if peer is not None and peer.banned_s(self._clock.now()) > 0:
             return BANNED

@@ -104,7 +104,7 @@ def _lost_state(link: Link | None, glyphs: Glyphs) -> Cell:
     """Return the state of a lost cluster. `link` is the connection that is tried next."""
     if link is None:
         return cell(f"{glyphs.starting} RECONNECTING", "warn")
-    if link.denied:
+    if link.denied or link.too_old:
         return cell(f"{glyphs.down} REFUSED", "bad")
     if link.retry_at < 0:
         return cell(f"{glyphs.stopped} NOT CONNECTED", "warn")
@@ -268,6 +268,8 @@ def _lost_banner(view_model: ViewModel) -> Cell:
         return cell(f"{glyphs.attention} No node answers.", "warn")
     retry = _retry_text(view_model, link)
     reason: Span = (f" {fmt.printable(link.reason)}", "")
+    if link.too_old:
+        return ((f"{glyphs.down} Upgrade needed:", "bad"), reason)
     if link.denied:
         advice = ": ask for 'dfs-core invite --role operator'" if link.needs_certificate else ""
         return ((f"{glyphs.down} Refused{advice}; {retry}:", "bad"), reason)
@@ -314,6 +316,9 @@ def unreachable_warning(view_model: ViewModel, *, in_nodes_view: bool) -> Cell:
         if in_nodes_view:
             return cell(text, "warn")
         return ((text, "warn"), (f"  Press {KEY_OF['view_nodes']} for details.", "dim"))
+    if too_old := [row.name for row in rows if row.state is NodeState.TOO_OLD]:
+        text = f"{sign} Too old to connect: {fmt.printable(some_names(too_old))}."
+        return ((text, "warn"), (f"  {view_model.key_phrase('to_do', 'shows what to do.')}", "dim"))
     locked = [row.name for row in rows if row.state is NodeState.LOCKED]
     if locked:
         text = f"{sign} Locked: {fmt.printable(some_names(locked))}."

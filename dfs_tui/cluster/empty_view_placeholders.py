@@ -90,6 +90,8 @@ def lost(view: ClusterView, now: float) -> list[Cell]:
         return [(("No node answers; ", "warn"), *_key_hint(key, " tries now"))]
     why = [cell(fmt.printable(link.reason), "warn")]
     head = "The node refuses access; " if link.denied else "No node answers; "
+    if link.too_old:
+        head = "An upgrade is needed; "
     if link.retry_at < 0:
         first: Cell = ((head, "warn"), ("not retrying, ", "dim"), *_key_hint(KEY_OF["try_now"], " tries again"))
     else:

@@ -59,6 +59,7 @@ class LinkLost(msgspec.Struct, frozen=True):
     is_system_node: bool = False  # it is the node of this machine that refuses the user
     advised: bool = False  # `reason` ends with advice
     locked: bool = False  # the node waits for its key
+    too_old: bool = False  # the node is too old for this dashboard, or the other way round
 
 
 class LinkDropped(msgspec.Struct, frozen=True):

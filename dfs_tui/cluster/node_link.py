@@ -19,6 +19,7 @@ from dfs_core.client import (
     EventRecorded,
     EventsDropped,
     KeyChanged,
+    NoCommonProtocol,
     NodeLocked,
     NodeStatus,
     NotAdmitted,
@@ -106,13 +107,15 @@ class NodeLink:
         try:
             while True:
                 reason = why = "the node closed the connection"
-                denied = is_system_node = advised = locked = False
+                denied = is_system_node = advised = locked = too_old = False
                 try:
                     async with await self._dial() as client:
                         backoff_s = BACKOFF_FIRST_S
                         await self._watch(client)
                 except NodeLocked as error:
                     reason, locked = error.problem, True
+                except NoCommonProtocol as error:
+                    reason, advised, too_old = str(error), True, True
                 except DfsError as error:
                     reason, denied = str(error), isinstance(error, DENIED)
                     is_system_node, advised = isinstance(error, NotAllowed) and error.is_system_node, bool(error.advice)
@@ -124,7 +127,7 @@ class NodeLink:
                     was_open = self.client is not None
                     self.client = None
                 lost = LinkLost(
-                    self.name, reason, self._clock.now() + backoff_s, denied, is_system_node, advised, locked
+                    self.name, reason, self._clock.now() + backoff_s, denied, is_system_node, advised, locked, too_old
                 )
                 self._emit(lost)
                 if was_open:

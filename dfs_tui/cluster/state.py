@@ -89,8 +89,9 @@ class Link(msgspec.Struct, frozen=True):
     retry_at: float = 0.0
     tries: int = 0
     denied: bool = False  # the node is reachable but refuses this dashboard
-    is_system_node: bool = False  # this and `advised` are as in `LinkLost`
+    is_system_node: bool = False  # this and the following are as in `LinkLost`
     advised: bool = False
+    too_old: bool = False
 
     @property
     def needs_certificate(self) -> bool:
@@ -286,7 +287,7 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
             lost = before if before is not None and not before.up else Link(up=False)
             tries = lost.tries + (event.retry_at >= 0)
             lost = replace(lost, reason=event.reason, retry_at=event.retry_at, tries=tries, denied=event.denied)
-            lost = replace(lost, is_system_node=event.is_system_node, advised=event.advised)
+            lost = replace(lost, is_system_node=event.is_system_node, advised=event.advised, too_old=event.too_old)
             return replace(view, links={**view.links, name: lost}, locked=event.reason if event.locked else "")
         case events.LinkDropped(link=name):
             removed = bool(view.local) and name not in view.local  # unlike a stopped node, it loses its last report

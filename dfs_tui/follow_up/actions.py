@@ -103,6 +103,8 @@ class FollowUpActions(Controller):
             return fmt.sentence(first.statement)[:-1]
         if first.kind != GC_PAUSED.name:
             return fmt.sentence(first.statement)
+        if first.remedy.upgrade:
+            return f"{fmt.sentence(first.summary)} First {first.remedy.text}."
         later = "" if self.may_lift() else " Deleting can be resumed after the review of the theft."
         return fmt.sentence(first.summary) + later
 

@@ -14,7 +14,7 @@ from dfs_core.problems.problem import Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.nodes.render import it_or_them, names_of
-from dfs_tui.nodes.state import RESPONDING, NodeRow, node_rows
+from dfs_tui.nodes.state import RESPONDING, NodeRow, NodeState, node_rows
 from dfs_tui.own_node.commands import service_command, service_of
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 def _absent(app: DfsApp, problem: Problem) -> list[NodeRow]:
     """Return the absent nodes of other machines: those that `problem` names, or else all."""
     rows = [row for row in node_rows(app.bridge.view) if row.node and not row.local and row.state not in RESPONDING]
+    rows = [row for row in rows if row.state is not NodeState.TOO_OLD]
     return [row for row in rows if short_id(row.node) in problem.nodes] or rows
 
 

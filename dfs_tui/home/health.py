@@ -15,7 +15,7 @@ from dfs_core.client import NodeStatus
 from dfs_core.client.texts.problem_list import offline_as_expected
 from dfs_core.problems import health_kinds
 from dfs_core.problems.advice import START, it
-from dfs_core.problems.cluster_kinds import LINK_BROKEN, NODE_FULL, SHEET_UNCONFIRMED, UNREACHABLE
+from dfs_core.problems.cluster_kinds import LINK_BROKEN, NODE_FULL, SHEET_UNCONFIRMED, TOO_OLD, UNREACHABLE
 from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.empty_view_placeholders import brief, opening
@@ -38,9 +38,9 @@ if TYPE_CHECKING:
 
 HEALTH_TONES: dict[str, Tone] = {"HEALTHY": "good", "DEGRADED": "warn", "AT RISK": "bad", "LOST": "bad"}
 _FILE_KINDS = {health_kinds.FEW_COPIES.name, health_kinds.DATA_UNREACHABLE.name, health_kinds.DATA_LOST.name}
-# The order of the problems; all others have the rank 0. A locked node is the cause of what follows. The reminder of
-# the sheet is old news whenever something else happens.
-_RANKS = {health_kinds.LOCKED.name: -1, SHEET_UNCONFIRMED.name: 1}
+# The order of the problems; all others have the rank 0. A node that is locked or too old is the cause of what follows.
+# The reminder of the sheet is old news whenever something else happens.
+_RANKS = {health_kinds.LOCKED.name: -1, TOO_OLD.name: -1, SHEET_UNCONFIRMED.name: 1}
 # While one of these problems lasts, the leader's counts of copies are old.
 _OUTDATING_KINDS = {health_kinds.NO_MAJORITY.name, health_kinds.NO_LEADER.name, health_kinds.COUNT_OUTDATED.name}
 _REMARK_GAP = "   "
@@ -95,6 +95,8 @@ def _is_premature(problem: Problem, view_model: ViewModel) -> bool:
     """Return whether `problem` is normal while the nodes start, or can wait until the guide is finished."""
     if problem.severity == SUGGESTION or problem.kind == SHEET_UNCONFIRMED.name:
         return view_model.guided
+    if problem.kind == TOO_OLD.name:
+        return False
     if problem.kind in (UNREACHABLE.name, LINK_BROKEN.name):
         return view_model.starting
     return problem.in_health and health_tone(view_model) == "dim"
@@ -130,7 +132,8 @@ def _statements(
             others.append(Statement(problem.summary, short_advice(problem, view_model)))
     if outage:
         text, advice = _outage(view_model, report, outage, weak, is_counting=health_kinds.COUNTING.name in kinds)
-        reasons.insert(0, Statement(text, advice, tone))
+        too_old = sum(problem.kind == TOO_OLD.name and problem.in_health for problem in problems)
+        reasons.insert(too_old, Statement(text, advice, tone))  # after its cause
     return reasons, others
 
 

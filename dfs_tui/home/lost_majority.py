@@ -14,7 +14,7 @@ from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.home.problem_list import all_problems
 from dfs_tui.home.stopped_node import offer_while_stopped
 from dfs_tui.nodes.render import it_or_them, names_of
-from dfs_tui.nodes.state import RESPONDING, NodeRow, node_rows
+from dfs_tui.nodes.state import RESPONDING, NodeRow, NodeState, node_rows
 from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.confirm_dialogs import AskDialog, Choice
 from dfs_tui.widgets.dialog import Dialog
@@ -32,6 +32,8 @@ def go_on_without(app: DfsApp, problem: Problem) -> Choice | None:
     full_nodes = [row for row in running if row.role == "full"]
     has_majority = sum(row.voter for row in running) > sum(row.voter for row in absent)
     if not absent or not full_nodes or (has_majority and problem.kind != NO_MAJORITY.name):
+        return None
+    if any(row.state is NodeState.TOO_OLD for row in absent):
         return None
     if any(each.kind == REFUSED.name for each in all_problems(app.bridge.view)):
         return _go_on_there(app, problem, [row for row in absent if row.role == "full"])

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
-from dfs_core.problems.advice import START, it
+from dfs_core.problems.advice import START, UPGRADE, it
 from dfs_core.problems.cluster_kinds import (
     FOLDER_FAILING,
     NODE_FULL,
@@ -92,6 +92,8 @@ def is_for_practice(view: ClusterView) -> bool:
 
 def short_advice(problem: Problem, view_model: ViewModel) -> str:
     """Return a first step for Home. The whole remedy is in "To do", which can also run its commands."""
+    if machines := problem.remedy.upgrade:
+        return UPGRADE(it=f"dfs on {'that machine' if len(machines) == 1 else 'those machines'}")
     if problem.kind in (UNREACHABLE.name, NO_MAJORITY.name) and problem.remedy.text:
         states = {row.state for row in node_rows(view_model.view)} & {*GONE, *UNRESPONSIVE, NodeState.STARTING}
         if states and states <= _STOPPED_HERE:  # no reason to check the network

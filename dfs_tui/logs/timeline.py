@@ -78,7 +78,7 @@ _SIGNS: dict[Level, tuple[str, Tone]] = {
 STEPS_MAX = 200
 _EXITED = frozenset((NodeState.KILLED, NodeState.FAILED, NodeState.STOPPED))
 _ARRIVING = frozenset((NodeState.JOINING, NodeState.STARTING))
-_AWAY = _EXITED | {NodeState.SUSPECT, NodeState.DOWN, NodeState.LOCKED}
+_AWAY = _EXITED | {NodeState.SUSPECT, NodeState.DOWN, NodeState.LOCKED, NodeState.TOO_OLD}
 _FIRST_STEP_TEXTS: dict[NodeState, tuple[str, Tone]] = {
     NodeState.KILLED: ("was killed by you", "bad"),
     NodeState.FAILED: ("exited unexpectedly", "bad"),
@@ -86,6 +86,7 @@ _FIRST_STEP_TEXTS: dict[NodeState, tuple[str, Tone]] = {
     NodeState.SUSPECT: ("is not responding", "warn"),
     NodeState.DOWN: ("is down", "bad"),
     NodeState.LOCKED: ("is locked", "warn"),
+    NodeState.TOO_OLD: ("is too old to connect", "bad"),
 }
 
 
@@ -206,7 +207,7 @@ class Timeline:
             if row.state is was or was is None:
                 continue
             is_explained = row.state in _EXITED and was not in _EXITED  # the connection can end before the exit is seen
-            is_explained |= row.state is NodeState.LOCKED
+            is_explained |= row.state in (NodeState.LOCKED, NodeState.TOO_OLD)
             if row.state in _AWAY and (was not in _AWAY or (is_explained and self.current is not None)):
                 if self.current is None:
                     self._begin(row.name)
@@ -215,7 +216,7 @@ class Timeline:
                 if was not in _AWAY:
                     self._reset_node(row.node)
                 once = f"down {row.node}" if row.state is NodeState.DOWN else ""
-                lost_node = "" if was in _AWAY else row.name
+                lost_node = "" if was in _AWAY or row.state is NodeState.TOO_OLD else row.name
                 self._add_step(sign, tone, f"{row.name} {text}", once=once, lost_node=lost_node)
             elif row.state is NodeState.UP and self.current is not None:
                 back = self.current.totals.returned(row.node)
@@ -226,7 +227,7 @@ class Timeline:
             for row in rows:
                 # The others take a while to notice that a node is back.
                 is_arriving = row.state in _ARRIVING or (row.state is NodeState.UP and not is_settled)
-                if not is_arriving:
+                if not is_arriving and row.state is not NodeState.TOO_OLD:
                     self._watch_peer_reports(view, rows, row)
 
     def _watch_peer_reports(self, view: ClusterView, rows: Sequence[NodeRow], row: NodeRow) -> None:

@@ -219,7 +219,7 @@ class RemovalActions(Controller):
             remedy = check_again
 
         answers = [remedy]
-        if preview.can_force:
+        if preview.can_force and not preview.peer.too_old:  # an upgrade brings its files back
             answers.append(Answer("Force it", partial(self._ask_name, removal)))
         lines = [cell(fmt.sentence(reason), "warn"), (), *self._preview_lines(layout)]
         self.confirm(f"{row.name} cannot be removed yet", lines, *answers)

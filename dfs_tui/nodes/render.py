@@ -74,6 +74,7 @@ STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of the state's glyph, 
     NodeState.DRAINING: ("leaving", "warn"),
     NodeState.OUT: ("down", "bad"),
     NodeState.LOCKED: ("attention", "warn"),
+    NodeState.TOO_OLD: ("attention", "bad"),
     NodeState.UNKNOWN: ("suspect", "warn"),
     NodeState.UNMADE: ("down", "bad"),
 }
@@ -305,7 +306,7 @@ def _action_hints(row: NodeRow) -> list[Cell]:
         return []
     if row.creation_failed:
         return [(_NO_NAME, *_key_hint("add", " edits it and tries again, "), *_key_hint("actions", " can discard it"))]
-    if row.state in GONE:
+    if row.has_ended:
         return [(_NO_NAME, *_key_hint("start", " starts it"))]
     return []
 

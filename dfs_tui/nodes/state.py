@@ -42,6 +42,7 @@ class NodeState(StrEnum):
     DRAINING = "draining"
     OUT = "out"
     LOCKED = "locked"
+    TOO_OLD = "too old"
     UNKNOWN = "unknown"
     UNMADE = "not made"
 
@@ -93,8 +94,8 @@ class NodeRow(msgspec.Struct, frozen=True):
 
     @property
     def has_ended(self) -> bool:
-        """Whether its process does not run. A locked node is as absent as a stopped one, but it runs."""
-        return self.state in GONE and self.state is not NodeState.LOCKED
+        """Whether its process does not run. Starting does not help a node that is locked or too old."""
+        return self.state in GONE and self.state not in (NodeState.LOCKED, NodeState.TOO_OLD)
 
     @property
     def duty(self) -> str:
@@ -133,7 +134,15 @@ _LIVENESS = {
 # Nodes in these states should be responding, but are not.
 UNRESPONSIVE = frozenset((NodeState.SUSPECT, NodeState.DOWN, NodeState.FAILED, NodeState.UNKNOWN))
 GONE = frozenset(
-    (NodeState.DOWN, NodeState.STOPPED, NodeState.KILLED, NodeState.FAILED, NodeState.OUT, NodeState.LOCKED)
+    (
+        NodeState.DOWN,
+        NodeState.STOPPED,
+        NodeState.KILLED,
+        NodeState.FAILED,
+        NodeState.OUT,
+        NodeState.LOCKED,
+        NodeState.TOO_OLD,
+    )
 )
 RESPONDING = (NodeState.UP, NodeState.DRAINING)
 # Nodes share a disk if the cluster's total is below this part of their sum. The two are measured a moment apart.
@@ -269,7 +278,7 @@ def _local_row(view: ClusterView, local: LocalNode, peer: PeerStatus | None) -> 
     link = view.links.get(local.name)
     if local.state is ProcessState.RUNNING:
         state, note = _running_state(link, received)
-        if peer is not None and peer.member_state == "draining":
+        if peer is not None and peer.member_state == "draining" and state is not NodeState.TOO_OLD:
             state = NodeState.DRAINING
     elif local.wish is not None:
         state, note = NodeState.UNMADE, f"{KEY_OF['add']} edits it: {local.error}"  # the row's end may be cut off
@@ -295,6 +304,8 @@ def _running_state(link: Link | None, received: ReceivedReport | None) -> tuple[
     """Return the state and the note of a local node whose process runs."""
     if link is None:
         return NodeState.STARTING, "listening"
+    if link.too_old:
+        return NodeState.TOO_OLD, link.reason
     if not link.up:
         if received is None:  # it has never responded
             return NodeState.STARTING, link.reason
@@ -334,6 +345,8 @@ def _other_state(view: ClusterView, peer: PeerStatus, link_name: str | None) -> 
         # The newest status is the node's own, and the node no longer responds.
         link = view.links.get(link_name)
         return NodeState.UNKNOWN, link.reason if link is not None else ""
+    if peer.too_old:
+        return NodeState.TOO_OLD, peer.error
     if peer.joining:
         return NodeState.JOINING, "has not connected yet"
     state = _LIVENESS.get(peer.liveness, NodeState.UNKNOWN)

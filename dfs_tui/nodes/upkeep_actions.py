@@ -27,6 +27,11 @@ if TYPE_CHECKING:
 
 _NEW_DISK = "A new or empty directory on the disk, which must be mounted."
 
+HOW_TO_UPGRADE = (
+    "With the Debian package, 'sudo apt install ./dfs_*.deb' is all. Otherwise install the new release as you did the"
+    " old one, and then restart its services."
+)
+
 
 class UpkeepActions(Controller):
     """The controller for the upkeep of one node. It acts on the selected node, or in other views on this machine's."""
@@ -108,8 +113,7 @@ class UpkeepActions(Controller):
             f"{newest} is missing on {fmt.join_names([each.name for each in older])}. Upgrade one machine at a time,"
             " while the cluster is HEALTHY, in a shell on that machine.",
             "",
-            "With the Debian package, 'sudo apt install ./dfs_*.deb' is all. Otherwise install the new release as you"
-            " did the old one, and then restart its services.",
+            HOW_TO_UPGRADE,
         ]
         command = self.app.terminal.on_node(row, "service", "restart", needs_root=True)
         self.app.terminal.offer(f"Upgrade {row.name}", text, command._replace(machine=row.name))

@@ -47,7 +47,7 @@ def peer_cells(link: PeerLink, glyphs: Glyphs, round_trips: Sequence[float] = ()
     row: dict[str, Cell] = {
         "link": arrow,
         "=id": cell(link.nodes[1]),  # not shown, but filters can match it
-        "state": cell(f"{sign} {fmt.printable(link.peer.liveness)}", _liveness_tone(link)),
+        "state": cell(f"{sign} {_liveness(link)}", _liveness_tone(link)),
     }
     if link.peer.banned_s:
         hint = "; the menu lifts it" if changeable else ""
@@ -68,6 +68,10 @@ def peer_cells(link: PeerLink, glyphs: Glyphs, round_trips: Sequence[float] = ()
         "received": cell(fmt.size(link.peer.received_bytes), "dim"),
         "seen": cell(fmt.duration(link.peer.seen_s) if link.peer.seen_s >= 0 else glyphs.dash, "dim"),
     }
+
+
+def _liveness(link: PeerLink) -> str:
+    return "too old" if link.peer.too_old else fmt.printable(link.peer.liveness)
 
 
 def _liveness_tone(link: PeerLink) -> Tone:
@@ -166,7 +170,7 @@ def link_graphs(link: PeerLink, traffic: Traffic, size: tuple[int, int], glyphs:
 def _liveness_line(link: PeerLink) -> Cell:
     return (
         (f"{fmt.printable(link.seen_by)} sees {fmt.printable(link.name)} as ", "dim"),
-        (fmt.printable(link.peer.liveness), _liveness_tone(link)),
+        (_liveness(link), _liveness_tone(link)),
         ("  (no longer reporting)" if link.stale else "", "warn"),
     )
 
@@ -195,6 +199,8 @@ def _advice(link: PeerLink, back: PeerLink | None) -> str:
         if back is not None and back.peer.liveness != "up" and not back.stale:
             return f"{by} reaches {name}, but {name} cannot reach {by}: check for a firewall that blocks one direction."
         return ""
+    if link.peer.too_old:
+        return ""  # its error has the advice
     if back is not None and back.peer.banned_s:
         return f"{name} refuses {by}: {ban_left(back)}."
     if back is not None and back.peer.liveness == "up" and not back.stale:

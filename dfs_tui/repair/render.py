@@ -16,7 +16,7 @@ from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.text_parsers import decode_message
 from dfs_tui.cluster.trends import CounterId
 from dfs_tui.files.key_row import KeyRow
-from dfs_tui.nodes.state import GONE, NodeRow, count_writable, node_rows
+from dfs_tui.nodes.state import GONE, NodeRow, NodeState, count_writable, node_rows
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Span, Tone, cell
@@ -243,8 +243,8 @@ def outlook(view_model: ViewModel, *, unlimited: bool = True) -> list[Cell]:
 
 
 def _advice_on_absent_nodes(view_model: ViewModel, absent: Sequence[NodeRow]) -> list[Cell]:
-    if not any(row.has_ended for row in absent):
-        return []  # they are all locked, and the problem of the locked nodes has the advice
+    if not any(row.has_ended for row in absent) or any(row.state is NodeState.TOO_OLD for row in absent):
+        return []  # the problem of the nodes that are locked or too old has the advice
     can_store = view_model.view.can_store
     if all(row.local for row in absent) and view_model.start_phrase:
         advice = view_model.start_phrase

@@ -238,7 +238,7 @@ def account_cells(account: SpaceAccount, bar_width: int, glyphs: Glyphs) -> Row:
     elif account.reachable:
         note = cell("chunks only", "dim")
     else:
-        note = cell("unreachable", "warn")
+        note = cell("not connected", "warn")
     has_chunks = account.free >= 0 and account.role != "witness"
     return {
         "name": cell(fmt.printable(account.name), "strong" if account.reachable else "dim"),

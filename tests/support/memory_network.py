@@ -16,7 +16,7 @@ from random import Random
 from typing import Any
 
 from dfs_core.encoding.message_base import Done
-from dfs_core.errors import DfsError, PeerUnreachable
+from dfs_core.errors import DfsError, NoCommonProtocol, PeerUnreachable
 from dfs_core.limits import HELLO_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.transport.exchange import Exchange
@@ -411,6 +411,9 @@ class MemoryDoor:
         link = _link(wire, callbacks, peer=node, role=role, address=address, dialled=False, via=via)
         try:
             await link.greet(pipe, timeout_s=HELLO_TIMEOUT_S, judge=lambda theirs: callbacks.judge(node, theirs))
+        except NoCommonProtocol as error:
+            callbacks.refused(node, error)
+            return
         except PeerUnreachable:
             return
         self._links.add(link)

@@ -40,7 +40,7 @@ WITH_FIELDS = [
 ]
 EXAMPLES = {type(error): error for error in WITH_FIELDS}
 # Their meaning depends on the side of the link, so the other side gets their base class.
-OF_A_SIDE = (errors.LocalProtocolError, errors.RemoteProtocolError, errors.PeerTooOld)
+OF_A_SIDE = (errors.LocalProtocolError, errors.RemoteProtocolError, errors.PeerTooOld, errors.NoCommonProtocol)
 
 
 def kinds() -> list[type[DfsError]]:

@@ -86,8 +86,8 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "reasons": "texts that explain the health state",
     "problems": "the [problems](problems.md) of the cluster, the gravest first",
     "findings": (
-        "the `reasons` as objects with `problem`, `advice`, `kind` (`unreachable`, `storage_failed`, `disk_lost`,"
-        " `locked`, `copies`, `counting`, `earlier`, `few_nodes`, `single_copies` or empty) and"
+        "the `reasons` as objects with `problem`, `advice`, `kind` (`unreachable`, `too_old`, `storage_failed`,"
+        " `disk_lost`, `locked`, `copies`, `counting`, `earlier`, `few_nodes`, `single_copies` or empty) and"
         " `nodes` (short ids)"
     ),
     "capacity": "storage space that the node makes available to the cluster",
@@ -374,6 +374,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "banned_s": "if the member was banned with `peers ban`, the seconds until the ban ends; otherwise 0",
         "full": "whether the member has no room for another chunk",
         "joining": "whether the member has just been admitted, and has not connected yet",
+        "too_old": "whether the member's release is too old to connect",
         "address_state": "`holder` if the member's machine has the shared address, `standby` if it can take it over;"
         " otherwise empty",
         "crowded": "whether data that does not belong to dfs has filled the member's disk or quota",
@@ -466,6 +467,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "name": "the operator's name, or the start of its id if it has no name",
         "can": "the operator's permission: `read`, `store` or `manage`",
         "seen_s": "seconds since the operator's last request to any node; -1 if none is known",
+        "too_old": "whether the operator's release was too old when it last tried to connect",
     },
     Invited: {
         "line": "the invitation; keep it secret until it is used",
@@ -854,6 +856,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "text": "the advice; may be empty",
         "command": "the arguments of `dfs-core`, if one command is the remedy or its first step; never from a vault",
         "node": "short id of the node on whose machine the remedy applies; empty if any full node will do",
+        "upgrade": "short ids of the machines that are too old to connect, if upgrading them is the first step",
     },
     Finding: {
         "check": "what was checked",

@@ -17,6 +17,7 @@ from dfs_core.cli.commands.unlock import enter_stopped_node
 from dfs_core.cli.options import json_option
 from dfs_core.cli.progress import PeriodicProgress
 from dfs_core.cli.terminal import confirm_with_yes, out, printable, say
+from dfs_core.problems.too_old import too_old
 from dfs_core.util.format import counted, short_id
 
 if TYPE_CHECKING:
@@ -109,6 +110,8 @@ def _describe_plan(plan: ForcePlan) -> list[str]:
         if files
         else "every file can be read from the nodes that stay and responded",
     ]
+    for node in plan.too_old:
+        lines.append(str(too_old(short_id(node)).within("warning: ", ", so its files cannot be read yet")))
     if plan.may_lack_entries:  # the dashboard gives --last-voter at once, so its user has seen no refusal
         lines.insert(0, "warning: this node is no voter, or its log has lost entries, so stored files may be missing")
     valid = [f"access key {printable(name)}" for name in plan.access_keys]
@@ -125,6 +128,7 @@ def _as_json(forced: ForceResult) -> dict[str, object]:
         "removed": plan.lost,
         "survivors": plan.survivors,
         "silent": plan.silent,
+        "too_old": plan.too_old,
         "destroyed_but_running": plan.running,
         "awaited": forced.awaited,
     }

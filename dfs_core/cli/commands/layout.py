@@ -121,7 +121,7 @@ def _free_space_fields(cluster_layout: LayoutFound) -> list[tuple[str, str]]:
 
 
 def _state_of(node: LayoutNode) -> str:
-    state = node.state if node.up else f"{node.state}, not running"
+    state = node.state if node.up else f"{node.state}, not connected"
     return f"{state}, may be offline for {format_duration(node.away_s)}" if node.away_s else state
 
 

@@ -219,7 +219,7 @@ async def _list_lost(client: Client, keys: Sequence[str], *, give_up: bool, yes:
         if report.absent_chunks:
             say(
                 f"{counted(report.absent_chunks, 'chunk')} may be only on failed disks, or on nodes that are"
-                " offline or rejected: 'dfs-core health' says how to bring them back"
+                " offline, too old or rejected: 'dfs-core health' says how to bring them back"
             )
             say(IMPORT_CHUNKS())
     if is_incomplete:

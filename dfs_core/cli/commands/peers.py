@@ -21,6 +21,7 @@ from dfs_core.cli.terminal import line_width, printable
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.natural_order import natural_key
 from dfs_core.problems.name_lists import some_names
+from dfs_core.problems.too_old import too_old
 from dfs_core.util.format import format_duration, format_size, short_id
 
 if TYPE_CHECKING:
@@ -117,7 +118,8 @@ async def _show_operators(client: Client, *, as_json: bool) -> None:
         if operator.invited_by:
             inviter = operator_names.get(operator.invited_by) or node_name(operator.invited_by)
         rows.append((operator.name, short_id(operator.node), operator.can, inviter, _last_seen(operator.seen_s)))
-    out_table(("OPERATOR", "ID", "CAN", "INVITED BY", "SEEN"), rows)
+    notes = [[str(too_old(operator.name))] if operator.too_old else [] for operator in operators]
+    out_table(("OPERATOR", "ID", "CAN", "INVITED BY", "SEEN"), rows, notes=notes)
 
 
 def _last_seen(seen_s: float) -> str:
@@ -157,7 +159,7 @@ def _role(peer: PeerStatus) -> str:
 
 
 def _state(peer: PeerStatus) -> str:
-    state = "locked" if peer.locked else peer.liveness
+    state = "locked" if peer.locked else "too old" if peer.too_old else peer.liveness
     if peer.member_state != "joined":
         state += f", {peer.member_state}"
     if peer.storage == "failed":

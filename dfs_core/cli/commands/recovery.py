@@ -92,6 +92,10 @@ _NO_AUTOLOCK = (
     "the new node gets no autolock, even if the lost nodes had it: to encrypt its secrets and its list of files,"
     " restore with --autolock, or run 'dfs-core autolock on' later"
 )
+_MAY_RUN = (
+    "You can do that after the restore. Such a vault cannot tell whether a full node still runs, and may not list its"
+    " address: if one may run, do not continue, but add its address with --from"
+)
 _TAKES_VAULT = (
     "the restored node takes the vault from the old cluster, even if that is only offline. For a test, do not continue,"
     " but run 'dfs-core recovery drill --from VAULT'"
@@ -363,7 +367,9 @@ def restore(
     def agree(found: SnapshotSummary) -> bool:
         # A snapshot does not record whether the lost nodes had autolock.
         about_autolock = [_NO_AUTOLOCK] if read_slots(directory) is None else []
-        return confirm_with_yes(chain(_describe_snapshot(found), about_autolock, [_TAKES_VAULT]), yes=yes)
+        return confirm_with_yes(
+            chain(_describe_snapshot(found), about_autolock, [_TAKES_VAULT], _upgrades(found, _MAY_RUN)), yes=yes
+        )
 
     with place.creating():
         result = restore_cluster(
@@ -419,16 +425,29 @@ def _report_restore(
     )
     for vault in found.unlisted:
         say(f"the snapshot does not list the vault {short_id(vault)}, so its files cannot be read yet: {rejoin}")
-    if set(found.vaults) - set(found.unlisted):
-        say(f"the {'other ' * bool(found.unlisted)}vaults that responded will connect automatically")
+    for line in _upgrades(found, "The restore then continues by itself"):
+        say(line)
+    waiting = {*found.unlisted, *map(str, found.too_old)}
+    if set(found.vaults) - waiting:
+        say(f"the {'other ' * bool(waiting)}vaults that responded will connect automatically")
     absent = set(found.stored) - set(found.vaults)
     if absent & set(found.from_single_disks):
         say("the files cannot be read until a running node has these disks: add each one with 'dfs-core disk add PATH'")
     if absent - set(found.from_single_disks):
         say(f"the files cannot be read until their vault is back. If it does not connect after a start, {rejoin}")
+        say("but if 'dfs-core status' then calls that vault too old, it only needs an upgrade")
     say(REPEAT_REVOCATIONS)
     say(FOLLOW_UP)
     return place.start_service() if place.is_system else 0
+
+
+def _upgrades(found: SnapshotSummary, remark: str) -> Iterator[str]:
+    """Yield a line that ends with `remark` for each vault that must be upgraded."""
+    from dfs_core.problems.too_old import too_old
+
+    for vault in found.too_old.values():
+        why = too_old(f"the vault {vault}").within(after=", so the restored node cannot read the files on it yet")
+        yield f"{why}. {remark}"
 
 
 @recovery.command()

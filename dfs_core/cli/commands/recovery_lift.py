@@ -27,6 +27,7 @@ from dfs_core.model.members.member import require_permission
 from dfs_core.problems.cluster_kinds import FILES_INCOMPLETE
 from dfs_core.problems.follow_up_kinds import BEFORE_LIFT, LOST_CHANGES, LOST_MACHINES, NEWER_FILES
 from dfs_core.problems.kinds import kind_of
+from dfs_core.problems.too_old import too_old
 from dfs_core.util.format import counted, escaped, shell_line, short_id
 
 if TYPE_CHECKING:
@@ -194,7 +195,10 @@ def _unchecked_warnings(status: NodeStatus, missing: MissingFilesFound) -> list[
     """Return a warning for each reason why files may be missing unnoticed: an offline node, or an unchecked vault."""
     warnings = []
     for peer in status.peers:
-        if peer.role == "full" and peer.member_state != "removed" and peer.liveness not in ("self", "up"):
+        if peer.too_old:
+            why = too_old(label_of(peer))
+            warnings.append(str(why.within(after=". It may have files that the cluster lacks")))
+        elif peer.role == "full" and peer.member_state != "removed" and peer.liveness not in ("self", "up"):
             warnings.append(
                 f"{label_of(peer)} is offline. If it has not rejoined since the recovery, it may know files that the"
                 " cluster lacks, and this makes their data deletable: start it first"

@@ -28,7 +28,7 @@ from dfs_core.encoding.control_messages import ListPeers, PeerStatus
 from dfs_core.encoding.message_base import Reply, RequestFor
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, decode_operator, encode_operator
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown
-from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAdmitted, PeerUnreachable
+from dfs_core.errors import ConfigError, DfsError, InvalidInput, NoCommonProtocol, NotAdmitted, PeerUnreachable
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import check_addresses, split_host_port
 from dfs_core.problems.advice import Explanation
@@ -42,6 +42,7 @@ from dfs_core.util.format import shell_word
 IDENTITY_PATH = Path("identity") / "node.pem"
 NODE_ROLES = ("full", "vault")
 MEMBERS_REFRESH_S = 30.0
+_DIAL_ERRORS = (PeerUnreachable, NoCommonProtocol)  # another node may work
 
 
 class Operator:
@@ -109,12 +110,13 @@ class Operator:
 
         With `others`, the known full nodes are tried after the given addresses. Otherwise, an empty `address` stands
         for all known nodes. Raises PeerUnreachable if no node responds, NotAdmitted if the node is not a member or does
-        not know this operator, and InvalidInput if an address is not HOST:PORT.
+        not know this operator, NoCommonProtocol if it or this machine is too old for the other, and InvalidInput if an
+        address is not HOST:PORT.
         """
         record_before = self._record
         try:
             return await self._dial_any(self.candidates(address, others=others), timeout_s)
-        except PeerUnreachable:
+        except _DIAL_ERRORS:
             await self._reload()
             if others:  # a vault may know full nodes that have joined since
                 await self._update_members(self._addresses_of("vault"), timeout_s)
@@ -132,7 +134,7 @@ class Operator:
         except NotAdmitted:  # a new node may have taken over the address of a dead one
             await self._update_members(self.addresses(), timeout_s)
             return await self.dial(address, timeout_s=timeout_s, others=not address)
-        except PeerUnreachable:
+        except _DIAL_ERRORS:
             if address:
                 with contextlib.suppress(PeerUnreachable):
                     return await self.dial(timeout_s=timeout_s, others=True)
@@ -168,7 +170,7 @@ class Operator:
             self._identity, self._record = saved._identity, saved._record
 
     async def _update_members(self, addresses: list[str], timeout_s: float) -> None:
-        with contextlib.suppress(PeerUnreachable):
+        with contextlib.suppress(*_DIAL_ERRORS):
             await (await self._dial_any(addresses, timeout_s)).close()
 
     async def _dial_any(
@@ -178,12 +180,17 @@ class Operator:
             "the cluster", "no node's network address is known; give one with --connect HOST:PORT"
         )
 
+        incompatible: list[NoCommonProtocol] = []
+
         async def dial(each: str) -> Link | None:
             nonlocal failure
             try:
                 link = await self._dial(each, timeout_s)
             except PeerUnreachable as error:
                 failure = _operator_error(each, error, self._outdated_list_advice())
+                return None
+            except NoCommonProtocol as error:
+                incompatible.append(error)
                 return None
             if is_wanted(link):
                 return link
@@ -192,7 +199,7 @@ class Operator:
 
         link = await first_link(partial(dial, each) for each in candidates)
         if link is None:
-            raise failure
+            raise incompatible[0] if incompatible else failure
         await self._refresh(link, timeout_s)
         return link
 

@@ -55,6 +55,7 @@ class LostFiles:
     names_with_old_versions: list[str] = field(default_factory=list)  # the first keys of the other versions
     files_by_folder: dict[str, int] = field(default_factory=dict)  # for the first folders at the top level
     spared: int = 0  # unreadable versions that an offline node or a missing disk may have
+    too_old: list[str] = field(default_factory=list)  # the names of such nodes that only need an upgrade
     numbers: VersionNumbers = field(default_factory=VersionNumbers)
 
     @property
@@ -106,6 +107,8 @@ async def survey_lost_files(client: Client) -> LostFiles:
             current_numbers = await _current_numbers(client, lost_items)
             for item in lost_items:
                 lost.add(item, is_current=item.version in current_numbers)
+    if lost.is_uncertain:
+        lost.too_old = [peer.name for peer in await client.peers() if peer.too_old and peer.capacity]
     return lost
 
 

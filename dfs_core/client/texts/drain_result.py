@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.encoding.admin_messages import MemberChange
 from dfs_core.model.unmovable_files import explain_unmovable, name_files
+from dfs_core.problems.too_old import Absence
 from dfs_core.util.format import short_id
 
 if TYPE_CHECKING:
@@ -30,5 +31,9 @@ async def describe_unmoved_files(client: Client, node: str) -> str | None:
         return None
     others = [each for each in (await client.layout()).nodes if each.node != node]
     unreachable = [short_id(each.node) for each in others if each.capacity and not each.up]
+    too_old = [short_id(peer.node) for peer in await client.peers() if peer.too_old]
+    absence = Absence(
+        [each for each in unreachable if each not in too_old], [each for each in unreachable if each in too_old]
+    )
     files = name_files(preview.lost_files, has_more=preview.more_lost)
-    return str(explain_unmovable(short_id(node), files, unreachable))
+    return str(explain_unmovable(short_id(node), files, absence))

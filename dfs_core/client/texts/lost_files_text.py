@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from dfs_core.problems.too_old import too_old
 from dfs_core.util.format import counted
 
 if TYPE_CHECKING:
@@ -54,6 +55,9 @@ def nothing_lost_text(lost: LostFiles) -> str:
     """Return why a survey has found nothing to give up."""
     if not lost.is_uncertain:
         return "no file is lost"
+    if lost.too_old:
+        before = f"nothing was given up: {counted(lost.spared, 'version')} cannot be read, but "
+        return str(too_old(*lost.too_old).within(before, ", and may have the data"))
     return (
         f"nothing was given up: {counted(lost.spared, 'version')} cannot be read, but an offline node or a missing disk"
         " may have the data. Bring it back, or remove it if it is gone for good; 'dfs-core health' names it"

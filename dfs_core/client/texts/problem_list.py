@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, OTHER_RESTORE, REJECTED, UNREACHABLE
+from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, OTHER_RESTORE, REJECTED, TOO_OLD, UNREACHABLE
 from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY
 from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_core.util.format import short_id
@@ -31,7 +31,9 @@ def dismissal_hint(status: NodeStatus, problems: Iterable[Problem]) -> str:
 
 def offline_as_expected(status: NodeStatus) -> set[str]:
     """Return the short ids of the intermittent nodes that are offline without being a problem."""
-    absences = {kind.name for kind in (UNREACHABLE, NO_MAJORITY, AWAY_TOO_LONG, REJECTED, OTHER_RESTORE, LOCKED)}
+    absences = {
+        kind.name for kind in (UNREACHABLE, NO_MAJORITY, AWAY_TOO_LONG, REJECTED, OTHER_RESTORE, LOCKED, TOO_OLD)
+    }
     missed = {node for each in status.problems if each.kind in absences for node in each.nodes}
     cited = {node for each in status.findings if each.kind == "unreachable" for node in each.nodes}
     offline = {short_id(peer.node) for peer in status.peers if peer.liveness not in ("self", "up")}

@@ -162,7 +162,7 @@ def notes(survey: FreeableFound) -> list[str]:
 def _notes_on_accounts(accounts: Sequence[SpaceAccount]) -> list[str]:
     lines = []
     if unreachable := [account.name for account in accounts if not account.reachable]:
-        lines.append(f"{some_names(unreachable)}: unreachable, so the last report is shown")
+        lines.append(f"{some_names(unreachable)}: not connected, so the last report is shown")
     if incomplete := [account.name for account in accounts if account.reachable and not account.complete]:
         lines.append(
             f"{some_names(incomplete)}: only chunks are counted; the node did not finish measuring its directory"

@@ -334,9 +334,14 @@ def _failed_storage(totals: Totals) -> _Verdict:
 def _expected_absences(nodes: Sequence[NodeId], totals: Totals) -> _Verdict:
     if not nodes:
         return _NOTHING_FOUND
-    fact = f"intermittent nodes that are offline, as expected: {_names(nodes)}"
-    steps = [START(it=it(len(nodes)))] if totals.under_chunks else []
-    return _Verdict(HEALTHY, [kinds.OFFLINE_AS_EXPECTED(fact, *steps, nodes=nodes)])
+    reason = offline_as_expected([node.short for node in nodes], are_needed=bool(totals.under_chunks))
+    return _Verdict(HEALTHY, [reason])
+
+
+def offline_as_expected(nodes: Sequence[str], *, are_needed: bool) -> Problem:
+    """Return the reason that names the intermittent nodes with these short ids."""
+    fact = f"intermittent nodes that are offline, as expected: {some_names(nodes)}"
+    return kinds.OFFLINE_AS_EXPECTED(fact, START(it=it(len(nodes))) if are_needed else "", nodes=nodes)
 
 
 def _missed_nodes(
@@ -410,8 +415,12 @@ def _unreachable_chunks(totals: Totals) -> _Verdict:
     if totals.has_failed_disks or totals.failed:
         lack = "no copy on working storage; failed storage is still read where possible"
     advice = SAVE_CHUNKS() if totals.has_failed_disks else ""
-    problem = kinds.DATA_UNREACHABLE(f"some data has {lack}", advice, details=f"{_chunks(totals.absent)} {lack}")
-    return _Verdict(AT_RISK, [problem])
+    return _Verdict(AT_RISK, [unreadable_data(totals.absent, lack, advice)])
+
+
+def unreadable_data(chunks: int, lack: str, advice: str = "") -> Problem:
+    """Return the reason about `chunks` that cannot be read now. `lack` says what they lack."""
+    return kinds.DATA_UNREACHABLE(f"some data has {lack}", advice, details=f"{_chunks(chunks)} {lack}")
 
 
 def _under_replicated_chunks(totals: Totals) -> _Verdict:
@@ -481,12 +490,16 @@ def space_advice(lacking: Collection[NodeId], crowded: Collection[NodeId]) -> It
 
 
 def _unreachable_reasons(away: Sequence[Member], rejected: Collection[NodeId]) -> Iterator[Problem]:
-    if offline := [member.node for member in away if member.node not in rejected]:
-        # No total: a report can be older than the list of members that is shown beside it.
-        nodes = "1 node" if len(offline) == 1 else f"{len(offline)} nodes"
-        text = f"{nodes} cannot be reached: {_names(offline)}"
-        yield UNREACHABLE(text, START(it=it(len(offline))), nodes=offline)
+    if offline := [member.node.short for member in away if member.node not in rejected]:
+        yield unreachable_nodes(offline)
     yield from (rejected_node(member) for member in away if member.node in rejected)
+
+
+def unreachable_nodes(nodes: Sequence[str]) -> Problem:
+    """Return the reason that names the offline nodes with these short ids."""
+    # No total: a report can be older than the list of members that is shown beside it.
+    count = "1 node" if len(nodes) == 1 else f"{len(nodes)} nodes"
+    return UNREACHABLE(f"{count} cannot be reached: {some_names(nodes)}", START(it=it(len(nodes))), nodes=nodes)
 
 
 def _storage_failure(node: NodeId, storage: Storage) -> Problem:

@@ -19,6 +19,7 @@ _PROBLEM_KINDS = {
     "storage_failed": ("storage_failed",),
     "disk_lost": ("disk_lost",),
     "locked": ("locked",),
+    "too_old": ("too_old",),
     "copies": ("few_copies", "data_unreachable", "data_lost"),
     "counting": ("counting",),
     "earlier": ("earlier",),
@@ -28,7 +29,7 @@ _PROBLEM_KINDS = {
 _FINDING_KINDS = {each: kind for kind, problem_kinds in _PROBLEM_KINDS.items() for each in problem_kinds}
 _ABOUT_ABSENT_NODES = {
     *_PROBLEM_KINDS["unreachable"],
-    *("storage_failed", "locked", "earlier", "rejected", "other_restore", "replaced"),
+    *("storage_failed", "locked", "too_old", "earlier", "rejected", "other_restore", "replaced"),
 }
 
 
@@ -41,11 +42,11 @@ class HealthFinding(msgspec.Struct, frozen=True):
     """One reason for the cluster's health state.
 
     `kind` is "unreachable" if the advice is to start nodes or to check the network, "storage_failed" if a node's disk
-    has failed, "disk_lost" if one of its several disks has, "locked" if a node waits for its key, "copies" for a count
-    of chunks that lack copies, "counting" if those counts are incomplete, "earlier" for the reasons of an outdated
-    report, "few_nodes" if the setting `copies` needs more nodes, "single_copies" if it is 1 with several nodes, and
-    otherwise empty. `nodes` are the short ids of the absent or failed nodes that it is about. `since_ms` is as in
-    `Problem`.
+    has failed, "disk_lost" if one of its several disks has, "locked" if a node waits for its key, "too_old" if one must
+    be upgraded, "copies" for a count of chunks that lack copies, "counting" if those counts are incomplete, "earlier"
+    for the reasons of an outdated report, "few_nodes" if the setting `copies` needs more nodes, "single_copies" if it
+    is 1 with several nodes, and otherwise empty. `nodes` are the short ids of the absent or failed nodes that it is
+    about. `since_ms` is as in `Problem`.
     """
 
     problem: str
@@ -67,7 +68,10 @@ class HealthFinding(msgspec.Struct, frozen=True):
 def as_finding(reason: Problem) -> HealthFinding:
     """Return a reason for the health state as a finding."""
     nodes = reason.nodes if reason.kind in _ABOUT_ABSENT_NODES else []
-    return HealthFinding(reason.statement, reason.remedy.text, _FINDING_KINDS.get(reason.kind, ""), nodes)
+    kind = _FINDING_KINDS.get(reason.kind, "")
+    if kind == "unreachable" and reason.remedy.upgrade:
+        kind = "too_old"
+    return HealthFinding(reason.statement, reason.remedy.text, kind, nodes)
 
 
 def findings_of(report: _Report) -> list[HealthFinding]:

@@ -7,14 +7,15 @@ a grace period begins and ends.
 from __future__ import annotations
 
 import datetime
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import NodeId
-from dfs_core.problems.advice import FREE_COPIES, START, it, with_advice
+from dfs_core.problems.advice import FREE_COPIES, with_advice
 from dfs_core.problems.name_lists import some_names
+from dfs_core.problems.too_old import Absence
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,10 +49,12 @@ def why_surplus_waits(
     kept: int,
     unconfirmed: int,
     has_folder_copies: bool,
+    absence: Callable[[list[NodeId]], Absence],
 ) -> str:
     """Return why the cluster's surplus copies still exist, and until when.
 
     `kept` of them are in their grace period, and `unconfirmed` belong to chunks that a proper holder lacks.
+    `absence(nodes)` returns why these nodes are not connected.
     """
     absent = [each for each in layout.members if each.listed and each.node not in reachable and each.state != "out"]
     if kept:
@@ -60,14 +63,16 @@ def why_surplus_waits(
         return with_advice(f"they are kept until {until:%Y-%m-%d %H:%M} UTC, {again}", FREE_COPIES())
     if storing := [each.node for each in absent if each.stores_chunks and each.node not in layout.intermittent]:
         text = f"they are kept until {_names(storing)} can confirm the other copies, or {_is(storing)} marked out"
-        return with_advice(text, START(it=it(len(storing))))
+        return with_advice(text, *absence(storing).steps())
     if unconfirmed:
         return "they are kept until the nodes that should hold these chunks have their copies"
     if has_folder_copies and (full := [each.node for each in absent if each.holds_secrets]):
+        why = absence(full)
+        state = "not connected" if why.to_upgrade else "offline"
         text = (
-            f"they are kept for an hour, because an upload on {_names(full)}, which {_is(full)} offline, may use them"
+            f"they are kept for an hour, because an upload on {_names(full)}, which {_is(full)} {state}, may use them"
         )
-        return with_advice(text, START(it=it(len(full))))
+        return with_advice(text, *why.steps())
     return "they are being deleted"
 
 

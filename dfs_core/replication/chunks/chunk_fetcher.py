@@ -52,6 +52,7 @@ from dfs_core.limits import ASK_CHUNKS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.copies.placement import holders, ranked
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.problems.advice import Explanation
+from dfs_core.problems.text_parsers import without_subject
 from dfs_core.replication.chunks.arrivals import Arrivals, Claim, ReadCopyWriter
 from dfs_core.replication.chunks.chunk_requests import (
     CHECK_TIMEOUT_S,
@@ -81,7 +82,9 @@ def _fetch_error(address: Address, corrupt: Sequence[NodeId], unreachable: Mappi
         names = ", ".join(node.short for node in corrupt)
         return ChunkCorrupt(str(address), f"every reachable node that holds it ({names})")
     if unreachable:
-        names = "; ".join(f"{node.short} {why}" for node, why in unreachable.items())
+        # The reason of a node that is too old begins with its id.
+        reasons = {node.short: without_subject(why, f"{node.short} ") for node, why in unreachable.items()}
+        names = "; ".join(f"{node} {why}" for node, why in reasons.items())
         absent = f"is on no reachable node ({names})"
         reason = Explanation(f"chunk {address.short} {absent}", summary=f"some data {absent}")
         return PeerError(str(next(iter(unreachable))), reason)

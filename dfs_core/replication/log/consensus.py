@@ -411,7 +411,11 @@ class Consensus:
         self, missing: list[str], voters: list[NodeId], why_waiting: Explanation
     ) -> Explanation:
         """Explain that there is no majority without the `missing` voters, and advise how to get one back."""
+        absence = self._peers.absence(map(NodeId.parse, missing))
         names = ", ".join(voter[:12] for voter in missing)
+        if absence.to_upgrade:
+            fact = f"there is no majority without {names}, so nothing can be stored or changed"
+            return explained(fact + STILL_READABLE, *absence.steps(), public_problem=fact, kind="unreachable")
         pronoun = it(len(missing))
         fact = f"no majority of the voters can be reached ({names} missing), so nothing can be stored or changed"
         summary = no_majority_summary(names)

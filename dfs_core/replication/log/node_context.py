@@ -10,6 +10,7 @@ from dfs_core.clock import Clock
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.storage_state import FAILED, REASON_LENGTH_MAX, Storage, StorageWatch
+from dfs_core.problems.too_old import Absence
 from dfs_core.replication.clock_trust import ClockTrust
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.consensus import Consensus
@@ -91,6 +92,11 @@ class NodeContext:
     def is_out_of_service(self) -> bool:
         """Whether this node's storage has failed, and the cluster does without it."""
         return self.storage.current.state == FAILED and self.node not in self.usable_nodes()
+
+    def absence_of_full_nodes(self) -> Absence:
+        """Return why the full nodes that are not connected are absent."""
+        layout = self.members.layout
+        return self.peers.absence(node for node in self.peers.silences() if layout.has_role(node, "full"))
 
     def why_unusable(self, node: NodeId) -> str:
         """Return why `node` is not among the `usable_nodes`."""

@@ -33,8 +33,10 @@ def why_refused(context: NodeContext, voters: Collection[NodeId]) -> Explanation
     fact = f"{fact}: its data directory is outdated"
     if 2 * len(refusals) > len(voters):
         return explained(fact, REJOIN_HERE(option=""))
+    offline = sorted(set(voters) - context.peers.alive() - refusals.keys() - {context.node})
+    if (absence := context.peers.absence(offline)).to_upgrade:
+        return explained(fact, *absence.steps())
     if full := [node for node in refusals if context.members.layout.has_role(node, "full")]:
-        offline = sorted(set(voters) - context.peers.alive() - refusals.keys() - {context.node})
         names = some_names(node.short for node in offline)
         if offline:  # forcing a quorum would give up the changes that only these voters have
             fact = f"{fact}. {names} cannot be reached, and may have changes that the running nodes lack"

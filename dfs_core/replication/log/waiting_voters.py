@@ -38,9 +38,10 @@ def why_voters_wait(context: NodeContext, awaited: Collection[NodeId], voters: C
         f"no leader can be elected until {_names(waits)} can reach {_names(unreachable or missing)}: the log of"
         f" {_names(waits)} may lack entries, because it was copied, restored from a backup or damaged"
     )
-    return explained(
-        fact, START(it=they), _force_advice(context, waits, voters, they) if unreachable else "", kind="unreachable"
-    )
+    # The advice to force a quorum names every absent voter, and not only the awaited ones.
+    absence = context.peers.absence(sorted(missing.union(voters) - alive - {context.node}))
+    force = _force_advice(context, waits, voters, they) if unreachable else ""
+    return explained(fact, *(absence.steps() if absence.to_upgrade else [START(it=they), force]), kind="unreachable")
 
 
 def _force_advice(context: NodeContext, waits: Mapping[NodeId, object], voters: Collection[NodeId], they: str) -> str:

@@ -251,11 +251,14 @@ class Witness:
             fact = "the disk of this witness is too full for its log: if a full node fails, nothing can be stored"
             return [WITNESS_FILLING(fact, FREE_DISK())]
         if self._is_full or self.log.size_bytes > LOG_BYTES_MAX // 2:
+            full_nodes = (node for node in self._peers.silences() if self._members.layout.has_role(node, "full"))
+            absence = self._peers.absence(full_nodes)
+            state = "not connected" if absence.to_upgrade else "offline"
             fact = (
-                f"this witness keeps {self.log.size_bytes >> 20} MiB of log for a full node that is offline. If this"
+                f"this witness keeps {self.log.size_bytes >> 20} MiB of log for a full node that is {state}. If this"
                 f" reaches {LOG_BYTES_MAX >> 20} MiB or fills the disk, nothing can be stored until that node is back"
             )
-            return [WITNESS_FILLING(fact, START(it="it"))]
+            return [absence.advising(WITNESS_FILLING(fact, START(it="it")))]
         return []
 
     async def run(self) -> None:

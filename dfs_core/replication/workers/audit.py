@@ -783,6 +783,7 @@ class Audit:
             kept=totals.surplus_kept if self._grace.returned else 0,
             unconfirmed=totals.surplus_unconfirmed,
             has_folder_copies=self._backlog.has_folder_copies(),
+            absence=self._peers.absence,
         )
 
     def counted_nodes(self) -> tuple[NodeId, ...]:

@@ -218,6 +218,7 @@ class Keeper:
             error = NotAllowed("has no key for it: the node was removed, or this is an old copy of its data directory")
             error.is_removed = True
             raise error
+        context.peers.releases.record_compatible(node)  # a locked node has no other handshake after its upgrade
         if node in alive:
             raise NotAllowed("is still connected to it, so this may be a copy of its data directory")
         if any(map(self._has_newer_member_list, alive)):  # which may lack the node

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from dfs_core.autolock.slots import KeeperSlot, derive
 from dfs_core.encoding.autolock_messages import AskUnlockKey
-from dfs_core.errors import DfsError, NotAllowed, PeerError, PeerUnreachable
+from dfs_core.errors import DfsError, NoCommonProtocol, NotAllowed, PeerError, PeerUnreachable
 from dfs_core.limits import HANDSHAKE_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import split_host_port
@@ -24,6 +24,8 @@ def ticket_digest(ticket: bytes) -> bytes:
 
 def reason_of(error: DfsError) -> str:
     """Return why a keeper gave no key, without the keeper's name."""
+    if isinstance(error, NoCommonProtocol):
+        return f"cannot be asked: {error}"
     return f"cannot be reached ({error.reason})" if isinstance(error, PeerError) else str(error)
 
 
@@ -36,7 +38,7 @@ async def ask_keeper(slot: KeeperSlot, addresses: Sequence[str]) -> bytes:
         except DfsError as error:
             errors.append(error)
     errors.append(PeerUnreachable(str(NodeId(slot.keeper)), "it has no address"))
-    raise next((error for error in errors if isinstance(error, NotAllowed)), errors[0])
+    raise next((error for error in errors if isinstance(error, NotAllowed | NoCommonProtocol)), errors[0])
 
 
 async def _ask_at(slot: KeeperSlot, address: str) -> bytes:

@@ -291,6 +291,9 @@ class Eraser:
         absent = [node for node in self._nodes_before(self.purges.scheduled.entry) if node not in alive]
         if not absent:
             return ""
+        if (absence := self._context.peers.absence(absent)).to_upgrade:
+            text = with_advice(f"the log is kept for {self._named(absent)}", *absence.steps())
+            return self._context.events.name_nodes(text)
         problem = f"the log is kept for {self._named(absent)}, which cannot be reached"
         return with_advice(problem, START_OR_REMOVE(it=it(len(absent))))
 

@@ -43,6 +43,7 @@ from dfs_core.problems.problem import Problem
 from dfs_core.problems.wordings import fill_progress
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.audit import Audit, RepairProgress
+from dfs_core.server.status.too_old_machines import corrected_reasons, too_old_reasons
 from dfs_core.util.format import format_duration
 from dfs_core.util.rate_estimator import TimeLeft
 
@@ -128,9 +129,10 @@ class HealthBoard:
         silent_s = self._clock.now() - self._received_at
         report = self._report
         age_s = silent_s + report.behind_s
-        state, reasons = displayed_health(
-            report.state, self._reasons(), age_s, leaderless=self._leaderless_reason(silent_s)
-        )
+        leaderless = self._leaderless_reason(silent_s)
+        state, reasons = displayed_health(report.state, self._reasons(), age_s, leaderless=leaderless)
+        first = 1 if leaderless else 0  # errors and alerts quote the first reason as that for the missing leader
+        reasons[first:first] = too_old_reasons(self._context)
         state, reasons = with_storage_reasons(state, reasons, self._context.failed_nodes(), self._slow_nodes())
         if report.chunks:
             state, reasons = self.with_later_changes(state, reasons, report.basis)
@@ -182,7 +184,7 @@ class HealthBoard:
         return self._report.state == HEALTHY and not self._report.most_copies
 
     def _reasons(self) -> list[Problem]:
-        return list(self._report.problems)
+        return corrected_reasons(self._context, self._report.problems, self._report.absent_chunks)
 
     def with_later_changes(self, state: str, reasons: list[Problem], basis: CountBasis) -> tuple[str, list[Problem]]:
         """Lower HEALTHY if this node knows of a change that may have cost copies, and that `basis` does not include."""
@@ -242,7 +244,8 @@ class HealthBoard:
         if why.kind != "unreachable":
             return NO_LEADER(summary, why.advice, details=details)
         absent = set(self._voters()) - self._context.peers.alive() - {self._context.node}
-        return NO_MAJORITY(summary, why.advice, details=details, nodes=sorted(absent))
+        problem = NO_MAJORITY(summary, why.advice, details=details, nodes=sorted(absent))
+        return self._context.peers.absence(sorted(absent)).advising(problem)
 
     def _why_leaderless(self, silent_s: float) -> Explanation:
         if self._leaderless is not None:
@@ -253,12 +256,10 @@ class HealthBoard:
                 return why
         if silent_s < SILENT_S:
             return Explanation()
-        return explained(
-            f"no leader has reported to this vault for {silent_s:.0f} s",
-            START(it="the full nodes"),
-            RESTORE(),
-            kind="unreachable",
-        )
+        fact = f"no leader has reported to this vault for {silent_s:.0f} s"
+        absence = self._context.absence_of_full_nodes()
+        steps = absence.steps() if absence.to_upgrade else [START(it="the full nodes"), RESTORE()]
+        return explained(fact, *steps, kind="unreachable")
 
     async def run(self) -> None:
         """Notify watchers of each change in the health state until cancelled.
@@ -352,6 +353,7 @@ class HealthSharer:
 
         `add_command` is the command that the advice names for adding a node.
         """
+        self._context = context
         self._node = context.node
         self._members = context.members
         self._peers = context.peers
@@ -414,6 +416,7 @@ class HealthSharer:
             self._chunk_bytes(),
             self._peers.of_other_restore(),
         )
+        reasons = [*too_old_reasons(self._context), *corrected_reasons(self._context, reasons, totals.absent)]
         if totals.chunks:  # other nodes may not hear from the node that has lost copies
             state, reasons = self._board.with_later_changes(state, reasons, audit.basis)
         report = HealthReport(

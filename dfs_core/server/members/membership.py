@@ -73,13 +73,11 @@ class RemovalCheck:
         if node == self._me:
             raise Refused("self", "a node cannot remove itself; run the command on another node")
         if self._consensus.majority_alive() and not self._consensus.majority_alive(without=node):
-            raise Refused(
-                "majority",
-                explained(
-                    f"cannot remove {name}: too many other voters are offline, so the cluster would lose its majority",
-                    START(it="them"),
-                ),
-            )
+            missing = (NodeId.parse(voter) for voter in self._consensus.missing_voters())
+            absence = self._peers.absence(voter for voter in missing if voter != node)
+            state, steps = ("not connected", absence.steps()) if absence.to_upgrade else ("offline", [START(it="them")])
+            problem = f"cannot remove {name}: too many other voters are {state}, so the cluster would lose its majority"
+            raise Refused("majority", explained(problem, *steps))
         if force or member.role == "operator":
             return
         try:
@@ -141,15 +139,18 @@ class RemovalCheck:
         """
         reachable = self._peers.alive() | {self._me}
         storing = [each.node for each in self._members.layout.members if each.listed and each.stores_chunks]
-        others = [each.short for each in storing if each != node and each not in reachable]
+        others = [each for each in storing if each != node and each not in reachable]
+        absence = self._peers.absence(others if node in reachable else [node, *others])
         files = name_files(found.items, has_more=bool(found.key))
         if found.items and not any(item.copies for item in found.items):
-            return explain_unmovable(node.short, files, others)
+            return explain_unmovable(node.short, files, absence if absence.to_upgrade else self._peers.absence(others))
         problem = f"no other reachable node has all chunks of {files}: they would be lost with {node.short}"
         if node in reachable:
             return explained(problem, DRAIN(node=node.short))
+        if absence.to_upgrade:
+            return explained(problem, *absence.steps())
         if others:
-            start = START(it=f"it or the other unreachable nodes ({some_names(others)})")
+            start = START(it=f"it or the other unreachable nodes ({some_names(each.short for each in others)})")
             return explained(problem, start, FORCE_REMOVE(it="them"))
         return explained(problem, START(it="it"), FORCE_REMOVE(it="it"))
 

@@ -7,7 +7,7 @@ member list, so a removal or restriction takes effect on each node as soon as th
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 
 import msgspec
 
@@ -39,14 +39,17 @@ class Operators:
         info: NodeInfo,
         state: NodeState,
         clock: Clock,
+        too_old: Callable[[], Collection[NodeId]] = tuple,
         changes_rules: Callable[[msgspec.Struct], Awaitable[bool]] | None = None,
     ) -> None:
         """Load the saved last-seen times. Does blocking I/O.
 
+        `too_old()` returns the members that are too old to connect.
         On a full node, `changes_rules(request)` returns whether the request changes an S3 bucket's configuration.
         """
         self._changes_rules = changes_rules or _never
         self._members, self._info, self._clock = members, info, clock
+        self._too_old = too_old
         self._document = SavedDocument(state, DOCUMENT, dict[str, float], refuse_empty=True)
         saved = self._document.load() or {}
         self._seen = {NodeId.parse(node): wall_s for node, wall_s in saved.items()}
@@ -91,6 +94,7 @@ class Operators:
                 can=member.can,
                 invited_by=str(member.invited_by or ""),
                 seen_s=max(0.0, now - seen[member.node]) if member.node in seen else -1.0,
+                too_old=member.node in self._too_old(),
             )
             for member in self._members.layout.members
             if member.role == "operator" and member.listed

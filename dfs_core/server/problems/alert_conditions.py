@@ -13,7 +13,7 @@ An incident is *due* once it has lasted for its delay. An intermittent node, suc
 That *permitted absence* is only timed, and bad health with no other cause is not present (`permitted_absences.py`).
 
 A node without a majority knows only whom it cannot reach, and what the reachable nodes report about themselves. Its
-conditions carry no remedy: the cluster may be well, and a recovery would then do harm.
+conditions carry no remedy but an upgrade: the cluster may be well, and a recovery would then do harm.
 """
 
 from __future__ import annotations
@@ -188,15 +188,21 @@ class Observer:
     def _of_missing_majority(self) -> Condition:
         name_nodes = self._context.events.name_nodes
         this_node = name_nodes(self._context.node.short)
-        short_ids = [member.node.short for member in self._silent_members() if not member.is_intermittent]
-        unreachable = name_nodes(some_names(short_ids))
-        summary = f"{this_node} cannot reach {unreachable}, and so has no majority"
+        absent = [member.node for member in self._silent_members() if not member.is_intermittent]
+        names = name_nodes(some_names(node.short for node in absent))
+        summary = f"{this_node} cannot reach {names}, and so has no majority"
+        advice = "check those machines, and the network between them"
+        resolved = f"{this_node}, which could not reach {names}, has a majority again"
+        if (absence := self._context.peers.absence(absent)).to_upgrade:
+            summary = f"{this_node} has no majority without {names}"
+            advice = name_nodes("; ".join(absence.steps()))
+            resolved = f"{this_node} has a majority again"
         since_ms = earliest_start(self._listed(NO_MAJORITY.name))
         return Condition(
             kind=NO_MAJORITY.name,
-            text=dated_text(summary, since_ms, "check those machines, and the network between them"),
+            text=dated_text(summary, since_ms, advice),
             summary=summary,
-            resolved=f"{this_node}, which could not reach {unreachable}, has a majority again",
+            resolved=resolved,
             delay_s=self._delays_s[Delay.SHORT],
             is_absence=True,
         )
@@ -213,7 +219,7 @@ class Observer:
         topic = topic_of(problem.kind)
         machine = self._context.events.name_nodes(node.short) if node else ""
         public = without_names(problem)  # an alert leaves the cluster, so it names no file
-        remedy = public.remedy.text if self._evidence.has_leader else ""
+        remedy = public.remedy.text if self._evidence.has_leader or public.remedy.upgrade else ""
         return Condition(
             kind=problem.kind,
             text=dated_text(public.statement, public.since_ms, remedy),

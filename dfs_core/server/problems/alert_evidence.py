@@ -15,7 +15,7 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incidents import Incident
-from dfs_core.problems import health_kinds, node_kinds
+from dfs_core.problems import cluster_kinds, health_kinds, node_kinds
 from dfs_core.problems.kinds import KINDS, NODE_KINDS
 from dfs_core.problems.problem import Problem
 from dfs_core.replication.log.node_context import FullContext
@@ -76,6 +76,8 @@ class Evidence:
 
     def shows_present(self, problem: Problem, node: NodeId | None) -> bool:
         """Return whether the listed `problem` is known to exist now. `node` is the one that its condition is about."""
+        if problem.kind == cluster_kinds.TOO_OLD.name:  # a handshake has shown it, so it needs no majority
+            return True
         topic = topic_of(problem.kind)
         of_node = node is not None and problem.kind not in _KEPT_BY_CLUSTER  # otherwise it is judged for the cluster
         is_connected = node not in self.silences
@@ -97,6 +99,8 @@ class Evidence:
         if name == MAJORITY:  # every node knows whether it has one
             return True
         kind = incident.kind
+        if kind == cluster_kinds.TOO_OLD.name:  # an operator never reports, but the leader's reports would name it
+            return self.has_leader
         node = node_of(name)
         of_node = node is not None and kind not in _KEPT_BY_CLUSTER
         has_reported = node is not None and self._has_reported(node, kind)

@@ -39,6 +39,7 @@ DRILL = Topic("drill", "the restore test succeeds again")
 _FULL = Topic("full", "{node} has free space again")
 _TOPIC_BY_KIND = {
     "unreachable": AWAY,
+    "too_old": AWAY,
     "rejected": AWAY,
     "other_restore": AWAY,
     "locked": AWAY,

@@ -159,9 +159,12 @@ class GatewayReach:
         offline = [gateway for gateway in sorted(self._remembered) if NodeId(gateway.node) in silent]
         unserved = {(gateway.service, gateway.url) for gateway in offline if gateway.url not in served_urls}
         for service, url in sorted(unserved):
-            names = some_names(NodeId(gateway.node).short for gateway in offline if gateway.url == url)
+            nodes = [NodeId(gateway.node) for gateway in offline if gateway.url == url]
+            names = some_names(node.short for node in nodes)
             summary = f"{TITLES[service]} at {escaped(url)} is down with {names}, and no other machine serves it"
-            yield GATEWAY_OFFLINE(summary, advice.START(it=names), subject=url)
+            yield self._context.peers.absence(nodes).advising(
+                GATEWAY_OFFLINE(summary, advice.START(it=names), subject=url)
+            )
 
     def _lone_gateways(self, reports: dict[NodeId, NodeReport]) -> Iterator[Problem]:
         """Yield a suggestion for each service that has no URL which two machines could serve."""

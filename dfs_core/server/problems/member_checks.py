@@ -38,8 +38,9 @@ def absent_members(
     is_joining: Callable[[NodeId], bool],
     was_overdue: Callable[[NodeId], bool],
 ) -> Iterator[Problem]:
-    """Yield a problem for each node that should be connected but is not. The health names the locked ones.
+    """Yield a problem for each node that should be connected but is not.
 
+    The health names the locked ones, and `too_old_machines` those that wait for an upgrade.
     `was_overdue(node)` is true if the full nodes together have missed an intermittent node for too long.
     """
     silences = context.peers.silences()
@@ -48,6 +49,7 @@ def absent_members(
     locked = locked_nodes(context, reports)
     rejected = context.peers.rejected()
     of_other_restore = context.peers.of_other_restore()
+    awaiting_upgrade = context.peers.awaiting_upgrade()
     has_leader = isinstance(context, FullContext) and context.consensus.leader is not None
     for member in context.members.layout.members:
         node = member.node
@@ -58,6 +60,8 @@ def absent_members(
             yield vault_of_other_restore(member)
         elif node in rejected:
             yield rejected_node(member)
+        elif node in awaiting_upgrade:
+            continue
         elif is_joining(node) and not member.away_ms:
             yield UNREACHABLE(f"{node.short} is joining, and has not connected yet", START(it="it"), nodes=[node])
         elif not member.away_ms or decode_refusal(context.peers.why_down(node)).is_permanent:

@@ -51,6 +51,7 @@ from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.node_names import resolve_node
 from dfs_core.problems.text_parsers import decode_event
+from dfs_core.problems.too_old import THIS_MACHINE, too_old
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import members_in
 from dfs_core.replication.log.rollback_detection import StartCounter
@@ -96,6 +97,7 @@ class ForcePlan:
     missed: int = 0  # generations that came after the kept catalog and were lost in turn
     may_lack_entries: bool = False  # only `last_voter` lets this node continue
     vaults: tuple[NodeId, ...] = ()  # their snapshots are compared with the new catalog afterwards
+    too_old: tuple[NodeId, ...] = ()  # nodes that stay members, but could not be asked for their chunks
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +163,7 @@ async def make_plan(
     are located.
 
     Raises InvalidInput if a voter is not accounted for, if no force is needed, if the log has lost entries, or if a
-    node in `destroyed` is running and has changes or chunks that would be lost.
+    node in `destroyed` is running and has changes or chunks that would be lost, or may have because it is too old.
     """
     path, me = directory.path, directory.marker.node
     log = _read_log(path, me, last_voter)
@@ -188,6 +190,8 @@ async def make_plan(
             if source is not None:  # it may list nodes that have joined since
                 survey.set_members(members_in(catalog))
                 await survey.wait_for_nodes(named)
+                if refusal := _upgrade_refusal(survey, layout, log, named):
+                    raise InvalidInput(names.in_text(refusal))
             lost = tuple(sorted(node for node in named if not layout.has_role(node, "vault")))
             unreadable = await survey.unreadable_files(catalog, lost, progress)
             if running and unreadable and unreadable != await survey.unreadable_files(catalog, (), progress):
@@ -195,7 +199,8 @@ async def make_plan(
             kept = catalog.generation().number
             generation = max(kept, log.generation, survey.newest_generation()) + 1
             access_keys = tuple(key.name for key in catalog.access_keys())
-        reports = dict(survey.reports)
+        reports, refused = dict(survey.reports), survey.mesh.too_old()
+        too_old_nodes = {*refused, *survey.too_old_when_last_seen().difference(named)}.intersection(survey.others)
     survivors = tuple(each.node for each in layout.members if each.holds_secrets and each.node not in {me, *named})
     voters = {*log.voters, *map(NodeId, snapshot_place(path / _NEXT_CATALOG).configuration.voters)}
     return ForcePlan(
@@ -207,8 +212,8 @@ async def make_plan(
         witnesses=tuple(sorted(named.difference(lost))),
         survivors=survivors,
         voters=tuple(node for node in survivors if node in voters),
-        silent=tuple(node for node in survey.others if node not in reports and node not in named),
-        running=tuple(sorted(named.intersection(reports))),
+        silent=tuple(node for node in survey.others if node not in {*reports, *named, *too_old_nodes}),
+        running=tuple(sorted(named.intersection([*reports, *refused]))),
         source=source,
         unreadable=unreadable,
         access_keys=access_keys,
@@ -217,6 +222,7 @@ async def make_plan(
         missed=generation - kept - 1,
         may_lack_entries=not log.counts,
         vaults=tuple(each.node for each in layout.members if each.role == "vault" and each.listed and each.capacity),
+        too_old=tuple(sorted(too_old_nodes)),
     )
 
 
@@ -283,6 +289,8 @@ def _refusal(survey: QuorumSurvey, layout: Layout, log: _OldLog, named: set[Node
             f" ({', '.join(node.short for node in sorted(running))}): start this node. To continue without them"
             " anyway, stop them first"
         )
+    if refusal := _upgrade_refusal(survey, layout, log, named):
+        return refusal
     witnesses = {node for node in log.voters if layout.has_role(node, "vault")}
     missing = sorted(log.voters - {me} - named - (running - witnesses))
     if not missing:
@@ -294,6 +302,26 @@ def _refusal(survey: QuorumSurvey, layout: Layout, log: _OldLog, named: set[Node
         " that can run, so that it stays a member, and try again. Make sure that the other voters never run again, and"
         f" confirm that by adding: {_as_options(missing)}"
     )
+
+
+def _upgrade_refusal(survey: QuorumSurvey, layout: Layout, log: _OldLog, named: set[NodeId]) -> str:
+    """Return which machines must be upgraded first, or "" if none must.
+
+    A full node that is too old cannot be asked for its log or its chunks, so it may have the newest changes, and it
+    would go on with the old log. A running witness has neither, and matters only if it completes a majority.
+    """
+    if newer := survey.mesh.too_new():
+        why = too_old(THIS_MACHINE, newer=newer[0].short, where=THIS_MACHINE)
+        return str(why.within("nothing was changed, because "))
+    refused = set(survey.mesh.too_old()).intersection(survey.others)
+    voting = log.voters & (refused | survey.reports.keys()) - survey.lacking_entries
+    has_majority = 2 * (len(voting) + log.counts) > len(log.voters)
+    running = {node for node in refused if layout.has_role(node, "full") or (node in log.voters and has_majority)}
+    unnamed = log.voters & (refused | survey.too_old_when_last_seen()) - named
+    if not (nodes := sorted(running | unnamed)):
+        return ""
+    why = too_old(*(node.short for node in nodes)).within("nothing was changed, because ")
+    return f"{why}. Then start this node: the cluster may need no force"
 
 
 def _as_options(destroyed: Collection[NodeId]) -> str:

@@ -37,6 +37,7 @@ from dfs_core.server.config import NodeConfig
 from dfs_core.server.databases.db_repair import STATE_NAME
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.report_deltas import ReportReceiver
+from dfs_core.server.members.saved_releases import load_too_old_members
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.recovery.restore import LostVersion, lost_versions
 from dfs_core.server.recovery.surviving_nodes import GENERATIONS_MAX
@@ -101,6 +102,7 @@ class QuorumSurvey:
         )
         with closing(NodeState(directory.path / STATE_NAME)) as state:
             self._addresses = AddressBook(state.address_records(), self.mesh.set_addresses)
+            self._once_too_old = load_too_old_members(state).nodes
         self.set_members(known)
 
     def set_members(self, known: MembersKnown) -> None:
@@ -134,6 +136,10 @@ class QuorumSurvey:
         refusing = {node for node in self._full if decode_refusal(self.mesh.why_down(node)).is_given_up}
         return sorted(self._forced | refusing)
 
+    def too_old_when_last_seen(self) -> set[NodeId]:
+        """Return the nodes that do not respond, and that were too old to connect when this node last ran."""
+        return {node for node in self.others if node in self._once_too_old and node not in self.reports}
+
     def newest_generation(self) -> int:
         """Return the highest log generation that a peer has named when refusing this node, or 0 if none has.
 
@@ -143,10 +149,11 @@ class QuorumSurvey:
         return max((each for each in found if each < GENERATIONS_MAX), default=0)
 
     async def wait_for_nodes(self, destroyed: Collection[NodeId]) -> None:
-        """Wait until all nodes have sent a report, or their time is up. The `destroyed` nodes get less time."""
+        """Wait until all nodes have sent a report or refused, or their time is up. The `destroyed` nodes get less."""
         start = self._clock.now()
-        while silent := {node for node in self.others if node not in self.reports}:
-            wait_s = SURVIVOR_WAIT_S if silent.difference(destroyed) else DESTROYED_WAIT_S
+        while silent := set(self.others) - self.reports.keys() - self.mesh.awaiting_upgrade():
+            is_expected = silent.difference(destroyed) or silent & self._once_too_old
+            wait_s = SURVIVOR_WAIT_S if is_expected else DESTROYED_WAIT_S
             if self._clock.now() - start >= wait_s or self.forced_elsewhere():
                 return
             await self._clock.sleep(_POLL_S)

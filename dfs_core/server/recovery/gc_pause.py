@@ -59,7 +59,10 @@ class GcPause:
 
     def problems(self) -> list[Problem]:
         """Return the files that a recovery has lost, and its pause of garbage collection."""
-        problems = self._abandoned_files.problems()
+        problems = [
+            self._upgrade_first(each) if each.kind == cluster_kinds.FILES_INCOMPLETE.name else each
+            for each in self._abandoned_files.problems()
+        ]
         if self._state.is_gc_paused:
             unchecked = self._vault_comparison.unchecked().items()
             notes = [f"The vault {vault.short} is not checked for missing files: {why}" for vault, why in unchecked]
@@ -68,7 +71,13 @@ class GcPause:
 
     def _pause_problem(self, notes: Sequence[str] = ()) -> Problem:
         cause = _AFTER_ROLLBACK if self._state.is_rolled_back else _AFTER_RECOVERY
-        return cluster_kinds.GC_PAUSED(_NOTHING_DELETED, LIFT(), details=". ".join((cause, *notes)))
+        problem = cluster_kinds.GC_PAUSED(_NOTHING_DELETED, LIFT(), details=". ".join((cause, *notes)))
+        return self._upgrade_first(problem)
+
+    def _upgrade_first(self, problem: Problem) -> Problem:
+        """Replace the advice to lift the pause while a node is too old, because it may have the missing files."""
+        peers = self._context.peers
+        return peers.absence(sorted(peers.awaiting_upgrade())).advising(problem)
 
     @answers(LiftForcedHold)
     async def _lift(self, exchange: Exchange, _: LiftForcedHold) -> None:

@@ -14,7 +14,6 @@ import asyncio
 import logging
 import ssl
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 
 import msgspec
 
@@ -23,7 +22,7 @@ from dfs_core.encoding.peer_messages import (
     AskMembers,
     Introduce,
 )
-from dfs_core.errors import DfsError
+from dfs_core.errors import DfsError, NoCommonProtocol
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import split_host_port
 from dfs_core.problems.text_parsers import decode_refusal
@@ -117,6 +116,10 @@ class Introducer:
         for key_epoch in sorted(self._keyring.secrets.epochs, reverse=True):
             try:
                 is_accepted = await self._send(address, key_epoch, role, Introduce(members, epoch, authority))
+            except NoCommonProtocol as error:  # the mesh cannot find that out, since the vault does not know this node
+                for vault in reached:
+                    self._peers.record_refusal(vault, error)
+                return False
             except DfsError as error:
                 _log.debug("the vault at %s did not accept the new member list: %s", address, error)
                 if reached.isdisjoint(vaults):  # no vault is there, so another key cannot help
@@ -133,14 +136,20 @@ class Introducer:
         """Find out which generation a vault follows that accepts no key of this node: a restore may have rotated."""
         host, port = split_host_port(address)
         hello = Hello.of(HelloFields(), purpose="join")
-        with suppress(DfsError):
+        try:
             link = await connect_tls(
                 host, port, context=joiner_context(), expected=vault, hello=hello, timeout_s=DIAL_TIMEOUT_S
             )
-            is_still_member = decode_refusal(self._peers.why_down(vault)).rejoin is not None
-            if is_shut_out(self._members.known, by=link.hello) and not is_still_member:
-                self._note_other_restore(link)
-            await link.close("greeted")
+        except NoCommonProtocol as error:
+            self._peers.record_refusal(vault, error)
+            return
+        except DfsError:
+            return
+        self._peers.releases.record_compatible(vault)
+        is_still_member = decode_refusal(self._peers.why_down(vault)).rejoin is not None
+        if is_shut_out(self._members.known, by=link.hello) and not is_still_member:
+            self._note_other_restore(link)
+        await link.close("greeted")
 
     async def _follows_forced_recovery(self, link: Link) -> bool:
         """Return whether the vault has followed a forced recovery of this very cluster. Its own refusal says so."""
@@ -170,6 +179,8 @@ class Introducer:
             role=role,
             timeout_s=DIAL_TIMEOUT_S,
         )
+        assert link.peer is not None
+        self._peers.releases.record_compatible(link.peer)
         try:
             if is_shut_out(self._members.known, by=link.hello):
                 if not await self._follows_forced_recovery(link):

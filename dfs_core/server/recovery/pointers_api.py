@@ -5,6 +5,8 @@ A *pointer* is a signed record that tells a recovery where a catalog snapshot st
 
 from __future__ import annotations
 
+import asyncio
+
 from dfs_core.encoding.peer_messages import (
     AskRecovery,
     Introduce,
@@ -14,7 +16,7 @@ from dfs_core.errors import NotAllowed, Refused
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.dispatch import answers
-from dfs_core.server.recovery.running_full_nodes import connected_full_nodes
+from dfs_core.server.recovery.running_full_nodes import connected_full_nodes, running_too_old
 from dfs_core.store.disks.node_disks import NodeDisks
 from dfs_core.transport.exchange import Exchange
 
@@ -39,11 +41,15 @@ class PointersApi:
 
     @answers(AskRecovery)
     async def _list_pointers(self, exchange: Exchange, request: AskRecovery) -> None:
-        full_nodes = await connected_full_nodes(self._context) if request.with_full_nodes else []
+        connected: list[str] = []
+        too_old: list[str] = []
+        if request.with_full_nodes:
+            context = self._context
+            connected, too_old = await asyncio.gather(connected_full_nodes(context), running_too_old(context))
         pointers = [pointer.encode() for pointer in self._pointers.pointers]
         disks = self._disks.reports() if self._disks else []
         lost_disks = [disk.path for disk in disks if disk.is_lost]
-        await exchange.respond(RecoveryKept(pointers, self._arrivals, lost_disks, full_nodes))
+        await exchange.respond(RecoveryKept(pointers, self._arrivals, lost_disks, [*connected, *too_old], too_old))
 
     @answers(Introduce)
     async def _accept_members(self, exchange: Exchange, request: Introduce) -> None:

@@ -3,6 +3,7 @@
 `recovery drill` tests the same procedure without changing anything. What a restore does depends on what it finds:
 
     a full node responds               nothing is lost: the result is an invitation for this machine
+    that node is too old               nothing is lost, but this machine cannot join: the command refuses
     a vault is linked to a full node   the cluster runs out of this machine's reach: the command refuses
     only vaults respond                the newest complete catalog snapshot is installed, and a new log starts after it
                                        with this node as its only voter
@@ -25,7 +26,7 @@ import secrets as random_bytes
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from pathlib import Path
 from random import Random
@@ -90,20 +91,23 @@ from dfs_core.replication.workers.catalog_snapshots import pages_from_root
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
 from dfs_core.server.creation.cluster_init import capacity_to_offer, load_or_create_identity
 from dfs_core.server.creation.locked_creation import begin_locked, give_sheet_slot
+from dfs_core.server.databases.db_repair import STATE_NAME
 from dfs_core.server.follow_up.steps import save_after_recovery
 from dfs_core.server.members.addresses import check_listening, own_addresses
 from dfs_core.server.members.heartbeat import save_members
+from dfs_core.server.members.saved_releases import save_while_stopped
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from dfs_core.server.recovery.earlier_versions import EarlierVersion, EarlierVersionSearch, Replacements
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.locked_directories import key_from_sheet, work_directory
 from dfs_core.server.recovery.mass_removal import MassRemoval, find_mass_removal
-from dfs_core.server.recovery.running_full_nodes import cluster_still_runs
+from dfs_core.server.recovery.running_full_nodes import cluster_still_runs, old_cluster_still_runs
 from dfs_core.server.recovery.snapshot_unpacker import DownloadProgress, SnapshotUnpacker, no_progress
 from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivors
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 from dfs_core.server.recovery.vault_sources import DirectVaultSource, MissingDisk, storage_named
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, Marker, marker_of
+from dfs_core.store.node_state import NodeState
 from dfs_core.util.format import counted, short_id
 from dfs_core.util.shield import finish_future
 
@@ -337,6 +341,7 @@ class SnapshotSummary:
     from_single_disks: tuple[str, ...] = ()  # those of `stored` whose disks were read without their data directory
     unlisted: tuple[str, ...] = ()  # vaults that responded, but joined after the snapshot, and so must rejoin
     removal_unchecked: str = ""  # why it is unknown whether the last change was a mass removal
+    too_old: Mapping[NodeId, str] = field(default_factory=dict)  # the vaults that need an upgrade, with their labels
 
 
 @dataclass(frozen=True, slots=True)
@@ -597,15 +602,21 @@ def _open_vault(place: str | Path, sheet: RecoverySheet) -> DirectVaultSource:
 async def _running_cluster(survivors: Survivors, request: RestoreRequest) -> ClusterAlive | None:
     """Look for the full nodes that `survivors` know. Return an invitation if one responds and is not to be ignored.
 
-    Raises Refused if such a node responds only to a vault.
+    Raises Refused if such a node responds only to a vault, or is too old.
     """
     await survivors.connect(survivors.addresses_of("full"), timeout_s=UNNAMED_TIMEOUT_S)
     await survivors.drop_unlisted()
     if request.ignores_full_nodes:
         return None
     for survivor in survivors.full_nodes:
-        return ClusterAlive(str(survivor.node), await survivors.invitation(survivor))
-    if full_nodes := await survivors.full_nodes_seen_by_vaults():
+        if not survivor.is_too_old:
+            return ClusterAlive(str(survivor.node), await survivors.invitation(survivor))
+    if survivors.full_nodes:
+        raise old_cluster_still_runs([each.label for each in survivors.full_nodes])
+    full_nodes, too_old = await survivors.full_nodes_seen_by_vaults()
+    if too_old:
+        raise old_cluster_still_runs(too_old)
+    if full_nodes:
         raise cluster_still_runs(full_nodes, [vault.address for vault in survivors.vaults])
     return None
 
@@ -652,6 +663,7 @@ async def _complete(
         keys=found.keys - sum(each.current and not is_hidden(each.key) for each in left_out),
         silent=silent,
         unlisted=remains.unlisted_vaults(layout),
+        too_old={vault.node: vault.label for vault in remains.survivors.vaults if vault.is_too_old},
         missing_disks=missing_disks,
         from_single_disks=remains.from_single_disks,
         earlier=tuple(replacements.earlier),
@@ -797,6 +809,8 @@ def _write_new_log(
     begin_log(path / "log.sqlite", index=base_index, term=term, founder=me.node, entries=entries)
     save_members(path, _members(layout, me, lost, base_index + 2, generation))
     save_after_recovery(path, generation.number, layout, {node: short_id(node) for node in lost}, is_restore=True)
+    with closing(NodeState(path / STATE_NAME)) as state:
+        save_while_stopped(state, found.snapshot.too_old)
 
 
 def _members(

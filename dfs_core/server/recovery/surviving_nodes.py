@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -36,10 +36,10 @@ from dfs_core.model.members.member import split_host_port
 from dfs_core.model.receipt import Receipt
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.recovery.arrival_order import Arrival, chained
-from dfs_core.server.recovery.running_full_nodes import PROBE_TIMEOUT_S
+from dfs_core.server.recovery.running_full_nodes import REDIAL_S
 from dfs_core.server.recovery.vault_sources import MissingDisk
 from dfs_core.store.node_state import saved_document
-from dfs_core.transport.hello import Hello, HelloFields
+from dfs_core.transport.hello import PROTOCOL_MIN, Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.mesh import fetch_bytes
 from dfs_core.transport.tls import recovery_context
@@ -90,6 +90,16 @@ class Survivor:
         """The node's id, as authenticated by the TLS connection."""
         assert self.link.peer is not None
         return self.link.peer
+
+    @property
+    def is_too_old(self) -> bool:
+        """Whether the node serves this connection, but would refuse one from a node of this release."""
+        return self.link.hello.protocol_max < PROTOCOL_MIN
+
+    @property
+    def label(self) -> str:
+        """The node's short id and address. No release tells the holder of the sheet its name."""
+        return f"{self.node.short} at {self.address}"
 
     @property
     def role(self) -> str:
@@ -265,10 +275,14 @@ class Survivors:
         """The vaults that responded, including witnesses."""
         return [survivor for survivor in self.found if survivor.role == "vault"]
 
-    async def full_nodes_seen_by_vaults(self) -> list[str]:
-        """Return the names of the full nodes that are connected to a vault. A vault of 0.16.0 or older names none."""
-        names_by_vault = await asyncio.gather(*map(_full_nodes_seen_by, self.vaults))
-        return sorted({escaped(name[:NAME_LENGTH_MAX]) for names in names_by_vault for name in names})
+    async def full_nodes_seen_by_vaults(self) -> tuple[list[str], list[str]]:
+        """Return the names of the full nodes that a vault sees running, and of those among them that are too old.
+
+        A vault of 0.16.0 or older names none.
+        """
+        replies = await asyncio.gather(*map(_full_nodes_seen_by, self.vaults))
+        running = _printable(name for reply in replies for name in reply.full_nodes)
+        return running, _printable(name for reply in replies for name in reply.too_old)
 
     def addresses_of(self, role: str) -> list[str]:
         """Return the addresses of the members with this role, according to the newest member list."""
@@ -398,12 +412,15 @@ async def arrivals_on(ask: Callable[[AskArrivals], Awaitable[ArrivalsTold]]) -> 
     return chained(list(found.values()))
 
 
-async def _full_nodes_seen_by(vault: Survivor) -> list[str]:
+def _printable(names: Iterable[str]) -> list[str]:
+    return sorted({escaped(name[:NAME_LENGTH_MAX]) for name in names})
+
+
+async def _full_nodes_seen_by(vault: Survivor) -> RecoveryKept:
     try:
-        kept = await vault.link.call(AskRecovery(with_full_nodes=True), timeout_s=PROBE_TIMEOUT_S + REQUEST_TIMEOUT_S)
+        return await vault.link.call(AskRecovery(with_full_nodes=True), timeout_s=REDIAL_S + REQUEST_TIMEOUT_S)
     except DfsError:  # one failing vault must not prevent a restore from the others
-        return []
-    return kept.full_nodes
+        return RecoveryKept([])
 
 
 def _decode_pointers(kept: RecoveryKept) -> list[SnapshotPointer]:

@@ -117,6 +117,8 @@ class VaultComparison:
         for vault in self.vaults():
             if result := self._result(self._name(vault)):
                 found[vault] = "" if result.is_complete else UNREADABLE
+            elif vault in self._context.peers.too_old():
+                found[vault] = "it must be upgraded first"
             elif vault not in self._context.peers.alive():
                 found[vault] = SILENT
             else:

@@ -46,7 +46,7 @@ from dfs_core.model.copies.capacity import CapacityEstimate, NodeSpace, estimate
 from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
-from dfs_core.problems.advice import FREE_SPACE, START, explained
+from dfs_core.problems.advice import FREE_SPACE, explained
 from dfs_core.problems.disk_advice import lost_disk_advice
 from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.crowded_nodes import crowded_nodes
@@ -453,8 +453,7 @@ class SpaceReservations:
             *(lost_disk_advice(reports[node].disks[0], where=f" on {node.short}") for node in without_disks),
             *space_advice(with_disks, crowded_nodes(reports)),
         ]
-        start_step = START(it=_names(to_start)) if to_start else ""
-        return [start_step, *(space_steps or [FREE_SPACE()])]
+        return [*self._context.peers.absence(to_start).steps(named=True), *(space_steps or [FREE_SPACE()])]
 
     def _other_uploads_text(self, node: NodeId, request: PromiseRoom, outstanding: int) -> tuple[str, str]:
         """Return two parts of a refusal: the size of the other uploads, and their keys. A part is "" if unknown."""

@@ -52,6 +52,7 @@ from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.operator_authorization import Operators
 from dfs_core.server.members.peer_screening import PeerScreening
 from dfs_core.server.members.rollback_check import RollbackCheck
+from dfs_core.server.members.saved_releases import saved_too_old_members
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.node_facts import HoldFacts, LogFacts, NodeFacts, ProcessFacts
 from dfs_core.server.peer_api import PeerApi
@@ -67,6 +68,7 @@ from dfs_core.store.hold.deletion_hold import DeletionHoldStore
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.listener import TlsNetwork
 from dfs_core.transport.mesh import Mesh
+from dfs_core.transport.too_old_members import TooOldMembers
 from dfs_core.util.changes import Changes
 from dfs_core.util.forward_reference import Forward
 
@@ -264,7 +266,8 @@ async def _build_network_parts(
         check=check_hello,
     )
     after_mesh = await stack.enter_async_context(AsyncExitStack())
-    mesh = _build_mesh(local, environment, screening, later, dispatcher)
+    releases = await asyncio.to_thread(saved_too_old_members, local.state, changes)
+    mesh = _build_mesh(local, environment, screening, releases, later, dispatcher)
     stack.push_async_callback(mesh.close)
     address_book = AddressBook(await asyncio.to_thread(local.state.address_records), mesh.set_addresses)
     context = NodeContext(
@@ -456,6 +459,7 @@ async def _load_operators(context: NodeContext, local: LocalState, full: FullPar
         info=local.info,
         state=local.state,
         clock=context.clock,
+        too_old=context.peers.too_old,
         changes_rules=full.bucket_settings.are_changed_by if full else None,
     )
 
@@ -541,6 +545,7 @@ def _build_mesh(
     local: LocalState,
     environment: Environment,
     screening: PeerScreening,
+    releases: TooOldMembers,
     parts: Forward[NodeParts],
     dispatcher: Forward[Dispatcher],
 ) -> Mesh:
@@ -557,6 +562,8 @@ def _build_mesh(
         on_address_record=lambda node, record: parts.get().handlers.peer_events.records.on_address_record(record),
         judge=screening.check_hello,
         rejection=screening.rejection,
+        name=local.info.names.label,
+        releases=releases,
         network=(environment.network or TlsNetwork)(local.identity),
     )
 

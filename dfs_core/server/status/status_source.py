@@ -195,6 +195,7 @@ class StatusSource:
             disk_losses=facts.chunks.disk_losses,
             address_state=facts.process.address_state,
             follows_log=facts.process.follows_log,
+            too_old=self._mesh.releases.counters,
         )
         return info.reports.own
 
@@ -350,9 +351,10 @@ class StatusSource:
             load=figures.load,
             disks=figures.disks,
             autolock=self._autolock_of(member.node, facts, report),
-            joining=info.names.is_joining(member.node),
+            joining=info.names.is_joining(member.node) and member.node not in self._mesh.too_old(),
             locked=locked,
             address_state=self._address_state_of(member, facts, report),
+            too_old=member.node in self._mesh.too_old(),
         )
 
     def _own_figures(self, facts: NodeFacts, usage: Usage) -> _Figures:

@@ -28,6 +28,7 @@ from tests.cluster.problems.cluster_setup import (
 from tests.cluster.problems.machine_setup import set_disk_usage, succeed
 from tests.cluster.problems.table import Caused, row, until_gone
 from tests.support.damaged_files import unlistable
+from tests.support.old_protocols import TOO_OLD, announce_protocols
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance
 
@@ -41,6 +42,19 @@ async def stopped_vault(world, monkeypatch):
     vault = await world.join("vault")
     await world.end(vault)
     yield Caused(about=vault)
+    await start_again(world, vault)
+
+
+@row("too_old", advice.UPGRADE_MACHINE)
+async def vault_of_an_old_release(world, monkeypatch):
+    vault = await world.join("vault")
+    await world.end(vault)
+    old_nodes = announce_protocols(monkeypatch)
+    old_nodes[vault.node_id] = TOO_OLD
+    vault = await start_again(world, vault)
+    yield Caused(about=vault)
+    await world.stop(vault)
+    old_nodes.clear()
     await start_again(world, vault)
 
 

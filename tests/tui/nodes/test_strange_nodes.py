@@ -68,7 +68,7 @@ async def refusal(source, reason):
     [
         (_silent, "accepts the connection but does not answer"),
         (_babbling, "it is not a dfs node"),
-        (_of_another_version, "upgrade the older of the two"),
+        (_of_another_version, "this machine runs a release that is too old"),
         (_hanging_up, "closed the connection"),
     ],
 )
@@ -94,7 +94,7 @@ def operators_folder(folder):
     [
         (_silent, NODE, False, "but does not answer"),
         (_babbling, NODE, False, "it is not a dfs node"),
-        (_of_another_version, NODE, False, "upgrade the older of the two"),
+        (_of_another_version, NODE, False, "this machine runs a release that is too old"),
         (_hanging_up, NODE, True, "it may not know this operator"),
         (_silent, STRANGER, True, "belongs to another cluster"),
         (_silent, None, False, "no connection within"),

@@ -70,7 +70,7 @@ async def test_missing_figures_are_marked(drive):
     away = SpaceAccount("ab", "attic", "full", {"unlisted": 2048}, free=1024, reachable=False)
     drive.app.bridge.receive(SpaceMeasured(FreeableFound([], [], [away]), 0.0))
     await drive.sees(">2.00 KiB data + overhead")
-    assert "unreachable" in next(line for line in drive.text.splitlines() if "attic" in line)
+    assert "not connected" in next(line for line in drive.text.splitlines() if "attic" in line)
 
 
 async def test_a_filter_may_match_no_row(drive):

@@ -21,7 +21,7 @@ async def test_purging_warns_of_an_unreachable_node_and_then_of_the_snapshot_and
         await own_world.stop(vault)
         await drive.command("free")
         await drive.sees("What you lose:")
-        assert "unreachable, so the last report is shown" in dialog_text(drive)
+        assert "not connected, so the last report is shown" in dialog_text(drive)
         await drive.press("tab", "y")
         await drive.enter("purge", instead=True)
         await drive.until(lambda: any(OUTDATED_SNAPSHOT.problem in note for note in notes(drive.app.bridge)))

@@ -27,6 +27,7 @@ from dfs_core.limits import ASK_CHUNKS_MAX, GIB
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.members.member import Member
+from dfs_core.problems.too_old import Absence
 from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.local_copies import reread, which_intact
@@ -127,6 +128,9 @@ class Peers:
 
     def returning(self) -> frozenset[NodeId]:
         return frozenset(self.lost & self.down)
+
+    def absence(self, nodes):
+        return Absence([node.short for node in nodes])
 
     def without_address(self, node: NodeId, why: str) -> str:
         return why

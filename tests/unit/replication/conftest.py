@@ -29,6 +29,7 @@ from dfs_core.errors import DfsError, PeerUnreachable
 from dfs_core.model.consensus.raft_types import COMMAND, Configuration, HardState, LogEntry, RaftMessage, RaftSettings
 from dfs_core.model.content import manifest
 from dfs_core.model.ids import NodeId
+from dfs_core.problems.too_old import Absence
 from dfs_core.replication.files import writer
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.snapshots import SnapshotFetcher, SnapshotSource, finish_incoming
@@ -61,6 +62,9 @@ class DirectPeers:
 
     def silences(self) -> dict[NodeId, float]:
         return {}
+
+    def absence(self, nodes):
+        return Absence([node.short for node in nodes])
 
     def without_address(self, node: NodeId, why: str) -> str:
         return why

@@ -24,6 +24,7 @@ from dfs_core.model.consensus.raft_types import (
     VoteAnswer,
 )
 from dfs_core.model.ids import ClusterId, NodeId
+from dfs_core.problems.too_old import Absence
 from dfs_core.replication.log import witness as witness_module
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.rollback_detection import StartCounter
@@ -75,6 +76,12 @@ class Started:
         starts = StartCounter(here.node, self.state, folder)
         starts.count()
         self.witness = Witness(here, folder, self.state, starts, random=Random(1), settings=RaftSettings())
+
+    def silences(self):
+        return {}
+
+    def absence(self, nodes):
+        return Absence([node.short for node in nodes])
 
     async def call(self, node, request, *, timeout_s):
         if node not in self.places:

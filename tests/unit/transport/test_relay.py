@@ -17,6 +17,7 @@ from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import connect_tls
 from dfs_core.transport.listener import TlsNetwork
 from dfs_core.transport.tls import joiner_context
+from tests.support.old_protocols import TOO_OLD, announce_protocols
 from tests.support.virtual_time import advance, advance_until
 
 from .nodes import ANN, BEN, CAT, content
@@ -70,6 +71,14 @@ async def test_a_direct_link_replaces_the_relay():
         await advance_until(lambda: ann.mesh.status(ben.id).via is None and ben.mesh.status(ann.id).via is None)
         await advance_until(lambda: len(links(ann, ben)) == 1)
         assert ann.went == ben.went == [], "nobody was lost meanwhile"
+
+
+async def test_a_node_that_is_too_old_is_recognized_through_a_relay(monkeypatch):
+    announce_protocols(monkeypatch).update({BEN.node_id: TOO_OLD, CAT.node_id: (1, 19)})  # 0.17.0 connects to both
+    async with apart() as (ann, ben, _):
+        await advance_until(lambda: ann.mesh.too_old() == [ben.id] and ben.mesh.too_new() == [ann.id])
+        for why in (ann.mesh.why_down(ben.id), ben.mesh.why_down(ann.id)):
+            assert why.startswith(f"{ben.id.short} runs a release that is too old")
 
 
 async def way_to(ann, ben, cat):
