@@ -22,6 +22,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.problems.alert_names import (
     AWAY,
     BACKUP,
+    HEALTH_KIND,
     HEALTH_NAMES,
     MAJORITY,
     needs_majority,
@@ -105,6 +106,7 @@ class Evidence:
         of_node = node is not None and kind not in _KEPT_BY_CLUSTER
         has_reported = node is not None and self._has_reported(node, kind)
         depends_on_date = kind in KINDS and KINDS[kind].by_date
+        is_stored_health_alert = name in HEALTH_NAMES and kind != HEALTH_KIND and incident.is_due
         table = (
             _Row(case=not of_node, needs=self.has_leader),
             _Row(case=of_node, needs=has_reported),
@@ -114,6 +116,8 @@ class Evidence:
             _Row(case=kind == node_kinds.CLOCK_WRONG.name, needs=not self._is_cut_off),
             _Row(case=name == BACKUP.name, needs=not self.permitted.include_all_vaults),
             _Row(case=name in HEALTH_NAMES, needs=not self._is_counting_copies),
+            # 0.15.0 has stored alerts even about a permitted absence. The upgrade must not report them as resolved.
+            _Row(case=is_stored_health_alert, needs=not self.permitted.are_only_cause_of(name)),
         )
         return _is_satisfied(table)
 

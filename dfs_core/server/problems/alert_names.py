@@ -20,7 +20,7 @@ from dfs_core.replication.log.node_context import NodeContext
 
 # The conditions that are not made from a listed problem.
 HEALTH_NAMES = ("health", "health-2", "health-3")  # at least DEGRADED, at least AT RISK, LOST
-HEALTH_KIND = "health_state"  # their kind
+HEALTH_KIND = "health_state"  # their kind; the incidents that 0.15.0 has stored have another
 MAJORITY = "majority"  # this node has none
 OFFLINE_KIND = "offline"  # only times the absence of an intermittent node
 
