@@ -16,12 +16,12 @@ import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.released.program import RELEASES, ROOT
+from tests.released.program import LAST_RELEASE, RELEASES, ROOT
 
 CACHE = Path(os.environ.get("DFS_SYSTEMD_CACHE") or "/var/cache/dfs-systemd-tests").absolute()
 
-OLD = "0.8.0"  # the release that machines are upgraded from
-OLD_PACKAGE = "0.15.0"  # the same for machines with a shared address
+OLD = "0.8.0"  # the release that machines are upgraded from, all at once
+OLD_PACKAGE = LAST_RELEASE  # machines with a shared address are upgraded from it one at a time
 GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", ROOT)
 
 DEBIAN_12, DEBIAN_13 = "bookworm", "trixie"

@@ -1,7 +1,7 @@
 """Set up a shared address as "When a machine fails" says, with the real keepalived, and let its machine fail.
 
-The tests share the machines. These begin with the package of 0.15.0, and the first test upgrades them. `pytest -s`
-shows the pauses of the clients, which the tests do not judge: they depend on the load of the host.
+The tests share the machines. These begin with the package of the last release, and the first test upgrades them.
+`pytest -s` shows the pauses of the clients, which the tests do not judge: they depend on the load of the host.
 """
 
 import asyncio
@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from dfs_core import __version__
 from tests.browser.chromium import chromium
 from tests.browser.file_page import FilePage
 
@@ -96,7 +97,6 @@ class Home:
     def rolling_upgrade(self) -> None:
         """Upgrade the machines that are outdated, each if possible while it has the address."""
         while self.outdated:
-            assert "outdated_authority" not in self.problems()
             machine = holder if (holder := self.holder()) in self.outdated else self.outdated[0]
             install(machine, manual.UPGRADE)
             self.outdated.remove(machine)
@@ -115,7 +115,7 @@ def installation(network: Network) -> Home:
     def prepare(machine: Machine) -> None:
         settings = shlex.quote(manual.GATEWAY_SETTINGS)
         machine.run(f"printf %s {settings} >>/var/lib/dfs/node.toml")
-        machine.login(f"{manual.PREPARE_MACHINE}\nsudo apt install curl")  # for the checks of 0.15.0
+        machine.login(manual.PREPARE_MACHINE)
 
     on_each(home.machines, prepare)
     on_each(home.machines, lambda machine: machine.soon("dfs-core health"))
@@ -194,16 +194,12 @@ async def assert_clients_go_on(device: Device, page: FilePage, directory: Path, 
     assert device.machine.run(f"curl --silent --fail {shlex.quote(presigned)}") == "hello"
 
 
-async def test_clients_go_on_during_a_rolling_upgrade_which_renews_the_service(installation, device, page, tmp_path):
-    home, show = installation, f"ip -oneline address show to {ADDRESS}"
-    assert "dfs:shared" in home.holder().run(show)
+async def test_clients_go_on_during_a_rolling_upgrade(installation, device, page, tmp_path):
+    home = installation
     await assert_clients_go_on(device, page, tmp_path, home.rolling_upgrade)
-    assert "dfs:shared" not in home.holder().run(show)
+    assert {peer["version"] for peer in json.loads(home.dfs("status --json"))["peers"]} == {__version__}
     for machine in home.machines:
-        machine.run(f"! grep dfs:shared {CONFIGURATION}")
         machine.run(f"test ! -e {CONFIGURATION}.old")  # nobody has edited it
-        machine.login("sudo apt remove curl")  # the guide does not install it
-    assert "outdated_authority" in home.problems()
 
 
 def test_status_names_the_machine_that_has_the_address(home):

@@ -1,5 +1,6 @@
 """Upgrade machines on which dfs 0.8.0 was installed as its own README said: in a virtual environment, with a service
-of the user and a synced folder. Installing with pip takes about a minute for each machine.
+of the user and a synced folder. That release cannot connect to today's, so both machines are upgraded at once.
+Installing with pip takes about a minute for each machine.
 """
 
 import json
@@ -72,18 +73,21 @@ def versions(machine: Machine) -> dict[str, str]:
     return {peer["name"]: peer["version"] for peer in map(json.loads, dfs(machine, "peers --json").splitlines())}
 
 
-def upgrade(machine: Machine, other: Machine, script: str) -> None:
-    """Run `script`, and check that both services run the new release with the same files."""
-    pictures = checksums(machine)
-    before = [process_of(machine, unit, ADMIN) for unit in SERVICES]
-    machine.login(script)
-    for unit, old in zip(SERVICES, before, strict=True):
-        assert old != 0 and process_of(machine, unit, ADMIN) not in (0, old), unit
-    assert __version__ in dfs(machine, "--version")
-    assert versions(machine)[machine.name] == __version__
-    dfs(machine, "retrieve -r Pictures -o copy")
-    assert checksums(machine, f"/home/{ADMIN}/copy") == checksums(machine) == pictures
-    assert_synced(machine, other)
+def upgrade(scripts: dict[Machine, str], machines: tuple[Machine, Machine]) -> None:
+    """Run a script on some machines, and check that both services of each run the new release with the same files."""
+    pictures = checksums(machines[0])
+    before = {(machine, unit): process_of(machine, unit, ADMIN) for machine in scripts for unit in SERVICES}
+    for machine, script in scripts.items():
+        machine.login(script)
+    for (machine, unit), old in before.items():
+        assert old != 0 and process_of(machine, unit, ADMIN) not in (0, old), (machine, unit)
+    for machine in scripts:
+        assert __version__ in dfs(machine, "--version")
+        assert set(versions(machine).values()) == {__version__}
+        dfs(machine, "retrieve -r Pictures -o copy")
+        assert checksums(machine, f"/home/{ADMIN}/copy") == checksums(machine) == pictures
+    assert_synced(*machines)
+    assert_synced(*reversed(machines))
 
 
 def assert_survives_a_reboot(machine: Machine, other: Machine) -> None:
@@ -91,24 +95,30 @@ def assert_survives_a_reboot(machine: Machine, other: Machine) -> None:
     assert_synced(other, machine)
 
 
-def test_an_upgrade_with_pip_keeps_the_files_and_restarts_both_services(machines):
+@pytest.fixture(scope="module")
+def upgraded(machines: tuple[Machine, Machine]) -> tuple[Machine, Machine]:
+    """The machines after the first was upgraded with pip, and the second has moved to the package."""
     first, second = machines
-    commands = (manual.ACTIVATE, manual.UPGRADE_ENVIRONMENT, "dfs-core status")
-    upgrade(first, second, "\n".join((f"cp -r {SHARE}/new dfs; cd dfs", *commands)))
+    with_pip = "\n".join((f"cp -r {SHARE}/new dfs; cd dfs", manual.ACTIVATE, manual.UPGRADE_ENVIRONMENT))
+    upgrade({first: with_pip, second: f"cd {SHARE}\n{manual.MOVE_TO_PACKAGE}"}, machines)
+    return machines
+
+
+def test_an_upgrade_with_pip_keeps_the_files_and_restarts_both_services(upgraded):
+    first, second = upgraded
     first.login(f"{manual.ACTIVATE}\n{manual.RENEW_UNIT}")
     assert first.login("systemctl --user show dfs --property=Type") == "Type=notify"
     assert_survives_a_reboot(first, second)
 
 
-def test_an_environment_that_has_lost_its_packages_is_created_again(machines):
-    first, second = machines
+def test_an_environment_that_has_lost_its_packages_is_created_again(upgraded):
+    first, _ = upgraded
     first.run("mv dfs-env/lib/python3.* dfs-env/lib/python3.9; ! dfs-env/bin/dfs-core --version 2>/dev/null", ADMIN)
-    upgrade(first, second, f"rm -rf dfs copy; cp -r {SHARE}/new dfs; cd dfs\n{manual.RENEW_ENVIRONMENT}")
+    upgrade({first: f"rm -rf dfs copy; cp -r {SHARE}/new dfs; cd dfs\n{manual.RENEW_ENVIRONMENT}"}, upgraded)
 
 
-def test_a_move_to_the_package_keeps_the_files_and_replaces_both_services(machines):
-    first, second = machines
-    upgrade(second, first, f"cd {SHARE}\n{manual.MOVE_TO_PACKAGE}")
+def test_a_move_to_the_package_keeps_the_files_and_replaces_both_services(upgraded):
+    first, second = upgraded
     for unit in SERVICES:
         assert second.run(f"readlink /proc/{process_of(second, unit, ADMIN)}/exe").startswith("/usr/lib/dfs/")
     assert_survives_a_reboot(second, first)
