@@ -261,6 +261,8 @@ def describe_wait(status: NodeStatus) -> str:
     if not missing or 2 * len(missing) < len(status.voters):
         return "waiting for the nodes to respond" if status.leader else "waiting for the nodes to elect a leader"
     name_by_id = {peer.node: peer.name for peer in status.peers}
-    missing = [name_by_id.get(voter) or short_id(voter) for voter in missing]
-    names = f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} not running"
+    too_old = [peer.node for peer in status.peers if peer.too_old and peer.node in missing]
+    absent = [name_by_id.get(voter) or short_id(voter) for voter in too_old or missing]
+    state = "too old to connect" if too_old else "not running"
+    names = f"{', '.join(absent)} {'is' if len(absent) == 1 else 'are'} {state}"
     return f"waiting for a majority of the {len(status.voters)} voters: {names}"

@@ -21,7 +21,7 @@ from dfs_core.errors import ConfigError, DfsError, NoCommonProtocol, NodeLocked,
 from dfs_core.paths import is_practice
 from dfs_core.problems import machine_kinds as kinds
 from dfs_core.problems.advice import JOIN_AS_OPERATOR_AGAIN, START
-from dfs_core.problems.cluster_kinds import FOLDER_FAILING
+from dfs_core.problems.cluster_kinds import FOLDER_FAILING, TOO_OLD
 from dfs_core.problems.problem import SUGGESTION, Problem
 from dfs_core.util.format import short_id
 
@@ -102,6 +102,11 @@ def diagnose_stopped(error: NodeNotRunning, data_dir: Path | None) -> list[Findi
     return [as_finding(each) for each in results]
 
 
+def diagnose_too_old(error: NoCommonProtocol) -> list[Finding]:
+    """Return the findings about a machine whose node cannot be examined, because one of the two is too old."""
+    return _with_user_services([TOO_OLD(error.problem, error.advice)])
+
+
 def diagnose_operator(directory: Path, examine_any: Callable[[list[str]], Examination]) -> list[Finding]:
     """Check the certificate, and the first node that responds at an address that a synced folder would try."""
     from dfs_core.client.connections.operator_connection import Operator
@@ -116,7 +121,9 @@ def diagnose_operator(directory: Path, examine_any: Callable[[list[str]], Examin
     role = passed("operator", f"this machine is an operator, and needs no node; its certificate is in {directory}")
     try:
         found = examine_any(addresses)
-    except (NotAdmitted, NoCommonProtocol) as error:
+    except NoCommonProtocol as error:
+        return [role, *diagnose_too_old(error)]
+    except NotAdmitted as error:
         return _with_user_services([role, kinds.NO_CONNECTION(str(error))])
     except (PeerError, NodeNotRunning) as error:
         return _with_user_services(

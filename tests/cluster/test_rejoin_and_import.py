@@ -333,7 +333,7 @@ async def test_lost_and_remove_tell_where_the_chunks_of_a_rejoining_node_are(own
     old = await world.join("vault")
     await world.client.store("large", FILES["large"])
     await world.stop(old)
-    await advance_until(lambda: world.run("lost"), lambda ended: "offline or rejected" in ended[1])
+    await advance_until(lambda: world.run("lost"), lambda ended: "too old or rejected" in ended[1])
     code, output = await world.run("remove", old.node_id.short, given="no terminal")
     assert code and "--force removes" in output and "--yes" not in output, output
     assert (await world.run("recovery", "rejoin", await world.node.invite("vault", 600), "--yes", folder="n2"))[0] == 0

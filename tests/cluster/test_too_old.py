@@ -17,6 +17,7 @@ from dfs_core.server.problems import alert_conditions
 from dfs_core.transport.mesh import Mesh
 from tests.cluster.problems.cluster_setup import (
     join_voters,
+    restore_as,
     start_again,
     store_everywhere,
     vault_with_restore_point,
@@ -30,7 +31,8 @@ from tests.world import CHUNK
 OUT_S = 5
 WRONG = re.compile(
     r"unreachable|(?<!two full nodes is )offline|cannot be reached|cannot reach|check the network|start it,"
-    r"|dfs-core remove|--force|force-quorum|--destroyed|give-up|bring (it|them) back|recovery (lift|restore)"
+    r"|not running|dfs-core remove|--force|force-quorum|--destroyed"
+    r"|give-up|bring (it|them) back|recovery (lift|restore)"
 )
 
 
@@ -210,6 +212,25 @@ async def test_a_restore_is_refused_while_an_old_full_node_behind_a_router_dials
 
     await world.stop(world.node)
     await succeed(world, *restore, folder="restored")
+
+
+async def test_a_restored_node_finds_out_that_its_vault_is_too_old(own_world, old_nodes):
+    """A restore from a vault's directory cannot know that. The vault refuses the node's own certificate unheard."""
+    world = own_world
+    vault = await vault_with_restore_point(world)
+    await world.stop(world.node)
+    await restore_as(world, "restored", vault.ready_line["listen"])
+    await world.stop(vault)
+    configure(vault, "listen", f'"{vault.ready_line["listen"]}"')
+    old_nodes[vault.node_id] = TOO_OLD
+    vault = await world.start(world.folders[vault.node_id])
+    world.node = await world.start("restored")
+    await until_listed(lambda: listed_on(world.node, "too_old"))
+    assert not await listed_on(world.node, "unreachable")
+
+    old_nodes.clear()
+    await advance_until(lambda: vault.node_id in world.node.context.peers.alive())
+    assert not await listed_on(world.node, "too_old")
 
 
 async def test_a_quorum_is_forced_beside_an_old_vault_unless_its_vote_makes_a_majority(own_world, old_nodes):

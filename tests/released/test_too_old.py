@@ -70,6 +70,8 @@ def test_an_old_cluster_is_not_taken_for_lost_and_its_vault_serves_a_restore(tmp
             old.ok("recovery", "snapshot", "--data-dir", full)
 
             assert refused(new.run("ls", "--data-dir", full), "the node at .*") == 14
+            finding = json.loads(new.run("doctor", "--json", "--data-dir", full).stdout.splitlines()[0])
+            assert (finding["state"], finding["problems"][0]["kind"]) == ("wrong", "too_old")
             with pytest.raises(NoCommonProtocol, match=TOO_OLD):
                 asyncio.run(connect(full))
             joining = new.run("join", invitation(old, full, "full"), "--data-dir", tmp_path / "joiner", *ANYWHERE)

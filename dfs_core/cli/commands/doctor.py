@@ -12,9 +12,16 @@ from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client import Client
 from dfs_core.client.connections.connection import repeated_requests
-from dfs_core.doctor.diagnosis import Examination, diagnose, diagnose_operator, diagnose_stopped, examine
+from dfs_core.doctor.diagnosis import (
+    Examination,
+    diagnose,
+    diagnose_operator,
+    diagnose_stopped,
+    diagnose_too_old,
+    examine,
+)
 from dfs_core.doctor.finding import Finding
-from dfs_core.errors import NodeNotRunning
+from dfs_core.errors import NoCommonProtocol, NodeNotRunning
 from dfs_core.paths import meant_node, operator_dir
 from dfs_core.problems.dated_text import dated_text
 from dfs_core.problems.problem import earliest_start
@@ -61,6 +68,8 @@ def _findings(where: NodeSelector) -> list[Finding]:
         found = with_client(where, _examine)
     except NodeNotRunning as error:
         return diagnose_stopped(error, _data_dir(where))
+    except NoCommonProtocol as error:
+        return diagnose_too_old(error)
     return diagnose(found, is_remote=where.is_remote)
 
 

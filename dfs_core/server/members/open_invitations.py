@@ -35,7 +35,7 @@ class OpenInvitationsApi:
             self._admission.tick()
             return NodeInvitations(name, await asyncio.to_thread(self._admission.open_roles))
         if node not in peers.alive():
-            return NodeInvitations(name, unchecked="it is offline")
+            return NodeInvitations(name, unchecked="it is too old" if node in peers.too_old() else "it is offline")
         try:
             listed = await peers.call(node, ListInvitations(), timeout_s=TIMEOUT_S)
         except DfsError as error:
