@@ -20,6 +20,7 @@ from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_of, split_addresses
 from dfs_core.model.members.member import Member, State
+from dfs_core.problems.too_old import Absence
 from dfs_core.replication.chunks.expected_summaries import SummaryPage
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory, InventoryReports
 from dfs_core.replication.log.member_list import MemberList, known_members
@@ -158,6 +159,9 @@ class AuditWorld:
 
     def alive(self) -> frozenset[NodeId]:
         return frozenset(self.nodes) - self.down - {ME}
+
+    def absence(self, nodes):
+        return Absence([node.short for node in nodes])
 
     async def call(self, node: NodeId, request: Message, *, timeout_s: float) -> Message:
         self.asked.append(request)

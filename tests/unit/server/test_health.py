@@ -17,6 +17,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.problems.advice import Explanation
 from dfs_core.problems.health_kinds import COUNTING, NO_LEADER
+from dfs_core.problems.too_old import Absence
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server.maintenance.health import CHECK_INTERVAL_S, REPEAT_S, SHARE_S, SILENT_S, HealthBoard, HealthSharer
@@ -26,7 +27,8 @@ from tests.support.virtual_time import advance_until, settle
 from tests.world import CHUNK
 
 ME, OTHER, VAULT = (NodeId(bytes([number]) * 32) for number in (1, 2, 3))
-NO_PEERS = SimpleNamespace(alive=set, silences=dict)
+NONE_TOO_OLD = {"too_old": list, "too_new": list, "awaiting_upgrade": frozenset, "absence": lambda nodes: Absence()}
+NO_PEERS = SimpleNamespace(alive=set, silences=dict, **NONE_TOO_OLD)
 
 
 async def test_every_node_shows_the_leaders_count_and_lists_files_with_missing_copies(own_world):
@@ -140,6 +142,7 @@ def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
         alive=lambda: frozenset(up),
         rejected=frozenset,
         of_other_restore=frozenset,
+        **NONE_TOO_OLD,
         notify=lambda node, _, within_s: told.append(node),
     )
     audit = SimpleNamespace(
@@ -174,7 +177,7 @@ def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
 def test_repair_has_a_remaining_time_only_if_the_missing_copies_fit(full, free, has_rate, has_time):
     clock, everybody = ManualClock(now=1000.0), (ME, OTHER, VAULT)
     members = known_members(1, 3, [Member(node, b"", "full", "", 1 << 40, "joined", (), 0) for node in everybody])
-    peers = SimpleNamespace(alive=frozenset, rejected=frozenset, of_other_restore=frozenset)
+    peers = SimpleNamespace(alive=frozenset, rejected=frozenset, of_other_restore=frozenset, **NONE_TOO_OLD)
     board = HealthBoard(context(clock=clock, members=known_members(1, 3, []), peers=NO_PEERS))
     here = context(node=ME, members=MemberList(members), peers=peers, clock=clock, consensus=SimpleNamespace(term=3))
     sharer = HealthSharer(here, board, without_space=lambda: full, has_room=lambda _, size: size <= free)

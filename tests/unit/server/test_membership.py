@@ -19,6 +19,7 @@ from dfs_core.errors import InvalidInput, NoMajority, NotAllowed, NotLeader, Pee
 from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_SAVE_PERIOD_S
 from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import NodeId
+from dfs_core.problems.too_old import Absence
 from dfs_core.replication.log.member_admission import TimedInvitations
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.creation.cluster_join import join
@@ -133,8 +134,10 @@ def removal(only_on=None, *, copies=3, stored=True, others=(), needed=ME):
             node=ME,
             members=members,
             catalog=SimpleNamespace(copies_in_use=lambda: {"": copies} if stored else {}),
-            consensus=SimpleNamespace(majority_alive=lambda without=None: without != needed),
-            peers=SimpleNamespace(alive=lambda: frozenset({OTHER})),
+            consensus=SimpleNamespace(majority_alive=lambda without=None: without != needed, missing_voters=list),
+            peers=SimpleNamespace(
+                alive=lambda: frozenset({OTHER}), absence=lambda nodes: Absence([node.short for node in nodes])
+            ),
         ),
         NameRegistry(members),
         only_on,
