@@ -7,11 +7,8 @@ archives cover the formats between them. With `--whole`, all run.
 import asyncio
 import json
 import shutil
-import subprocess
-import sys
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from datetime import datetime
 from random import Random
 
 import pytest
@@ -41,6 +38,7 @@ SIZES = {  # of the versions of each key, oldest first. No two are equal, so the
     "folder/draft": (704, 70_003),
 }
 OLD_NAME, NEW_NAME = "folder/draft", "folder/final"
+NEWEST = ("--at", "2100-01-01")
 KEYS = (*SIZES, NEW_NAME)
 COMPARED = ("key", "version", "size", "removed", "mtime_ns", "mode", "stored_ms")  # the fields of a version
 
@@ -67,6 +65,11 @@ class Killed:
     @property
     def sheet(self):
         return self.old.home / "sheet.txt"
+
+    @property
+    def source(self):
+        """The arguments with which a recovery command reads from the running vault."""
+        return self.sheet, "--from", self.vault_address
 
 
 def pytest_generate_tests(metafunc):
@@ -111,10 +114,9 @@ def write_history(killed, cluster):
         versions = map(json.loads, old.ok(*on_n1("history", key, "--json")).splitlines())
         killed.histories[key] = [{name: each[name] for name in COMPARED} for each in versions]
     old.ok(*on_n1("recovery", "snapshot"))
-    listing = [sys.executable, read_dfs.__file__, old.home / "vault", "--sheet", killed.sheet]
-    eventually_sync(
-        lambda: subprocess.run(listing, capture_output=True, text=True), lambda done: NEW_NAME in done.stdout
-    )
+    # The drill would also pass with the first snapshot, so wait until the vault offers one that has the new name.
+    probe = ("recovery", "files", *killed.source, *NEWEST, "--only", NEW_NAME, "--to", old.home / "probe")
+    eventually_sync(lambda: Cli(old.home).run(*probe), lambda _: (old.home / "probe" / NEW_NAME).exists())
     if killed.release != "0.1.0":  # it has no drill
         eventually_sync(lambda: old.run(*on_n1("recovery", "drill", killed.sheet)), lambda done: not done.returncode)
 
@@ -166,19 +168,15 @@ def test_a_killed_cluster_with_a_lagging_node_is_upgraded(killed):
 
 def test_the_vault_alone_restores_the_cluster(killed, tmp_path):
     new, vault, restored = Cli(tmp_path), killed.old.home / "spared vault", tmp_path / "restored"
-    source = (killed.sheet, "--from", killed.vault_address)
     with node_running(killed.old, vault, listen=killed.vault_address):
-        newest = json.loads(new.ok("recovery", "files", *source, "--json").splitlines()[-1])
-        at = datetime.fromtimestamp(newest["since_ms"] / 1000 + 1).isoformat(" ", "seconds")
-        eventually_sync(lambda: datetime.now() > datetime.fromisoformat(at))  # a time in the future is refused
-        new.ok("recovery", "files", *source, "--at", at, "--to", tmp_path / "files")
+        new.ok("recovery", "files", *killed.source, *NEWEST, "--to", tmp_path / "files")
         assert files_in(tmp_path / "files") == FILES
         assert read_dfs.main([str(vault), "--sheet", str(killed.sheet), "--to", str(tmp_path / "read")]) == 0
         assert files_in(tmp_path / "read") == FILES
 
     with node_running(new, vault, listen=killed.vault_address):
         place = ("--data-dir", restored, "--listen", "127.0.0.1:0", "--capacity", "1G")
-        new.ok("recovery", "restore", *source, "--yes", *place)
+        new.ok("recovery", "restore", *killed.source, "--yes", *place)
         with node_running(new, restored) as ready, SyncClient.connect(ready["control"]) as client:
             eventually_sync(lambda: [each.liveness for each in client.peers() if each.role == "vault"] == ["up"])
             assert_has_all_files_and_versions(client, killed)
