@@ -37,9 +37,11 @@ from dfs_core.errors import PeerUnreachable
 from dfs_core.limits import CHUNK_BYTES_MIN, GIB, MIB
 from dfs_core.model.ids import IMPORT_RECORDS, Address, NodeId
 from dfs_core.replication.event_bus import Subscription
+from dfs_core.replication.log import base_level
 from dfs_core.replication.workers import worker
 from dfs_core.replication.workers.worker import WorkerRunner
 from dfs_core.server import Node, NodeConfig
+from dfs_core.server.creation import cluster_init
 from dfs_core.server.creation.cluster_init import InitResult, init
 from dfs_core.server.creation.cluster_join import join
 from dfs_core.server.node_dependencies import Environment
@@ -156,6 +158,12 @@ class World:
         del self.chunks[self.node.node_id], self._stores["n1"]
         shutil.rmtree(self.place / "n1")
         await self._found(**options)
+
+    async def found_at_level_0(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        """Replace the cluster by one that has the feature level of the first release until `monkeypatch` is undone."""
+        for module in (cluster_init, base_level):
+            monkeypatch.setattr(module, "BASE_LEVEL", 0)
+        await self.found_again(placement_groups=False)
 
     async def _start(self, name: str) -> Node:
         if name in self.three_disks and not isinstance(self._stores.get(name), RealDisks):

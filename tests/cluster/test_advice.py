@@ -33,6 +33,7 @@ from dfs_core.crypto.invitation import Invitation
 from dfs_core.disk import mounts
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.doctor import mount_report
+from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NotEnoughCopies, NotLeader, StoreError, StoreFull
 from dfs_core.gateway import run
 from dfs_core.limits import GIB
@@ -53,6 +54,7 @@ from dfs_core.server.config import NodeConfig
 from dfs_core.server.databases import db_repair
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.startup import open_data_dir
+from dfs_core.server.status import status_source
 from dfs_core.store.base import Usage
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.hold.deletion_hold import DeletionHoldStore
@@ -621,6 +623,13 @@ async def test_an_upload_succeeds_when_the_other_node_is_back(own_world):
     await run_command(own_world, allow)
     await until_output(own_world, "HEALTHY")
     await run_command(own_world, f"dfs-core put {source} --key k")
+
+
+@covers(advice.UPGRADE)
+async def test_a_node_of_the_last_release_is_to_be_upgraded(own_world):
+    with patch.object(status_source, "NodeReport", lambda **fields: NodeReport(**fields | {"version": "0.17.0"})):
+        await own_world.join("vault")
+        await until_advice(own_world, advice.UPGRADE, "doctor")
 
 
 @covers(advice.RESUME)

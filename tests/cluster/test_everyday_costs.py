@@ -13,7 +13,7 @@ import aiohttp
 import pytest
 from multidict import CIMultiDict
 
-from dfs_core.catalog import trash
+from dfs_core.catalog import size_index, trash
 from dfs_core.client.connections import connection
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.transfers.upload import new_upload_id
@@ -216,6 +216,7 @@ def excessive(job, small, large):
 @pytest.mark.timeout(600)
 async def test_everyday_jobs_cost_the_same_beside_ten_times_as_many_files(tmp_path, monkeypatch):
     monkeypatch.setattr(trash, "SORTED_ROWS_MIN", 50)  # so that the deleted folder counts as large at both sizes
+    monkeypatch.setattr(size_index, "BATCH_MIN", 0)  # else one job would pay for the versions of many others
     small, _ = await measure(tmp_path / "small", SMALL)
     large, catalogs = await measure(tmp_path / "large", LARGE)
     faults = [line for job in JOBS for line in excessive(job, small[job], large[job])]

@@ -4,19 +4,10 @@ import pytest
 
 from dfs_core.model.copies.layout import BASE_LEVEL
 from dfs_core.model.ids import ClusterId
-from dfs_core.replication.log import base_level
 from dfs_core.replication.workers import feature_level
-from dfs_core.server.creation import cluster_init
 from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK
-
-
-async def at_level_0(world, patch):
-    """Replace the world's cluster by one that stays at the level of the first release until `patch` is undone."""
-    for module in (cluster_init, base_level):
-        patch.setattr(module, "BASE_LEVEL", 0)
-    await world.found_again(placement_groups=False)
 
 
 async def test_a_new_cluster_needs_no_later_step(own_world):
@@ -29,7 +20,7 @@ async def test_a_new_cluster_needs_no_later_step(own_world):
 async def test_the_first_change_in_an_older_cluster_is_made_at_the_base_level(own_world, monkeypatch):
     """At level 0, the catalog would drop the key's limits. Neither the leader's worker nor a silent member matters."""
     with monkeypatch.context() as patch:
-        await at_level_0(own_world, patch)
+        await own_world.found_at_level_0(patch)
         await own_world.end(await own_world.join("vault"))
         await own_world.client.set_worker("level", "pause")
     assert own_world.node.full.catalog.level() == 0
@@ -42,7 +33,7 @@ async def test_the_first_change_in_an_older_cluster_is_made_at_the_base_level(ow
 
 async def test_an_idle_older_cluster_reaches_the_base_level_and_keeps_its_placement(own_world, monkeypatch):
     with monkeypatch.context() as patch:
-        await at_level_0(own_world, patch)
+        await own_world.found_at_level_0(patch)
     async with own_world.stopped():
         pass
     await advance_until(own_world.node.full.catalog.level, lambda level: level == BASE_LEVEL)

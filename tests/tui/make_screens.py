@@ -19,8 +19,9 @@ from unittest.mock import AsyncMock
 from dfs_core.client import KeyDetail, MissingFile, MissingFilesFound
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.problems import wordings
-from dfs_core.problems.cluster_kinds import GC_PAUSED
+from dfs_core.problems.cluster_kinds import GC_PAUSED, UNREACHABLE
 from dfs_core.problems.follow_up_kinds import LOST_CHANGES
+from dfs_core.problems.health_kinds import FEW_COPIES
 from dfs_tui.app import cluster_switcher as clusters_module
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Level, LocalNode, NewNode, ProcessState
@@ -229,8 +230,8 @@ async def _space(drive, keep):
 
 async def _clusters(drive, keep):
     """Capture the list of clusters with four entries: the current one, a degraded, an unreachable and a pending one."""
-    reasons = ("1 of 3 nodes cannot be reached: attic", "2 chunks have 2 of 3 copies")
-    office = replace(report("n1", health="DEGRADED", reasons=reasons), keys=18_204, peers=peers("n1", n3="down"))
+    problems = [UNREACHABLE("attic is offline"), FEW_COPIES("some data has 2 of 3 copies")]
+    office = replace(report("n1", health="DEGRADED", problems=problems), keys=18_204, peers=peers("n1", n3="down"))
     statuses = {"office": office, "nas.lan:7420": "nas.lan:7420: no connection within 5 s"}
 
     async def poll(place, _, __, report_status):

@@ -48,7 +48,7 @@ def peers(seen_by, **liveness):
     )
 
 
-def report(name, *, leader=N1, health="HEALTHY", reasons=(), files=0, **liveness):
+def report(name, *, leader=N1, health="HEALTHY", problems=(), files=0, **liveness):
     """Return the `NodeStatus` of node `name` in a cluster of three."""
     return status_of(
         node=IDS[name],
@@ -59,7 +59,7 @@ def report(name, *, leader=N1, health="HEALTHY", reasons=(), files=0, **liveness
         pid=4000 + int(name[1]),
         up_s=60.0,
         health=health,
-        reasons=reasons,
+        problems=problems,
         copies=3,
         leader=leader,
         keys=files,

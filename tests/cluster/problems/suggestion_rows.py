@@ -129,7 +129,7 @@ async def turn_on_autolock(world):
 async def vault_of_an_older_release(world, monkeypatch):
     def report(**fields):
         if fields["role"] == "vault":
-            fields["version"] = "0.12.0"
+            fields["version"] = "0.17.0"
         return NodeReport(**fields)
 
     with patch.object(status_source, "NodeReport", report):

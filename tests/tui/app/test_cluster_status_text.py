@@ -3,6 +3,7 @@
 import pytest
 from rich.cells import cell_len
 
+from dfs_core.problems.cluster_kinds import UNREACHABLE
 from dfs_tui.app.cluster_status_text import (
     NOTICE_EACH_S,
     NOTICE_MIN_S,
@@ -78,7 +79,7 @@ def test_members_that_are_still_starting_are_not_a_problem():
     view = reduce(healthy(), events.NodeReported("n1", report("n1", health="AT RISK")), 1.0)
     view = reduce(view, events.LocalNodesListed((local("n1"), LocalNode("n2", "", ProcessState.STARTING))), 1.0)
     assert ": STARTING" in said_headline(view)
-    away = report("n1", health="AT RISK", reasons=("1 of 3 nodes cannot be reached: n2",))
+    away = report("n1", health="AT RISK", problems=[UNREACHABLE("n2 is offline")])
     view = reduce(healthy(), events.NodeReported("n1", away), 1.0)
     view = reduce(view, events.LocalNodesListed((local("n1"), local("n2", ProcessState.STARTING))), 1.0)
     assert ": STARTING" in said_headline(view)

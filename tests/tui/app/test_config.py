@@ -65,6 +65,8 @@ async def test_the_printed_settings_of_the_last_release_still_apply():
     found = parse_settings(text)
     assert found.mistakes == ()
     for name, keys in tomllib.loads(text)["keys"].items():
+        if name in ("sooner", "later", "tab_before", "tab_after"):  # these actions are gone, and their lines ignored
+            continue
         action = found.table.by_id[name]
         for key in map(parse_key, keys.split()):
             assert found.table.action_for(key, (*action.views, "clusters")[0]) is action, name

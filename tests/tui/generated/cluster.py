@@ -390,7 +390,9 @@ class GeneratedCluster:
 
     def _step_transfer(self, transfer, seconds):
         pace = self._random.uniform(0.7, 1.3) * RATE_BYTES_S * seconds
-        transfer.done_bytes = min(transfer.done_bytes + int(pace), transfer.size_bytes)
+        size = min(int(pace), transfer.size_bytes - transfer.done_bytes)
+        transfer.done_bytes += size
+        self.nodes[transfer.via].meter.count(transfer.direction, size, "", transfer.key, self.now)
         for other in [node for node in self._up() if node.name != transfer.via][1 - COPIES :]:
             if transfer.direction is Direction.STORE and transfer.via in self.nodes:
                 self.nodes[transfer.via].sent[other.name] += int(pace)

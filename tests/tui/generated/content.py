@@ -8,11 +8,18 @@ from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import starmap
 
 from msgspec.structs import replace as changed
 
 from dfs_core.client import KeyEntry, Load, NodeStatus, PeerStatus, Repair, WorkerStatus
 from dfs_core.encoding.space_messages import DataSize, Room
+from dfs_core.model.ids import NodeId
+from dfs_core.problems import wordings
+from dfs_core.problems.health_kinds import FEW_COPIES
+from dfs_core.server.problems.reported_problems import attributed
+from dfs_core.util.format import short_id
+from dfs_core.util.traffic_meter import TrafficMeter
 from dfs_tui.cluster.events import NodeReported
 from dfs_tui.cluster.shared_value_types import Direction, ProcessState, with_defaults
 
@@ -49,6 +56,7 @@ class GeneratedNode:
     frozen_at: float = -1.0  # when its process was frozen, or -1 if it is not frozen
     bans: dict[str, float] = field(default_factory=dict)  # the end time of each ban, by node id
     sent: Counter[str] = field(default_factory=Counter)  # bytes of chunks, by the name of the receiver
+    meter: TrafficMeter = field(default_factory=TrafficMeter)
     step: str = ""  # the current step while the node is being created
 
 
@@ -210,6 +218,8 @@ def node_reports(cluster, rng, repair, *, moving):
             held[name] += key.entry.size
             chunks[name] += key.entry.size // CHUNK_BYTES + 1
     health, reasons = health_of(keys)
+    problems = [*reasons, *_other_problems(cluster)]
+    traffic = {node.node: node.meter.measure(now) for node in nodes.values()}
     found = copies_found(keys)
     under_bytes = sum(key.entry.size for key in keys.values() if key.entry.copies < COPIES)
     loads = [(node, _load(place, len(nodes), now, moving=moving)) for place, node in enumerate(nodes.values())]
@@ -229,7 +239,7 @@ def node_reports(cluster, rng, repair, *, moving):
             pid=node.pid,
             up_s=now - node.up_since + 3600.0 * (node.up_since == 0.0),
             health=health,
-            reasons=reasons,
+            problems=problems,
             copies=COPIES,
             leader=nodes[cluster.leader].node if cluster.leader else "",
             keys=len(keys) + len(cluster.announced),
@@ -254,7 +264,24 @@ def node_reports(cluster, rng, repair, *, moving):
                 for other, load in loads
             ],
         )
-        yield NodeReported(node.name, report)
+        yield NodeReported(node.name, report, traffic)
+
+
+def _other_problems(cluster):
+    for node in cluster.nodes.values():
+        paused = map(wordings.paused_worker, sorted(node.paused))
+        bans = ((short_id(peer), until - cluster.now) for peer, until in node.bans.items() if until > cluster.now)
+        for problem in (*paused, *starmap(wordings.banned_peer, bans)):
+            named = attributed(problem, NodeId.parse(node.node))
+            for each in cluster.nodes.values():
+                named = named.map(partial(_with_name, each))
+            yield named
+    if not cluster.recovery_confirmed:
+        yield wordings.unconfirmed_sheet()
+
+
+def _with_name(node, text):
+    return text.replace(short_id(node.node), node.name)
 
 
 def _load(place, count, now, *, moving):
@@ -282,7 +309,8 @@ def health_of(keys):
     fewer = sum(key.entry.copies < COPIES for key in keys.values())
     if worst >= COPIES:
         return "HEALTHY", []
-    reason = f"{fewer} chunks have {worst} of {COPIES} copies"
+    few = f"{worst} of {COPIES} copies"
+    reason = changed(FEW_COPIES(f"some data has {few}", details=f"{fewer} chunks have {few}"), in_health=True)
     return ("LOST" if worst == 0 else "AT RISK" if worst == 1 else "DEGRADED"), [reason]
 
 

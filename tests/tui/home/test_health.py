@@ -5,16 +5,16 @@ import re
 import pytest
 
 from dfs_core.client import FreeableFound, Load, SpaceAccount
-from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover, VaultFill
+from dfs_core.encoding.control_messages import VaultCover, VaultFill
 from dfs_core.encoding.space_messages import DataSize, Room
 from dfs_core.model.audit.health import Totals, cluster_health
-from dfs_core.model.audit.health_finding import HealthFinding, as_finding
+from dfs_core.model.audit.health_finding import HealthFinding
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
-from dfs_core.problems.advice import START, with_advice
+from dfs_core.problems.advice import START
 from dfs_core.problems.cluster_kinds import NODE_FULL, UNREACHABLE
-from dfs_core.problems.health_kinds import FEW_COPIES, NO_MAJORITY
+from dfs_core.problems.health_kinds import COUNTING, DATA_LOST, DATA_UNREACHABLE, FEW_COPIES, NO_MAJORITY
 from dfs_core.problems.node_kinds import GATEWAY_DOWN
 from dfs_core.problems.suggestion_kinds import NO_VAULT
 from dfs_core.server.problems.reported_problems import attributed
@@ -33,6 +33,12 @@ from tests.tui.values import replace
 from tests.tui.worlds import IDS, healthy, local, picture_of, report, view_of
 
 COUNTED = {"keys": 20_101, "health_age_s": 0.1, "recovery_confirmed": True}
+N2_IS_DOWN = UNREACHABLE("n2 is offline", START(it="it"), nodes=[IDS["n2"][:12]])
+TWO_COPIES = FEW_COPIES("some data has 2 of 3 copies")
+
+
+def in_health(*problems):
+    return [replace(each, in_health=True) for each in problems]
 
 
 def reporting(**fields):
@@ -105,42 +111,37 @@ def test_a_vault_does_not_say_that_nothing_is_stored():
 
 
 def test_problems_that_do_not_fit_are_counted():
-    view = reporting(health="AT RISK", reasons=["no majority can be reached: start n2", "second", "third", "fourth"])
+    others = (GATEWAY_DOWN(text, subject=text) for text in ("second", "third", "fourth"))
+    view = reporting(health="AT RISK", problems=in_health(NO_MAJORITY("no majority can be reached: start n2"), *others))
     assert health(view, 30) == ["! no majority can be reached:", "  start n2", "! second"]
     assert text_of(to_do_text(picture_of(view, now=1.0))) == "C To do: 4 problems"
 
 
 def test_a_node_that_was_killed_here_is_no_reason_to_check_the_network():
-    view = reporting(health="DEGRADED", reasons=[with_advice("1 node cannot be reached: n2", START(it="it"))])
+    view = reporting(health="DEGRADED", problems=in_health(N2_IS_DOWN), peers=report("n1", n2="down").peers)
     assert "check the network" in health(view, 120)[0]
-    assert health(view, 44, most=1) == ["! 1 node cannot be reached: n2"]
-    view = reduce(view, events.LocalNodesListed((local("n1"), local("n2", ProcessState.KILLED), local("n3"))), 1.0)
-    assert health(view, 120) == ["! 1 node cannot be reached: n2"]
+    assert health(view, 44, most=1) == ["! n2 is down"]
+    assert health(reduce(view, n2_is(ProcessState.KILLED), 1.0), 120) == ["! n2 is down"]
 
 
 def test_nodes_that_are_starting_are_not_a_problem():
-    view = reporting(health="AT RISK", reasons=["1 of 3 nodes cannot be reached: n2"])
+    view = reporting(health="AT RISK", problems=in_health(N2_IS_DOWN))
     view = reduce(view, events.LocalNodesListed((local("n1"), local("n2", ProcessState.STARTING))), 1.0)
     assert health(view) == [": Nodes are starting."]
-
-
-def test_an_interrupted_folder_move_is_shown_and_a_running_one_is_not():
-    moves = (UnfinishedMove("old name", "new", "n1", 0, False), UnfinishedMove("busy", "other", "n1", 0, True))
-    words = " ".join(" ".join(health(reporting(unfinished_moves=moves), 118)).split())
-    assert words.count("was interrupted") == 1
 
 
 @pytest.mark.parametrize(
     ("counts", "reason", "said"),
     [
-        ({"under_chunks": 9}, "9 chunks have 2 of 3 copies", "All files are readable, but copies are missing"),
-        ({"absent_chunks": 1}, "1 chunk has no reachable copy; an offline node", "Some files cannot be read now"),
-        ({"lost_chunks": 1200}, "1,200 chunks have no copy anywhere", "Some files have lost data"),
+        ({"under_chunks": 9}, TWO_COPIES, "All files are readable, but copies are missing"),
+        ({"absent_chunks": 1}, DATA_UNREACHABLE("some data has no reachable copy"), "Some files cannot be read now"),
+        ({"lost_chunks": 1200}, DATA_LOST("some data has no copy anywhere"), "Some files have lost data"),
     ],
 )
 def test_a_node_that_is_down_and_what_that_means_for_the_files_take_one_line(counts, reason, said):
-    down = with_advice(f"1 node cannot be reached: {IDS['n2'][:12]}", START(it="it"))
-    view = reduce(reporting(health="DEGRADED", reasons=[down, reason], **counts), n2_is(ProcessState.KILLED), 1.0)
+    view = reduce(
+        reporting(health="DEGRADED", problems=in_health(N2_IS_DOWN, reason), **counts), n2_is(ProcessState.KILLED), 1.0
+    )
     assert health(view, 70, most=1) == [f"! n2 is down. {said}"]
 
 
@@ -149,37 +150,35 @@ def test_a_node_that_is_down_and_what_that_means_for_the_files_take_one_line(cou
     [("up", 60.0, "back"), ("down", 1.0, "back"), ("down", 60.0, "running, but cut off from the others")],
 )
 def test_a_node_that_answers_is_not_called_down(liveness, up_s, said):
-    down = with_advice(f"1 node cannot be reached: {IDS['n2'][:12]}", START(it="it"))
-    reasons = [down, "9 chunks have 2 of 3 copies"]
-    view = reporting(health="DEGRADED", reasons=reasons, under_chunks=9, peers=report("n1", n2=liveness).peers)
+    problems = in_health(N2_IS_DOWN, TWO_COPIES)
+    view = reporting(health="DEGRADED", problems=problems, under_chunks=9, peers=report("n1", n2=liveness).peers)
     view = reduce(view, events.NodeReported("n2", replace(report("n2"), up_s=up_s)), 1.0)
     assert health(view, 200) == [f"! n2 is {said}. All files are readable, but copies are missing"]
 
 
 @pytest.mark.parametrize(("up_s", "said"), [(1.0, ": Nodes are starting."), (60.0, "! copies are being counted")])
 def test_a_new_cluster_is_starting_until_its_first_count(up_s, said):
-    counting = HealthFinding("the leader has no list of stored chunks yet from n1", kind="counting")
-    assert health(reporting(health="DEGRADED", findings=[counting], keys=0, up_s=up_s)) == [said]
+    counting = COUNTING("copies are being counted")
+    assert health(reporting(health="DEGRADED", problems=in_health(counting), keys=0, up_s=up_s)) == [said]
 
 
 def test_files_on_a_read_only_disk_are_not_called_unreadable():
     *peers, last = report("n1").peers
-    counted = HealthFinding("1 chunk has no copy on working storage", kind="copies")
+    counted = DATA_UNREACHABLE("some data has no copy on working storage")
     view = reporting(
-        health="AT RISK", findings=[counted], absent_chunks=1, peers=[*peers, replace(last, storage="failed")]
+        health="AT RISK", problems=in_health(counted), absent_chunks=1, peers=[*peers, replace(last, storage="failed")]
     )
     assert health(view) == ["! Some files have no copy on a working disk"]
 
 
 @pytest.mark.parametrize("uncounted", [0, 9])
-@pytest.mark.parametrize("is_older", [False, True])
-def test_the_findings_of_the_leader_have_plain_words(uncounted, is_older):
+def test_the_findings_of_the_leader_have_plain_words(uncounted):
     one, two, three = nodes = [NodeId(bytes([number]) * 32) for number in (1, 2, 3)]
     members = tuple(Member(node, b"cert", "full", "", 1 << 40, "joined", (), 0) for node in nodes)
     layout = Layout(1, members, 4)
     totals = Totals(
         lost=3,
-        lost_of_snapshots=0 if is_older else 1,
+        lost_of_snapshots=1,
         absent=1200,
         by_shortfall={(2, 4): 1},
         uncounted_partitions=uncounted,
@@ -187,15 +186,14 @@ def test_the_findings_of_the_leader_have_plain_words(uncounted, is_older):
     _, findings = cluster_health(totals, layout, [one, two], [one], [one], rejected=[three], chunk_bytes=1 << 20)
     original = "; ".join(each.text for each in findings)
     assert original.count("chunk") > 5
-    sent = {"findings": [*map(as_finding, findings)]} if is_older else {"problems": findings}
-    lines = health(reporting(health="LOST", lost_chunks=3, **sent), 500, most=20)
+    lines = health(reporting(health="LOST", lost_chunks=3, problems=findings), 500, most=20)
     assert len(lines) > 4
     assert not re.search("chunk|partition", " ".join(lines))
 
 
 def test_files_are_not_called_readable_while_the_count_is_incomplete():
-    reasons = ["copies are being counted: 9 of 4,096 partitions are done", "9 chunks have 2 of 3 copies"]
-    view = reporting(health="DEGRADED", reasons=reasons, under_chunks=9)
+    problems = in_health(COUNTING("copies are being counted"), TWO_COPIES)
+    view = reporting(health="DEGRADED", problems=problems, under_chunks=9)
     assert health(view) == ["! Some files have too few copies", "! copies are being counted"]
 
 

@@ -7,7 +7,6 @@ import pytest
 from textual.events import DeliveryComplete, DeliveryFailed
 
 from dfs_core.client.progress.job_progress import Job
-from dfs_tui.app.config import parse_settings
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.cluster.events import JobReported
 from dfs_tui.cluster.source import SourceError
@@ -218,16 +217,11 @@ async def test_the_job_of_a_command_is_continued_by_repeating_the_command(drive)
     assert "repeat the command" in drive.message
 
 
-async def test_the_commands_and_bindings_of_the_former_tabs_filter_by_state(drive):
-    drive.app.configure(parse_settings('[keys]\ntab_before = "["\nsooner = "<"'))
+async def test_the_command_transfers_filters_by_state(drive):
     for state in ("active", "done", "stopped"):
         drive.app.bridge.receive(JobReported("n1", Job(state, "store", "failed.txt", state=state)))
     await drive.command("transfers failed /txt")
     table = drive.app.pane.main_table()
     await drive.until(lambda: table.ids == ["job/stopped"])
-    await drive.press("left_square_bracket", "left_square_bracket")
-    assert table.ids == ["job/done"]
-    await drive.press("less_than_sign")
-    await drive.sees("pause the others")
     await drive.command("transfers sunk")
     await drive.sees("no state 'sunk'")

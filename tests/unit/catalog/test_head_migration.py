@@ -6,13 +6,14 @@ import pytest
 
 from dfs_core.catalog import head_migration
 from dfs_core.catalog.apply import Applier
-from dfs_core.catalog.query import totals
 from dfs_core.catalog.schema import SELECT_WITH_HEAD, open_catalog
 from dfs_core.catalog.snapshot import check_snapshot, write_snapshot
 from dfs_core.catalog.untrusted_snapshot import check_untrusted
-from dfs_core.encoding.commands import RaiseLevel
+from dfs_core.encoding.commands import RaiseLevel, Tick
 from dfs_core.errors import StoreFull
-from dfs_core.model.copies.layout import LEVEL_HEAD_ROWID
+from dfs_core.model.copies.layout import BASE_LEVEL, LEVEL_HEAD_ROWID
+from dfs_core.replication.log import base_level
+from dfs_core.server.creation import cluster_init
 from dfs_core.server.databases import catalog_migration
 from tests.support.autolock import also_with_encrypted_databases
 from tests.support.crash_disk import on_disk, power_cuts, recorded_sqlite
@@ -122,6 +123,8 @@ def heads_by_table(path):
 @pytest.mark.slow
 @pytest.mark.parametrize("stage", ["before", "during", "after"])
 async def test_a_vault_restores_a_snapshot_of_any_stage_and_the_new_node_finishes(tmp_path, monkeypatch, stage):
+    for module in (cluster_init, base_level):
+        monkeypatch.setattr(module, "BASE_LEVEL", LEVEL_HEAD_ROWID - 1)  # as in a cluster of 0.11.0
     async with LostCluster(tmp_path) as cluster:
         files = {"file": cluster.data} | {key: key.encode() * 100 for key in "abc"}
         for key in "abc":
@@ -132,7 +135,8 @@ async def test_a_vault_restores_a_snapshot_of_any_stage_and_the_new_node_finishe
                 patched.setattr(head_migration, "STEP_BYTES", 1)
                 patched.setattr(catalog_migration, "STEP_PAUSE_S", 3600.0)
             if stage != "before":
-                patched.setattr(totals, "HEAD_ROWID_VERSIONS_MIN", 3)
+                monkeypatch.setattr(base_level, "BASE_LEVEL", BASE_LEVEL)
+                await cluster.full.full.consensus.propose(Tick(bytes(16)))
                 await advance_until(
                     lambda: has_rowid(path) if stage == "after" else heads_by_table(path).get("new_head")
                 )
@@ -142,8 +146,7 @@ async def test_a_vault_restores_a_snapshot_of_any_stage_and_the_new_node_finishe
         assert heads_by_table(path) == ({"old_head": 3, "new_head": 2} if stage == "during" else {"head": 5})
         assert has_rowid(path) == (stage == "after")
 
+        monkeypatch.setattr(base_level, "BASE_LEVEL", BASE_LEVEL)
         await cluster.come_back()
-        assert {key: await cluster.full.retrieve(key) for key in files} == files
-        monkeypatch.setattr(totals, "HEAD_ROWID_VERSIONS_MIN", 3)
         await advance_until(lambda: has_rowid(cluster.full.full.replica.catalog_path))
         assert {key: await cluster.full.retrieve(key) for key in files} == files

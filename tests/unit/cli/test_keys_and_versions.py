@@ -54,7 +54,9 @@ async def test_listings_of_several_pages_are_read_to_their_end_and_marked_once_i
     at, world, words, lines
 ):
     def page(request):
-        return KeyPage([entry("b")], "", True) if request.after else KeyPage([entry("a")], "a", True)
+        key, after = ("b", "") if request.after else ("a", "a")
+        wants_names = getattr(request, "names", False)
+        return KeyPage([], after, True, names=key) if wants_names else KeyPage([entry(key)], after, True)
 
     def versions(request: GetHistory) -> VersionPage:
         return VersionPage([entry("k", 1)], 0, True) if request.before else VersionPage([entry("k", 2)], 2, True)

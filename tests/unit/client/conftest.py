@@ -157,16 +157,6 @@ def put(client):
     return put
 
 
-@pytest.fixture(params=["0.1.0", "0.2.0"])
-def each_version(client, world, request, monkeypatch):
-    """Once with a node that takes and sends small files one by one, and once with one that does so in groups.
-
-    A few tests of each kind of work have it. All others run with a node of today.
-    """
-    monkeypatch.setattr(client, "node_version", AsyncMock(return_value=request.param))
-    return request.param
-
-
 async def names(client: Client) -> list[str]:
     return [entry.key async for entry in client.keys("")]
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.client import Client, DfsError, KeyNotFound, SyncClient
+from dfs_core.client import Client, KeyNotFound, SyncClient
 from dfs_core.client.api.blocking_client import run
 from tests.world import World
 from tools.manual import blocking_client_stub
@@ -60,7 +60,7 @@ def test_store_takes_any_buffer_and_says_what_to_do_with_a_text_or_a_file(contro
     advice = r"\.encode\(\).*store_path"
     large = b"x" * 100_000  # does not fit into the request
     with SyncClient.connect(control) as client, Path(__file__).open("rb") as file:
-        for data in (bytearray(b"tea"), memoryview(b"tea"), array("B", large), ""):
+        for data in (bytearray(b"tea"), memoryview(b"tea"), array("B", large)):
             assert client.store(
                 "buffer",
                 data,
@@ -68,8 +68,6 @@ def test_store_takes_any_buffer_and_says_what_to_do_with_a_text_or_a_file(contro
         for data in ("text", large.decode(), file):
             with pytest.raises(TypeError, match=advice):
                 client.store("refused", data)
-            with pytest.raises(DfsError, match=advice):
-                run(client.client.store("refused", data))
 
 
 def test_a_stream_that_ends_the_program_ends_no_other_call(control):

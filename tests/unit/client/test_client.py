@@ -8,7 +8,7 @@ import pytest
 
 from dfs_core.client import Client, InvalidInput, KeyNotFound, NodeNotRunning, PeerUnreachable, StatusReported
 from dfs_core.client.connections.connection import label_link_errors
-from dfs_core.encoding.control_messages import GetHistory, KeyEntry, KeyPage, ListKeys, Watch
+from dfs_core.encoding.control_messages import GetHistory, ListKeys, Watch
 from dfs_core.encoding.message_base import Done
 
 
@@ -24,12 +24,8 @@ async def test_all_keys_and_versions_are_read_in_pages(world, monkeypatch):
     assert len(world.asked(GetHistory)) == 3
 
 
-@pytest.mark.parametrize("is_old", [False, True])
-async def test_names_can_be_listed_alone_without_entries_of_folders(world, is_old):
+async def test_names_can_be_listed_alone_without_entries_of_folders(world):
     await world.put("a/1", "a/‛folder", "b", "c")
-    if is_old:  # such a node does not know that only names are wanted
-        entries = [KeyEntry(world.key(name), 1, 1, 1, 1, 1, 1) for name in ("a/1", "a/‛folder", "b")]
-        world.answers[ListKeys] = KeyPage(entries, world.key("b"), False)
     wanted = [world.key("a/1"), world.key("b")]
     assert await world.client.page_names(world.key(), limit=3) == (wanted, wanted[1], False)
 

@@ -54,7 +54,7 @@ from dfs_core.encoding.control_messages import (
     StoreFile,
     StoreFiles,
 )
-from dfs_core.errors import Refused, Unconfirmed
+from dfs_core.errors import Unconfirmed
 from dfs_core.limits import MIB
 from dfs_core.transport.link_state_machine import LinkStateMachine
 from tests.support.case_insensitive import ignore_case
@@ -780,16 +780,13 @@ async def test_folders_that_become_unreadable_keep_their_keys_and_do_not_stop_th
     assert ["Input/output" in problem.text for problem in watcher.problems] == [True]
 
 
-@pytest.mark.parametrize("old", [False, True], ids=["", "a member runs an older dfs"])
-async def test_a_file_that_another_computer_edits_while_its_key_is_removed_stays(world, folder, old):
+async def test_a_file_that_another_computer_edits_while_its_key_is_removed_stays(world, folder):
     fill(folder, "edited", "gone", "other")
     await synchronise(world, folder, BOTH, delete=True)
     for name in ("edited", "gone"):
         (folder / name).unlink()
 
-    if old:
-        world.refuse(MarkKeyRemoved, Refused("level", "this needs a newer dfs on every node"))
-    world.meanwhile[CopyKey if old else MarkKeyRemoved] = lambda: put(world, "edited", b"new", mtime_ns=7)
+    world.meanwhile[MarkKeyRemoved] = lambda: put(world, "edited", b"new", mtime_ns=7)
     watcher = await synchronise(world, folder, BOTH, delete=True)
     assert (watcher.acts, watcher.problems) == (["remove gone", "retrieve edited"], [])
     assert on_disk(folder) == await in_store(world) == {"edited": b"new", "other": b"other"}

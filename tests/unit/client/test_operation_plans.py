@@ -8,8 +8,7 @@ from dfs_core.client.operations.folder_transfer import unfinished_move
 from dfs_core.client.operations.removal import plan_removal
 from dfs_core.client.operations.transfer import Pair, plan_transfer
 from dfs_core.encoding.control_messages import KeysRemoved
-from dfs_core.encoding.trash_messages import PlanRemoval
-from dfs_core.errors import InvalidInput, Refused
+from dfs_core.errors import InvalidInput
 
 
 async def execute(world, plan) -> Outcome:
@@ -64,17 +63,6 @@ async def test_a_purge_spares_a_file_that_has_changed_since_the_plan(world):
     outcome = await execute(world, plan)
     assert list(outcome.failures) == [world.key("changed")]
     assert await world.names() == ["changed"]
-
-
-async def test_a_folder_is_purged_through_a_node_that_cannot_plan(world):
-    await world.put("folder/current", "folder/removed")
-    await world.client.remove(world.key("folder/removed"))
-    world.refuse(PlanRemoval, Refused("version", "this node is too old"))
-    plan = await plan_removal(world.client, folders=[world.key("folder/")], purge=True)
-    assert list(plan.entries) == [world.key("folder/current"), world.key("folder/removed")]
-    outcome = await execute(world, plan)
-    assert sorted(effect.key for effect in outcome.effects) == list(plan.entries)
-    assert (await world.client.page_keys(world.key("folder/"), removed=True)).entries == []
 
 
 async def test_a_move_that_was_interrupted_after_its_last_file_is_ended_by_repeating_it(world):

@@ -30,8 +30,6 @@ from .conftest import Watcher, damage, put_all, refusing, write
 
 LINK, FOLDER = stat.S_IFLNK | 0o777, stat.S_IFDIR
 
-each_version = pytest.mark.usefixtures("each_version")
-
 
 def mode_of(path: Path) -> int:
     return stat.S_IMODE(path.lstat().st_mode)
@@ -186,7 +184,6 @@ async def test_a_folder_is_found_in_another_unicode_normal_form(client, put, tmp
 # -- what is there already
 
 
-@each_version
 @pytest.mark.parametrize("damaged", [b"xxxx of 1998", b"will of 19", b""])
 async def test_a_damaged_local_file_is_reported_and_replaced_on_request(client, put, tmp_path, damaged):
     await put("t/will", b"will of 1998", mtime_ns=5, mode=0o644)
@@ -420,7 +417,6 @@ async def test_partial_files_of_interrupted_runs_are_removed(client, put, tmp_pa
     assert left == [partial_name("not of this tree", "2" * 64)]
 
 
-@each_version
 async def test_a_download_continues_after_a_lost_connection(client, world, put, tmp_path):
     data = os.urandom(5 * MIB)
     await put("t/a", data)
@@ -440,7 +436,6 @@ async def test_a_node_that_does_not_return_ends_the_run(client, world, put, tmp_
     assert len(world.asked(ListKeys)) == 1
 
 
-@each_version
 @pytest.mark.parametrize("error", [PeerUnreachable("ab" * 32, "gone"), ChunkNotFound("cd" * 32), InvalidInput("odd")])
 async def test_an_unavailable_file_is_reported_and_the_others_are_written(client, world, tmp_path, error):
     await put_all(client, dict.fromkeys(("t/a", "t/b", "t/c"), b"x" * 5000))

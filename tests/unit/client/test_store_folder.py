@@ -27,14 +27,12 @@ from dfs_core.client.local_files import upload_sources
 from dfs_core.client.operations.restore import removed_below, restore_all
 from dfs_core.encoding.control_messages import GetHistory, StoreFile, StoreFiles, VersionPage
 from dfs_core.errors import FileUnusable, InvalidInput, NoMajority, NotFound
-from dfs_core.limits import FILES_IN_FLIGHT, MIB
+from dfs_core.limits import MIB
 from tests.support.virtual_time import advance
 
 from .conftest import Watcher, fill, names, put_all, write
 
 LONG_AGO_NS = 1_600_000_000_000_000_000
-
-each_version = pytest.mark.usefixtures("each_version")
 
 
 def sent_keys(world):
@@ -50,16 +48,14 @@ def make_tree(folder: Path, count: int) -> dict[str, bytes]:
     return files
 
 
-async def test_a_folder_tree_is_stored_under_its_names_with_few_files_at_once(client, world, each_version, tmp_path):
-    is_old = each_version == "0.1.0"
-    kind, most = (StoreFile, FILES_IN_FLIGHT) if is_old else (StoreFiles, BATCHES_IN_FLIGHT)
-    files = make_tree(tmp_path / "tree", 100 if is_old else 300)  # or four groups
+async def test_a_folder_tree_is_stored_under_its_names_with_few_files_at_once(client, world, tmp_path):
+    files = make_tree(tmp_path / "tree", 300)  # four batches
     (tmp_path / "tree" / "0" / "dangling").symlink_to("nowhere")
-    may_end = world.hold(kind)
+    may_end = world.hold(StoreFiles)
     watcher = Watcher()
     running = asyncio.create_task(store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], watcher))
     await advance(1)
-    assert len(world.asked(kind)) == most
+    assert len(world.asked(StoreFiles)) == BATCHES_IN_FLIGHT
     may_end.set()
     await running
     assert sorted(watcher.done) == sorted(await names(client))
@@ -108,7 +104,6 @@ async def test_a_file_that_changes_while_its_batch_is_read_is_stored_alone(clien
     assert [await client.retrieve(f"t/{name}") for name in "ab"] == [b"2" * 3 * MIB] * 2
 
 
-@each_version
 @pytest.mark.parametrize("disk_is_gone", [False, True])
 async def test_a_deleted_file_is_reported_only_if_its_disk_is_gone(client, tmp_path, monkeypatch, disk_is_gone):
     fill(tmp_path / "tree", "a", "b")
@@ -131,7 +126,6 @@ async def test_a_deleted_file_is_reported_only_if_its_disk_is_gone(client, tmp_p
     assert call("t/a") not in watcher.started.mock_calls
 
 
-@each_version
 @pytest.mark.parametrize("walked", [True, False])
 async def test_folders_that_are_renamed_meanwhile_are_stored_whole(client, tmp_path, monkeypatch, walked):
     """Before they are listed, or before their files are read."""
@@ -167,15 +161,14 @@ async def test_a_folder_that_is_moved_away_during_the_upload_is_an_error(client,
     assert [problem.name for problem in watcher.problems] == [str(tree)]
 
 
-async def test_an_error_that_concerns_all_files_ends_the_run(client, world, each_version, tmp_path):
+async def test_an_error_that_concerns_all_files_ends_the_run(client, world, tmp_path):
     make_tree(tmp_path / "tree", 300)
     for kind in (StoreFile, StoreFiles):
         world.refuse(kind, NoMajority(["ab" * 32]))
     watcher = Watcher()
     with pytest.raises(NoMajority):
         await store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], watcher)
-    most = FILES_IN_FLIGHT if each_version == "0.1.0" else BATCHES_IN_FLIGHT
-    assert len(world.asked(StoreFile)) + len(world.asked(StoreFiles)) <= 2 * most
+    assert len(world.asked(StoreFile)) + len(world.asked(StoreFiles)) <= 2 * BATCHES_IN_FLIGHT
     assert watcher.done == []
 
 

@@ -20,6 +20,7 @@ from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sync_service.status_text import details
 from dfs_core.disk import mounts
+from dfs_core.encoding.commands import encode_batch
 from dfs_core.encoding.control_messages import (
     FilesStored,
     FileStored,
@@ -31,8 +32,8 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.errors import OutcomeUnknown, Unconfirmed
 from dfs_core.limits import CLIENT_BLOCK_BYTES
-from dfs_core.model.consensus.raft import Raft
 from dfs_core.model.s3.object_acl import ACL
+from dfs_core.server import log_replica
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance_until
 
@@ -90,7 +91,7 @@ async def test_unchanged_files_follow_the_cluster_without_a_history(world, folde
 @pytest.mark.parametrize("lookups_max", [0, 100], ids=["listed", "looked up"])
 async def test_an_unnoticed_rollback_loses_no_file(own_world, folder, other, monkeypatch, lookups_max):
     monkeypatch.setattr(sync_checkpoint, "SINGLE_LOOKUPS_MAX", lookups_max)
-    monkeypatch.setattr(Raft, "_majority_is_incomplete", lambda _: False)  # as after a disk image: no numbers jump
+    monkeypatch.setattr(log_replica, "number_skip_entry", lambda _: encode_batch(0, []))  # as after a disk image
     data_dir, key = own_world.place / "n1", own_world.key("k")
 
     async def sync():

@@ -7,19 +7,16 @@ import time
 from contextlib import asynccontextmanager, nullcontext
 from functools import partialmethod
 from types import SimpleNamespace
-from unittest.mock import patch
 
 import pytest
 from cryptography import x509
 
 from dfs_core.client import InvalidInput, NotAllowed, Refused, RunningDrive
 from dfs_core.client.api.shared_certificates import shared_certificates
-from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.gateway.http.certificates import ADDRESS_POLL_S, GeneratedCertificates
 from dfs_core.gateway.http.endpoint import Endpoint
 from dfs_core.gateway.http.listener import running
 from dfs_core.gateway.run import serve_drive, serve_s3
-from dfs_core.server.status import status_source
 from dfs_core.tls.certificate_authority import fingerprint_of
 from tests.cluster.problems.table import listed_on
 from tests.support.certificates import as_in_0_15, is_accepted_by_gnutls, self_signed
@@ -215,18 +212,6 @@ async def test_a_new_authority_is_suggested_exactly_if_gnutls_refuses_the_addres
         )
         is_refused = not is_accepted_by_gnutls(issued.series[0] + issued.signer, address, issued.root, tmp_path)
         assert is_refused == (is_old and is_alone) == bool(await listed_on(own_world.node, "outdated_authority"))
-
-
-async def test_a_new_authority_is_not_suggested_while_a_full_node_would_repeat_the_fault(own_world):
-    versions = {"full": "0.15.0", "vault": "0.15.0"}
-    with as_in_0_15():
-        await own_world.client.set_shared_address("192.0.2.100")
-    with patch.object(status_source, "NodeReport", lambda **of: NodeReport(**of | {"version": versions[of["role"]]})):
-        await own_world.join("vault")
-        await advance(3)
-        assert not await listed_on(own_world.node, "outdated_authority")
-        versions["full"] = "0.16.0"
-        await advance_until(lambda: listed_on(own_world.node, "outdated_authority"))
 
 
 async def test_links_lead_to_the_shared_address_and_never_to_a_dead_node(own_world):

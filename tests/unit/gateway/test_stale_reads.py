@@ -9,12 +9,9 @@ from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import Client, InvalidInput, NoMajority
 from dfs_core.encoding.control_messages import ListLevel
-from dfs_core.errors import from_wire
 from dfs_core.gateway.s3 import buckets, server
 from dfs_core.gateway.s3.server import S3Gateway
-from dfs_core.gateway.s3.stale_reads import refusal
 from dfs_core.gateway.share_links import link_to
-from dfs_core.problems.advice import STILL_READABLE
 from dfs_core.server.config import NodeConfig
 from tests.support.rights_model import signed
 
@@ -81,9 +78,6 @@ async def test_a_refused_read_names_the_option_that_allows_it(own_world):
         with own_world.without_leader():
             assert b"--allow-stale-reads" in (await send("GET", "/box/a"))[2]
             assert b"--allow-stale-reads" not in (await send("DELETE", "/box"))[2]
-    assert "can be read" not in str(
-        refusal("GET", from_wire("majority", f"no majority{STILL_READABLE}", {"missing": []}))
-    )
 
 
 async def test_a_read_waits_for_a_majority_to_return(own_world, expired_caches):

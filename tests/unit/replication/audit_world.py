@@ -88,7 +88,6 @@ class Shelf:
         self.released: list[Address] = []
         self.backlog: dict[int, int] = {}
         self.is_paused = False
-        self.is_old = False  # of a release that is sent notices
         self.behind = False  # at another layout: it refuses notices
 
     async def count(self) -> None:
@@ -175,9 +174,6 @@ class AuditWorld:
         shelf.take(request)
         return Done()
 
-    def supports(self, node: NodeId, kind: type[Message]) -> bool:
-        return not self.shelves[node].is_old
-
     async def request(self, node: NodeId, least: int = 0, most: int = SURPLUS - 1, **flags: bool) -> list[Address]:
         """Return the next batch of work for this node."""
         listed = await self.audit.repairs_for(node, AskRepairs(self.members.revision, least, most, **flags))
@@ -215,7 +211,7 @@ class AuditWorld:
                 if not await self.audit.step():
                     break
             for node, shelf in self.shelves.items():
-                if self.leads and shelf.backlog and not (shelf.is_paused or shelf.is_old) and node not in self.down:
+                if self.leads and shelf.backlog and not shelf.is_paused and node not in self.down:
                     while found := await self.request(node, is_idle=True):
                         shelf.owed += found
                     while found := await self.request(node, SURPLUS, SURPLUS, is_idle=True):

@@ -8,7 +8,7 @@ from typing import Any
 
 from dfs_core.catalog.query import DeletionRecord
 from dfs_core.clock import SystemClock
-from dfs_core.encoding.message_base import Done, Message, protocol_of
+from dfs_core.encoding.message_base import Done, Message
 from dfs_core.encoding.peer_messages import (
     AskChunks,
     CheckChunk,
@@ -33,7 +33,6 @@ from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.local_copies import reread, which_intact
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.store.memory import MemoryChunkStore
-from dfs_core.transport.hello import PROTOCOL_MAX
 from dfs_core.util.changes import Changes
 from tests.support.context import context
 
@@ -114,7 +113,6 @@ class Peers:
         self.me, self.stores, self.down, self.failing = me, stores, down, failing
         self.lost: set[NodeId] = set()  # the down nodes that disconnected only a moment ago
         self.answering: dict[NodeId, bytes] = {}  # bytes a node hands out instead of its copy
-        self.protocols: dict[NodeId, int] = {}  # of nodes of older releases
         self.distances: dict[NodeId, float] = {}
         self.slow: set[NodeId] = set()  # chunks reach them, and come from them, once `going_on` is set
         self.going_on = asyncio.Event()
@@ -140,9 +138,6 @@ class Peers:
 
     def is_linked(self, node: NodeId) -> bool:
         return True
-
-    def supports(self, node: NodeId, kind: type[Message], field: str = "") -> bool:
-        return self.protocols.get(node, PROTOCOL_MAX) >= protocol_of(kind, field)
 
     def prepare(self, nodes: Iterable[NodeId]) -> None:
         pass

@@ -75,9 +75,6 @@ class DirectPeers:
     def is_linked(self, node: NodeId) -> bool:
         return self._reaches(node)
 
-    def supports(self, node: NodeId, kind: type, field: str = "") -> bool:
-        return self._reaches(node)
-
     def slow_s(self, node: NodeId) -> float:
         return 0.0
 

@@ -10,7 +10,7 @@ import pytest
 
 from dfs_core.encoding.commands import Commit
 from dfs_core.encoding.control_messages import FileStored
-from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk, StoreChunks
+from dfs_core.encoding.peer_messages import FetchChunks, StoreChunks
 from dfs_core.errors import DfsError, NoMajority, NotEnoughCopies, StoreFull, VersionChanged
 from dfs_core.limits import BATCH_BYTES_MAX, CHUNK_BYTES_MIN, INLINE_BYTES_MAX, TAIL_BYTES_MIN
 from dfs_core.model.ids import NodeId, VersionId
@@ -185,19 +185,11 @@ async def stored_elsewhere(files):
     return wanted
 
 
-@pytest.mark.parametrize(
-    ("release", "kinds", "count"),
-    [
-        (StoreChunks.protocol, {StoreChunks, FetchChunks}, 4),
-        (StoreChunks.protocol - 1, {StoreChunk, FetchChunk}, 27),
-    ],
-)
-async def test_chunks_are_transferred_in_batches_except_with_older_nodes(files, release, kinds, count):
-    files.world.protocols = dict.fromkeys(OTHERS, release)
+async def test_chunks_are_transferred_in_batches(files):
     wanted = await stored_elsewhere(files)
     assert await retrieve(files) == wanted
-    assert {type(message) for _, message in files.world.messages} == kinds
-    assert len(files.world.messages) <= count
+    assert {type(message) for _, message in files.world.messages} == {StoreChunks, FetchChunks}
+    assert len(files.world.messages) <= 4
 
 
 async def test_damaged_copies_are_replaced_by_others_and_reported(files):

@@ -110,10 +110,9 @@ async def test_only_the_nearest_holder_that_works_gets_a_chunk_and_forwards_it_t
     assert world.missed == []
 
 
-@pytest.mark.parametrize(("needed", "release", "missed"), [(1, 6, {2, 3}), (2, 5, {2}), (3, 6, set())])
-async def test_copies_that_no_other_node_forwards_are_made_later(world, needed, release, missed):
+@pytest.mark.parametrize(("needed", "missed"), [(1, {2, 3}), (2, set()), (3, set())])
+async def test_copies_that_no_other_node_forwards_are_made_later(world, needed, missed):
     world.distances = {node_id(2): 2 * FAR, node_id(3): FAR}
-    world.protocols = {node_id(3): release}
     assert len((await spread(world, needed)).holders) == needed
     assert {node for _, node in world.missed} == set(map(node_id, missed))
 

@@ -117,15 +117,6 @@ async def test_a_secret_from_the_uncompressed_content_would_encrypt_two_frames(w
     assert await shares_a_key_stream(world, monkeypatch, content)
 
 
-async def test_a_new_cluster_raises_its_level_only_for_a_file_that_gains(own_world):
-    catalog = own_world.node.full.catalog
-    await added_by(own_world, "a", noise(3 * CHUNK))
-    await set_compress(own_world, 1)
-    assert catalog.level() == 0
-    await added_by(own_world, "b", text(CHUNK))
-    assert catalog.level() == 9
-
-
 def test_the_id_of_an_older_cluster_does_not_turn_compression_on():
     ids = [ClusterId(noise(16, seed)) for seed in range(1000)]
     assert not any(each.compresses_by_default for each in ids)

@@ -16,6 +16,7 @@ from dfs_core.model.audit.health import Totals
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.problems.advice import Explanation
+from dfs_core.problems.cluster_kinds import UNREACHABLE
 from dfs_core.problems.health_kinds import COUNTING, NO_LEADER
 from dfs_core.problems.too_old import Absence
 from dfs_core.replication.event_bus import EventBus
@@ -66,7 +67,8 @@ async def test_without_a_leader_the_reason_explains_what_is_missing(world):
 
 
 def report(term, number, state="HEALTHY", *reasons):
-    return HealthReport(state=state, reasons=list(reasons), term=term, number=number)
+    problems = [UNREACHABLE(reason) for reason in reasons]
+    return HealthReport(state=state, problems=problems, term=term, number=number)
 
 
 def test_the_problems_of_an_outdated_report_are_shown_without_advice_and_without_its_counting():
@@ -139,6 +141,7 @@ def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
     everybody = (ME, OTHER, VAULT)
     members = known_members(1, 3, [Member(node, b"", "full", "", 1 << 40, "joined", (), 0) for node in everybody])
     peers = SimpleNamespace(
+        **NONE_TOO_OLD,
         alive=lambda: frozenset(up),
         rejected=frozenset,
         of_other_restore=frozenset,

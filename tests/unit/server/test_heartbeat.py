@@ -2,7 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
-from types import SimpleNamespace
+from functools import partial
 
 import msgspec
 import pytest
@@ -10,7 +10,7 @@ import pytest
 from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.encoding.job_messages import ClientActivity, Job
 from dfs_core.encoding.message_base import Message
-from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ReportNode, ShareAddresses, Silence
+from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ShareAddresses, Silence
 from dfs_core.errors import DfsError, PeerTimeout
 from dfs_core.limits import COPIES_DEFAULT, PING_INTERVAL_S
 from dfs_core.model.ids import NodeId
@@ -18,6 +18,7 @@ from dfs_core.model.members.member import Member
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import IDLE_RECIPIENTS, ROUTINE_RECIPIENTS, Heartbeat, PeerRecords, load_members
+from dfs_core.server.members.report_deltas import ReportReceiver
 from dfs_core.server.node_names import NameRegistry
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -30,6 +31,16 @@ ONE, TWO, THREE = (NodeId(bytes([number]) * 32) for number in (1, 2, 3))
 
 def member(node, role="full"):
     return Member(node, b"cert", role, "", 1 << 40, "joined", (), 0)
+
+
+class RecordingLink:
+    """Passes on the reports as the peer rebuilds them."""
+
+    def __init__(self, record):
+        self._record, self._receiver = record, ReportReceiver()
+
+    def notify(self, message, **_):
+        return self._record(self._receiver.receive(self, message))
 
 
 class World:
@@ -47,13 +58,13 @@ class World:
         self.book = AddressBook([], lambda node, addresses: None)
         self.reports = 0
         self.of_peers = {}
+        self._links = {}
 
     def alive(self):
         return self.up
 
     def link(self, node):
-        """A link to a release that takes whole reports."""
-        return SimpleNamespace(supports=lambda kind: False, notify=lambda message: self.notify(node, message))
+        return self._links.setdefault(node, RecordingLink(partial(self.notify, node)))
 
     def notify(self, node, message):
         self.told.append((node, message))
@@ -101,7 +112,7 @@ async def test_every_connected_peer_gets_a_report_each_second():
         world.told.clear()
         world.up = frozenset({TWO})
         await world.beat()
-        assert [(node, message.report.started_s) for node, message in world.told] == [(TWO, 2.0)]
+        assert [(node, message.started_s) for node, message in world.told] == [(TWO, 2.0)]
 
 
 class Crowd(World):
@@ -118,7 +129,7 @@ class Crowd(World):
     async def told_by_a_beat(self):
         self.told.clear()
         await self.beat()
-        return [node for node, message in self.told if isinstance(message, ReportNode)]
+        return [node for node, message in self.told if isinstance(message, NodeReport)]
 
 
 async def test_in_large_clusters_reports_go_to_a_few_peers_in_turn():
@@ -178,7 +189,7 @@ async def test_a_new_peer_gets_all_known_addresses_and_a_report_immediately():
         world.told.clear()
         heartbeat.greet(TWO)
     addresses, report = (message for node, message in world.told if node == TWO)
-    assert addresses == ShareAddresses([world.book.own]) and isinstance(report, ReportNode)
+    assert addresses == ShareAddresses([world.book.own]) and isinstance(report, NodeReport)
 
 
 async def test_a_full_node_without_a_leader_asks_other_full_nodes_for_members():

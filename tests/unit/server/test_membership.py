@@ -63,13 +63,12 @@ async def test_the_event_of_an_invitation_does_not_contain_the_invitation(world)
         made = await world.client.invite("vault", 60.0)
     counted.assert_called()  # its time begins now, and not when the node last counted
     assert (made.role, made.expires_s) == ("vault", 60.0)
-    assert world.node.full.catalog.level() == 0, "nodes of older releases understand it"
     assert made.line not in await recorded(watcher, "an invitation for a vault")
 
 
 async def test_no_operator_invites_full_nodes_even_without_a_permission_check():
     unused = None
-    api = ClusterApi(context(consensus=unused), admission=unused, removal=unused, levels=unused)
+    api = ClusterApi(context(consensus=unused), admission=unused, removal=unused)
     with pytest.raises(NotAllowed):
         await ask(api, Invite("full"), FakeLink(NodeId(b"n" * 32), "operator"))
 

@@ -23,9 +23,7 @@ from dfs_core.client import (
 )
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.messages import ALL_MESSAGES, permission_for, senders_of, tag_of
-from dfs_core.model.copies.layout import LEVEL_PERMISSIONS
 from dfs_core.server.creation.cluster_join import join
-from tests.support.virtual_time import advance_until
 
 
 @pytest_asyncio.fixture(loop_scope="module")
@@ -178,7 +176,6 @@ async def test_an_operator_is_listed_with_its_permission_its_inviter_and_when_it
     boss = await enter("boss", "")
     helper = await enter("helper", "read", by=boss)
     await helper.status()
-    await advance_until(lambda: node.full.catalog.level() == LEVEL_PERMISSIONS)
     listed = {one.name: one for one in await client.operators()}
     assert {name: one.can for name, one in listed.items()} == {"boss": "manage", "helper": "read"}
     assert listed["helper"].invited_by == listed["boss"].node
@@ -264,15 +261,6 @@ async def test_an_access_key_of_another_service_keeps_its_id_and_its_secret(own_
     await client.revoke_access("web")
     again = await client.create_access("web", key_id="minioadmin", secret="new one")
     assert await client.find_access("minioadmin") == again
-
-
-async def test_a_node_that_cannot_import_a_key_leaves_no_other_one(own_world, monkeypatch):
-    """An older one ignores the id and the secret."""
-    monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 8)
-    client = await own_world.client_of(own_world.node)
-    with pytest.raises(Refused, match="upgrade"):
-        await client.create_access("web", key_id="minioadmin", secret="secret")
-    assert await client.list_access() == []
 
 
 async def test_an_invalid_access_key_or_one_that_no_client_could_sign_with_is_refused(world):

@@ -26,8 +26,6 @@ from dfs_core.encoding.peer_messages import (
     FetchChunk,
     FetchChunks,
     OfferChunks,
-    OweChunks,
-    ReleaseChunks,
     StoreChunk,
     StoreChunks,
     Stored,
@@ -180,21 +178,11 @@ async def test_members_are_sent_to_nodes_with_an_older_list(world, peers):
         assert world.node.node_id.digest in told.voters
 
 
-async def test_missing_and_misplaced_copies_are_noted_before_the_node_answers(world, store):
-    healing, revision = world.node.chunk_service, world.node.full.context.members.revision
-    await healing.pending_copies.discard([TEA, MILK])
-    before, released = healing.pending_copies.length(1, 1), healing.surplus.length
-    assert await ask(world, OweChunks(BOTH, bytes([1, 2]), revision=0)) == Done()
-    assert healing.pending_copies.length(1, 1) == before + 1
-    assert await ask(world, ReleaseChunks(TEA.digest, revision, 0)) == Done()
-    assert healing.surplus.length == released + 1
-    for wrong in (revision - 1, revision + 1):  # under another layout, a note would be dropped later
-        for request in (ReleaseChunks(MILK.digest, wrong), ConfirmChunks(TEA.digest, wrong)):
-            with pytest.raises(StaleLayout):
-                await ask(world, request)
-    with pytest.raises(StaleLayout):
-        await ask(world, OweChunks(MILK.digest, bytes([1]), revision=revision + 1))
-    assert (healing.pending_copies.length(1, 1), healing.surplus.length) == (before + 1, released + 1)
+async def test_copies_are_not_confirmed_under_another_layout(world, store):
+    revision = world.node.full.context.members.revision
+    for wrong in (revision - 1, revision + 1):
+        with pytest.raises(StaleLayout):
+            await ask(world, ConfirmChunks(TEA.digest, wrong))
 
 
 async def test_inconsistent_requests_are_refused_and_nothing_is_stored(world, store):
@@ -222,8 +210,6 @@ async def test_inconsistent_requests_are_refused_and_nothing_is_stored(world, st
             *((AskChunks(addresses), None) for addresses in (b"x" * 31, b"x" * 33, too_many)),
             *((AskBucket(bucket), None) for bucket in (-1, PARTITION_COUNT)),
             *((ConfirmChunks(addresses, 1), None) for addresses in (b"short", too_many)),
-            *((OweChunks(addresses, b"\x01"), None) for addresses in (b"short", too_many, BOTH)),
-            (ReleaseChunks(b"short", 1), None),
         ],
     }
     for error, requests in refused.items():

@@ -4,8 +4,7 @@ import json
 import os
 from unittest.mock import patch
 
-from dfs_core.encoding.space_messages import DataSize, MeasureFolders
-from dfs_core.errors import PeerTooOld
+from dfs_core.encoding.space_messages import DataSize
 from dfs_core.limits import SEAL_OVERHEAD_BYTES
 from dfs_core.server.status import data_size
 from tests.support.virtual_time import advance_until
@@ -42,10 +41,6 @@ async def test_shared_chunks_count_once_in_each_folder_and_once_in_the_cluster(o
     with patch.object(data_size, "AT_ONCE_VERSIONS_MAX", 0):  # a large catalog is measured in the background
         await client.store("more", b"y" * 50)
         await advance_until(client.status, lambda status: status.data.physical_bytes == 3 * SEALED + 150)
-
-    own_world.refuse(MeasureFolders, PeerTooOld("n1", "MeasureFolders"))
-    assert await du(own_world, "b") == {"b/": (2 * CHUNK + 100,)}
-    assert (await own_world.run("du"))[1].split()[:3] == ["SIZE", "FILES", "FOLDER"]
 
 
 async def test_small_files_use_the_disks_of_full_nodes_only(own_world):

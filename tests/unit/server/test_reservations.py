@@ -7,7 +7,6 @@ import re
 from unittest.mock import patch
 
 import pytest
-from msgspec.structs import replace
 
 from dfs_core.client import Client, MemberChange
 from dfs_core.encoding.commands import Abandon, Refer, SetMember
@@ -162,9 +161,6 @@ async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(o
     with pytest.raises(NotEnoughCopies, match=r"need 30\.0 MiB \(the largest: 'secret' on .*: 30\.0 MiB\)") as refused:
         await client.store("film", bytes(CAPACITY))
     assert "secret" not in s3_error(refused.value).text
-    older = replace(own_world.link.hello, protocol_max=11)  # its gateway passes the whole text on
-    with patch.object(own_world.link.connection, "hello", older), pytest.raises(NotEnoughCopies, match=r"30\.0 MiB →"):
-        await client.store("film", bytes(CAPACITY))
     assert not (await (await own_world.client_of(vault)).status()).reservations, "a vault must not learn keys"
     await advance(reserved_source.FULL_CLAIM_S)
     await client.store("film", os.urandom(CAPACITY))

@@ -6,11 +6,9 @@ import os
 import subprocess
 
 import pytest
-from msgspec.structs import replace
 
 from dfs_core.client import Client, SpaceAccount
 from dfs_core.client.api import administration
-from dfs_core.encoding.space_messages import MeasureSpace
 from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import UPLOADS, Address
 from dfs_core.server.maintenance import chunk_census, reclaimable, space_survey
@@ -100,15 +98,11 @@ async def test_free_spares_what_was_removed_or_replaced_while_its_question_was_o
     assert len([entry async for entry in client.history("replaced later")]) == 3
 
 
-@pytest.mark.parametrize("is_older", [False, True])
-async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_world, monkeypatch, is_older):
+async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_world):
     other = await own_world.join("full")
     client, go_on = await own_world.client_of(other), asyncio.Event()
     await advance_until(client.status, lambda status: status.copies == 2)
     await advance_until(lambda: other.full.writer.chunk_bytes() == CHUNK)
-    if is_older:
-        link = own_world.node.full.context.peers.link(other.node_id)
-        monkeypatch.setattr(link.connection, "hello", replace(link.hello, protocol_max=MeasureSpace.protocol - 1))
 
     async def endless():
         yield os.urandom(9 * MIB)
@@ -139,7 +133,7 @@ async def test_a_copy_is_surplus_only_while_the_intended_holder_has_its_own(own_
     assert in_chunks((await accounts(await own_world.client_of(other)))[str(second.node_id)]) == {"current": 1}
 
 
-async def test_older_and_unreachable_nodes_show_what_is_known_and_mark_the_rest(own_world, monkeypatch):
+async def test_an_unreachable_node_shows_what_is_known_and_marks_the_rest(own_world):
     own_world.resume("resync")
     leader, follower, vault = own_world.node, await own_world.join("full"), await own_world.join()
     client = await own_world.client_of(follower)
@@ -147,18 +141,16 @@ async def test_older_and_unreachable_nodes_show_what_is_known_and_mark_the_rest(
     await client.store("film", os.urandom(2 * CHUNK))
     await advance_until(client.status, lambda status: all(peer.bytes > 2 * CHUNK for peer in status.peers))
     await own_world.end(vault)
-    link = follower.full.context.peers.link(leader.node_id)
-    monkeypatch.setattr(link.connection, "hello", replace(link.hello, protocol_max=MeasureSpace.protocol - 1))
     found = await accounts(client)
     seen = [found[str(node.node_id)] for node in (follower, leader, vault)]
     assert [(in_chunks(each), each.reachable, each.complete) for each in seen] == [
         ({"current": 2}, True, True),
-        ({"current": 2}, True, False),
+        ({"current": 2}, True, True),
         ({"unlisted": 2}, False, False),
     ]
     _, shown = await own_world.run("free", node=follower)
     assert f"{seen[2].name}: unreachable" in shown
-    assert next(line for line in shown.splitlines() if line.startswith("other")).count("?") == 2
+    assert next(line for line in shown.splitlines() if line.startswith("other")).count("?") == 1
 
 
 def du(directory) -> int:

@@ -134,12 +134,10 @@ async def test_an_unusable_descriptor_is_closed(files, file, tmp_path):
         "a device": [os.open("/dev/zero", os.O_RDONLY)],
         "a folder": [os.open(tmp_path, os.O_RDONLY)],
         "for writing only": [os.open(file, os.O_WRONLY)],
-        "memory, as older clients lend it": [os.open(file, os.O_RDWR)],  # they then send the bytes on their stream
     }
     before = [*map(opened, (file, Path("/dev/zero"), tmp_path))]
     for what, descriptors in unusable.items():
-        mark = b"dfs-area" if "memory" in what else MARK
-        assert await answer(tmp_path / "control", mark, descriptors) == b"", what
+        assert await answer(tmp_path / "control", MARK, descriptors) == b"", what
         assert [*map(opened, (file, Path("/dev/zero"), tmp_path))] == before, what
     for descriptors in unusable.values():
         for descriptor in descriptors:

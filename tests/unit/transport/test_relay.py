@@ -4,7 +4,6 @@ import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
-from msgspec.structs import replace
 
 from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.message_base import Done
@@ -163,16 +162,3 @@ async def test_a_joining_node_cannot_use_a_relay():
         way = await relay.open_tunnel(await way_to(ann, ben, cat), ben.id)
         with pytest.raises(PeerUnreachable, match="after the handshake"):
             await join_through(way, ann, ben, timeout_s=30)
-
-
-async def test_a_relay_uses_only_direct_links_to_nodes_that_support_relaying(monkeypatch):
-    monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 5)
-    async with apart() as (ann, ben, cat):
-        link = await way_to(ann, ben, cat)
-        assert not relay.is_direct(link)
-        link.connection.hello = replace(link.hello, protocol_max=Relay.protocol)  # only the target is too old
-        with pytest.raises(PeerUnreachable, match="too old for relaying"):
-            await relay.open_tunnel(link, ben.id)
-        await advance(2 * mesh.RELAY_AFTER_S)
-        assert ben.id not in ann.mesh.alive()
-        assert Relay(ann.id.digest) not in ben.answers.started

@@ -9,7 +9,7 @@ from dfs_core.model.audit.health import OUTDATED_S
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.replication.workers import audit
 from dfs_core.replication.workers.audit import AWAIT_S, COUNTING_S, SETTLE_S, RepairProgress
-from dfs_core.replication.workers.repair_backlog import AGAIN_S, RETRY_S
+from dfs_core.replication.workers.repair_backlog import AGAIN_S
 
 from ..audit_world import ME, AuditWorld
 
@@ -150,13 +150,9 @@ async def test_a_surplus_copy_is_released_and_an_orphan_only_reported(world):
     number = next(number for number in MANY if ME in world.placed(number))
     (elsewhere,) = set(world.nodes) - set(world.placed(number))
     shelf = world.shelves[elsewhere]
-    shelf.is_old = shelf.behind = True
     await world.put(elsewhere, world.address(number))
     await world.put(elsewhere, world.address(999))
     await world.rest(SETTLE_S + 2)
-    assert shelf.released == []
-    shelf.behind = False
-    await world.rest(RETRY_S + 1)
     assert shelf.released == [world.address(number)]
     assert world.audit.orphans(10) == world.audit.orphans(1) == [(world.address(999), 10)]
     totals = world.audit.totals()
