@@ -31,12 +31,13 @@ service.SETTLE_S = 5
 REPORT_WAITING_FOLDER = """
 import asyncio, sys
 from dfs_core.client import Client
+from dfs_core.client.sync_service.connections import Connection
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 
 async def report(control, folder, error):
     async with Client.connect(control) as client:
         report = ReportFolder(folder, f"/{folder}", folder, "host", False, "waiting", error)
-        await client._call(report, report.reply)
+        await Connection(client).send(report)
 
 asyncio.run(report(*sys.argv[1:]))
 """
