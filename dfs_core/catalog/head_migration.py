@@ -33,6 +33,7 @@ _CREATED = (
 )
 _RENAMED = (f'CREATE TABLE "old_head" {_DEFINITION}, WITHOUT ROWID', f'CREATE TABLE "head" {_DEFINITION}')
 STATEMENTS = frozenset((*_CREATED, *_RENAMED))
+_ENDING = ("DROP VIEW head", "DROP TABLE old_head", "ALTER TABLE new_head RENAME TO head")
 
 
 def begin(rows: Rows) -> None:
@@ -40,6 +41,9 @@ def begin(rows: Rows) -> None:
     rows.execute("ALTER TABLE head RENAME TO old_head")
     for statement in _CREATED:
         rows.execute(statement)
+    if not rows.execute("SELECT 1 FROM old_head LIMIT 1").fetchall():  # as in a new cluster
+        for statement in _ENDING:
+            rows.execute(statement)
 
 
 def is_running(connection: SqliteConnection) -> bool:
@@ -51,9 +55,8 @@ def step(connection: SqliteConnection) -> None:
     """Move the oldest rows in the caller's transaction, or end the migration if none is left."""
     last = _last_of_step(connection)
     if last is None:
-        connection.execute("DROP VIEW head")
-        connection.execute("DROP TABLE old_head")
-        connection.execute("ALTER TABLE new_head RENAME TO head")
+        for statement in _ENDING:
+            connection.execute(statement)
     else:
         connection.execute("INSERT INTO new_head SELECT * FROM old_head WHERE number <= ?", (last,))
         connection.execute("DELETE FROM old_head WHERE number <= ?", (last,))
