@@ -35,7 +35,7 @@ from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.doctor import mount_report
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NotEnoughCopies, NotLeader, StoreError, StoreFull
-from dfs_core.gateway import run
+from dfs_core.gateway.http.certificates import tls_context
 from dfs_core.limits import GIB
 from dfs_core.local import disk_checks, process, state
 from dfs_core.local.state import ClusterRecord, NodeRecord
@@ -1144,7 +1144,7 @@ async def test_the_password_is_removed_from_a_tls_key(own_world):
     command = advice.REMOVE_PASSWORD(key=locked).split("'")[1]
     typed = [*shlex.split(command), "-passin", "pass:x"]
     await asyncio.to_thread(subprocess.run, typed, cwd=own_world.place, check=True)
-    run.tls_context(certificate, own_world.place / "NEW.pem")
+    tls_context(certificate, own_world.place / "NEW.pem")
 
 
 @covers(advice.CHECK_BACKUP)

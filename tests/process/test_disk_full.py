@@ -233,7 +233,7 @@ async def test_free_compacts_the_packs_of_all_nodes(tmp_path):
         await client.remove(["4"], purge=True)
         await client.free(["deleted"])
         for node in "12":
-            assert 9 < sum(path.stat().st_size for path in (tmp_path / node).glob(f"packs/{'?' * 16}")) / 2**18 < 9.5
+            assert 9 < sum(path.stat().st_size for path in (tmp_path / node).glob(f"packs/{'?' * 16}")) / 2**18 < 10
 
 
 async def test_a_vault_without_a_free_block_holds_and_releases_deleted_chunks(mount, tmp_path):

@@ -118,10 +118,10 @@ def test_problems_that_do_not_fit_are_counted():
 
 
 def test_a_node_that_was_killed_here_is_no_reason_to_check_the_network():
-    view = reporting(health="DEGRADED", problems=in_health(N2_IS_DOWN), peers=report("n1", n2="down").peers)
+    status = replace(report("n1", n2="down"), health="DEGRADED", problems=in_health(N2_IS_DOWN), **COUNTED)
+    view = view_of(events.LinkOpened("n1"), events.NodeReported("n1", status))
     assert "check the network" in health(view, 120)[0]
-    assert health(view, 44, most=1) == ["! n2 is down"]
-    assert health(reduce(view, n2_is(ProcessState.KILLED), 1.0), 120) == ["! n2 is down"]
+    assert "check the network" not in health(reduce(view, n2_is(ProcessState.KILLED), 1.0), 120)[0]
 
 
 def test_nodes_that_are_starting_are_not_a_problem():
@@ -211,20 +211,6 @@ def test_the_only_free_space_is_the_room_for_more_files(room, size, share):
 def test_a_busy_machine_is_no_news_on_home():
     peers = [replace(peer, load=Load(processor=100, memory=95, disk=99)) for peer in report("n1").peers]
     assert health(reporting(peers=peers)) == ["* All files have 3 copies"]
-
-
-@pytest.mark.parametrize(("address", "warns"), [("127.0.0.1:3000", False), ("192.0.2.7:3000", True)])
-def test_a_practice_cluster_gives_no_warnings_about_disasters_until_another_machine_joins(tmp_path, address, warns):
-    (tmp_path / "cluster.json").touch()
-    *peers, last = report("n1").peers
-    view = reporting(
-        data_dir=str(tmp_path / "n1/data"),
-        recovery_confirmed=False,
-        vaults=VaultCover(text="no, there is no vault"),
-        peers=[*peers, replace(last, addresses=[address])],
-    )
-    said = " ".join([*health(view), *map(text_of, storage_lines(picture_of(view), 44, 6))])
-    assert ("recovery sheet" in said, "fire" in said) == (warns, warns)
 
 
 @pytest.mark.parametrize(

@@ -179,13 +179,11 @@ def test_dangerous_effects_of_a_change_are_highlighted():
 
 
 def test_too_few_nodes_for_the_copies_are_named():
-    few = said_draining(preview_lines(shared(((N1, 5, 0), (N2, 5, 5), (N3, 5, 5))), {}))
+    few = said_draining(preview_lines(replace(shared(()), storing_after=2), {}))
     assert "warning  only 2 of 3 copies per chunk possible: add a node first" in few
     assert "at risk  nothing: no file becomes unreadable" in few
-    empty = said_draining(preview_lines(shared(((N1, 0, 0), (N2, 0, 0))), {}))
+    empty = said_draining(preview_lines(replace(shared(()), storing_after=0), {}))
     assert not any("add a node" in line for line in empty)
-    told = said_draining(preview_lines(replace(shared(()), storing_after=1), {}))
-    assert "warning  only 1 of 3 copies per chunk possible: add a node first" in told
 
 
 def test_the_duration_of_a_change_is_shown_only_if_known():

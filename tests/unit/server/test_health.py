@@ -80,7 +80,7 @@ def test_the_problems_of_an_outdated_report_are_shown_without_advice_and_without
 
 def test_a_node_keeps_the_newest_report_and_a_vault_notices_when_reports_stop():
     clock = ManualClock(now=1000.0)
-    board = HealthBoard(context(clock=clock, members=known_members(1, 3, []), peers=NO_PEERS))
+    board = HealthBoard(context(clock=clock, members=MemberList(known_members(1, 3, [])), peers=NO_PEERS))
     assert (board.current().age_s, board.current().state) == (-1.0, "DEGRADED")
     board.receive(report(3, 5, "DEGRADED", "why"))
     for late in (report(2, 99, "LOST"), report(3, 4, "LOST"), report(9, 9, "nonsense")):
@@ -141,7 +141,6 @@ def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
     everybody = (ME, OTHER, VAULT)
     members = known_members(1, 3, [Member(node, b"", "full", "", 1 << 40, "joined", (), 0) for node in everybody])
     peers = SimpleNamespace(
-        **NONE_TOO_OLD,
         alive=lambda: frozenset(up),
         rejected=frozenset,
         of_other_restore=frozenset,

@@ -149,7 +149,7 @@ async def test_an_unreachable_node_shows_what_is_known_and_marks_the_rest(own_wo
         ({"unlisted": 2}, False, False),
     ]
     _, shown = await own_world.run("free", node=follower)
-    assert f"{seen[2].name}: unreachable" in shown
+    assert f"{seen[2].name}: not connected" in shown
     assert next(line for line in shown.splitlines() if line.startswith("other")).count("?") == 1
 
 
