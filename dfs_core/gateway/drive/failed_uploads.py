@@ -20,6 +20,7 @@ from aiohttp import web
 
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.s3.rclone_md5 import is_rclone
 
 CLEAN_UP_S = 60.0  # rclone repeats its DELETE while the drive does not answer
 _PATHS_MAX, _PER_PATH_MAX = 10_000, 8
@@ -66,7 +67,7 @@ class FailedUploads:
         """
         id_ = _id_of(request)
         # A restart breaks uploads that this process has never seen, so at first it assumes one for every file.
-        is_first = _is_rclone(request) and time.monotonic() < self._new_until and id_ not in self._refused
+        is_first = is_rclone(request.headers) and time.monotonic() < self._new_until and id_ not in self._refused
         if is_first:
             self._refused.add(id_)
         if uploads := self._uploads.get(id_):
@@ -102,7 +103,7 @@ class FailedUploads:
 
     def _note_reading(self, request: web.BaseRequest) -> None:
         # rclone's clean-up always comes, even if it reads the file in between.
-        if self._uploads and request.method in ("GET", "HEAD", "PROPFIND") and not _is_rclone(request):
+        if self._uploads and request.method in ("GET", "HEAD", "PROPFIND") and not is_rclone(request.headers):
             self._forget_ended(_id_of(request))  # the client knows what it would delete
 
     def _pending(self, id_: bytes) -> list[_Upload]:
@@ -115,10 +116,6 @@ class FailedUploads:
         if kept := [each for each in self._uploads.pop(id_, ()) if each.guards_until >= after]:
             self._uploads[id_] = kept
         return [*kept]
-
-
-def _is_rclone(request: web.BaseRequest) -> bool:
-    return request.headers.get("user-agent", "").startswith("rclone/")
 
 
 def _id_of(request: web.BaseRequest, path: str = "") -> bytes:

@@ -29,7 +29,7 @@ from dfs_core.model.s3.object_acl import ACL, ACL_PERMISSION, has_public_acl
 META = "x-amz-meta-"
 MD5_BYTES_MAX = 8 * 1024 * 1024  # a larger PutObject gets an MD5 ETag only if the client sends the MD5
 UPLOAD = "dfs-upload"  # the id of the multipart upload that created the object
-COPIED = "dfs-copied"  # set if CopyObject created the object
+COPIED = "dfs-copied"  # set if CopyObject created the object, or UploadPartCopy the part
 PART_DIGESTS = "dfs-part-digests"  # the parts' checksums; kept only if short, since listings carry attributes too
 PART_DIGESTS_BYTES_MAX = 768
 MODIFIED = "dfs-modified"  # Last-Modified of an imported object in its source service, in ms since 1970

@@ -34,6 +34,7 @@ from dfs_core.gateway.s3.null_markers import NullMarkers
 from dfs_core.gateway.s3.object_lock import ObjectLocks, may_bypass, permitted_lock
 from dfs_core.gateway.s3.public_access import PublicAccess
 from dfs_core.gateway.s3.quotas import EarlyQuotaCheck
+from dfs_core.gateway.s3.rclone_md5 import MD5_HEADER, Content, RcloneMd5s, is_rclone, without_md5
 from dfs_core.gateway.s3.request import S3Request, S3Response, access_denied, s3_error
 from dfs_core.gateway.s3.request_object_scope import extend_scope, without_taken_away
 from dfs_core.gateway.s3.s3_xml import Value
@@ -60,12 +61,13 @@ class Objects:
         public_access: PublicAccess,
         markers: NullMarkers,
         quotas: EarlyQuotaCheck,
+        md5s: RcloneMd5s | None,
     ) -> None:
         self._client, self._buckets, self._listings = client, buckets, listings
         self._public_access, self._markers = public_access, markers
         self.locks = ObjectLocks(client, buckets, self.find)
         self._replay_buffer = ReplayBuffer()
-        self._quotas = quotas
+        self._quotas, self._md5s = quotas, md5s
 
     # -- resolving versions
 
@@ -80,8 +82,12 @@ class Objects:
                 headers = {"x-amz-delete-marker": "true", **bucket.id_header(entry)}
                 raise S3Error("MethodNotAllowed", "This version is a delete marker", headers=headers)
             return entry
+        return (await self._find_current(bucket, key))[0]
+
+    async def _find_current(self, bucket: Bucket, key: str, *, small: bool = False) -> tuple[KeyEntry, bytes]:
+        """Return the current version of an object, with its content if `Client.find` returns that."""
         try:
-            return (await self._client.find(dfs_key(bucket.name, key)))[0]
+            return await self._client.find(dfs_key(bucket.name, key), small=small)
         except KeyNotFound:
             shown = await self._listings.visible_versions(bucket, key) if bucket.spans else []
             marker_headers = {"x-amz-delete-marker": "true", **bucket.id_header(shown[0])} if shown else {}
@@ -138,19 +144,14 @@ class Objects:
                 await self.find(bucket, key)
             except S3Error:
                 raise access_denied() from None
-        headers = request.headers
-        simple = (
-            request.method == "GET" and not version_id and "range" not in headers and "partNumber" not in request.query
-        )
+        if version_id:
+            entry, content = await self.find(bucket, key, version_id), b""
+        else:  # one request to the node returns the entry and, if it is small, the content
+            is_whole = request.method == "GET" and "range" not in request.headers and "partNumber" not in request.query
+            is_kept = self._md5s is not None and self._md5s.has_content(dfs_key(bucket.name, key))
+            entry, content = await self._find_current(bucket, key, small=is_whole and not is_kept)
         async with AsyncExitStack() as opened:
-            if simple:  # one request to the node returns the entry and, if it is small, the content
-                try:
-                    entry, content = await self._client.find(dfs_key(bucket.name, key), small=True)
-                except KeyNotFound:
-                    await self.find(bucket, key)
-                    raise
-                return await self._respond(request, bucket, entry, opened, content)
-            return await self._respond(request, bucket, await self.find(bucket, key, version_id), opened)
+            return await self._respond(request, bucket, entry, opened, content)
 
     async def get_top_level(self, request: S3Request) -> S3Response:
         """Handle GET and HEAD for a file that is in no bucket. `request.key` is its dfs key."""
@@ -189,16 +190,22 @@ class Objects:
         start, end = span or (0, entry.size)
         if span is not None:
             headers["content-range"] = f"bytes {start}-{end - 1}/{entry.size}"
-            kept = (
+            part_checksum = (
                 metadata.checksum_of_part(entry, int(request.query["partNumber"]))
                 if "partNumber" in request.query
                 else {}
             )
-            headers = {name: value for name, value in headers.items() if name not in checksums.HEADERS} | kept
+            headers = {name: value for name, value in headers.items() if name not in checksums.HEADERS} | part_checksum
+        md5s = self._md5s if is_rclone(request.headers) else None
+        if md5s is not None:
+            headers |= await md5s.headers_of(self._client, entry, content)
         response = S3Response(206 if span is not None else 200, headers, size=end - start)
         if request.method == "GET" and end > start:
             if content:
                 response.body = content[start:end]
+                return response
+            if md5s is not None and (kept := md5s.take_content(entry)):
+                response.stream = _range_of(kept, start, end)
                 return response
             reading = self._client.retrieve_stream(entry.key, version=entry.version, start=start, end=end)
             retrieval = await opened.enter_async_context(reading)
@@ -469,6 +476,9 @@ class Objects:
         attributes = metadata.inherited_attributes(entry.attributes)
         if directive == "REPLACE":
             own = {"etag", "x-amz-checksum-type", *checksums.HEADERS}
+            if is_rclone(headers):
+                own.add(MD5_HEADER)
+                headers = without_md5(headers)
             attributes = {name: value for name, value in attributes.items() if name in own}
             attributes |= metadata.attributes_of(headers)
         else:
@@ -681,6 +691,11 @@ class Objects:
             await asyncio.gather(*(one(*each) for each in wanted))
         quiet = document.get("Quiet").lower() == "true"
         return S3Response.document("DeleteResult", {"Deleted": [] if quiet else deleted, "Error": errors})
+
+
+async def _range_of(content: Content, start: int, end: int) -> AsyncIterator[memoryview]:
+    """Yield a range of `content` as a stream, which holds `content` until the range is sent."""
+    yield memoryview(content)[start:end]
 
 
 @contextmanager

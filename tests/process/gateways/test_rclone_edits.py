@@ -1,9 +1,10 @@
-"""With the manual's settings, rclone notices edits that keep a file's size, also where it gets no checksum.
+"""rclone notices edits that keep a file's size: over S3 by itself, and on the drive with the manual's settings.
 
 Each test has one file for each way in which another machine stores it, because only some of them record an MD5 hash.
 """
 
 import base64
+import hashlib
 import os
 import re
 import subprocess
@@ -135,15 +136,40 @@ def test_check_and_sync_notice_an_edit_of_the_same_size(laptop, store, s3, bucke
         assert stored_texts(s3, bucket) == dict.fromkeys(WRITERS, "rent 400")
 
 
+@BOTH_VERSIONS
+def test_over_s3_rclone_has_the_md5_of_every_file(laptop, store, s3, bucket):
+    def assert_md5s(folder, text):
+        listed = laptop.ok(f"rclone md5sum dfs:{bucket}/{folder} --max-depth 1").splitlines()
+        assert sorted(listed) == [f"{hashlib.md5(text.encode()).hexdigest()}  {name}" for name in sorted(WRITERS)]
+
+    text = "rent 100" * 30_000
+    store(text, DATE)
+    assert_md5s("", text)
+    laptop.edit(text := text.replace("1", "2"), DATE)
+    assert f" {len(WRITERS)} differences found" in laptop.run(f"rclone check photos dfs:{bucket}").stdout
+    laptop.ok(f"rclone sync --checksum photos dfs:{bucket}")
+    assert stored_texts(s3, bucket) == dict.fromkeys(WRITERS, text)
+
+    store(text := "rent 300", DATE)
+    laptop.edit(text, DATE + 10)
+    assert laptop.ok(f"rclone sync -v photos dfs:{bucket}").count("Updated modification time") == len(WRITERS)
+    assert laptop.ok(f"rclone copy -v dfs:{bucket} dfs:{bucket}/copy --max-depth 1").count("(server-side copy)") == 5
+    for folder in ("", "copy"):
+        assert_md5s(folder, text)
+    for name in WRITERS:
+        assert s3.head_object(Bucket=bucket, Key=name)["Metadata"] == {"mtime": str(DATE + 10)}
+
+
 @pytest.mark.parametrize("program", [needing("rclone-new")])
-def test_bisync_with_the_drive_keeps_both_edits_of_the_same_size(laptop, store, s3, bucket):
+@pytest.mark.parametrize("remote", ["dfs", "drive"])
+def test_bisync_keeps_both_edits_of_the_same_size(laptop, store, s3, bucket, remote):
     write(laptop.photos / "untouched", "", DATE)  # bisync refuses to run if all files have changed
     store("rent 100", DATE)
-    laptop.ok(f"rclone bisync photos drive:{bucket} --resync")
+    laptop.ok(f"rclone bisync photos {remote}:{bucket} --resync")
 
     laptop.edit("rent 200", DATE + 10)
     store("rent 300", DATE + 20)
-    laptop.ok(f"rclone bisync photos drive:{bucket}")
+    laptop.ok(f"rclone bisync photos {remote}:{bucket}")
 
     kept = {(name.partition(".")[0], text) for name, text in laptop.texts().items() if text}
     assert kept == {(name, text) for name in WRITERS for text in ("rent 200", "rent 300")}

@@ -35,7 +35,7 @@ async def test_a_delete_returns_its_marker_and_not_a_newer_version(store, answer
 async def test_a_conditional_delete_leaves_a_version_that_is_newer_than_the_one_it_checked(store, answer, monkeypatch):
     find = store.find
 
-    async def then_stored(key):
+    async def then_stored(key, **_):
         before = await find(key)
         await store.store(key, b"newer")
         return before

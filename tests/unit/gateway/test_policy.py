@@ -163,7 +163,7 @@ async def test_a_tag_condition_holds_only_for_the_version_that_it_tested(store, 
         assert await ask("HEAD", "/box/k", by="") == status
     find = store.find
 
-    async def found_before(key):
+    async def found_before(key, **_):
         seen = await find(key)
         await store.store(key, b"secret")
         return seen
