@@ -2,16 +2,16 @@
 
 Everything is below `DFS_HOME`, or the platform's directory for application data.
 
-A command that names no node uses the first of these that exists (`default_node`, `meant_node`):
+A command that names no node uses the first of these that exists (`routes`), and so do the dashboard and `Client`:
 
 1. The user's *own node*, made by `dfs-core init` or `join`.
 2. The *system node*, which a system service runs for all users (`machine/system_node.py`). It is skipped if
    `DFS_HOME` is not the usual one, or if the user may not use it and has 3 or 4.
-3. The *local cluster*, which has several nodes on this machine (`dfs-core local up`, the dashboard).
-4. The cluster that the user has joined as an *operator*, that is, with a certificate and without a node.
+3. The cluster that the user has joined as an *operator*, that is, with a certificate and without a node.
+4. The *local cluster*, which has several nodes on this machine (`dfs-core local up`, the dashboard).
 
-A node is chosen even if it is not running. Falling back to the local cluster would send files to the wrong cluster
-whenever the node is stopped. A *record* (`machine/node_record.py`) says where the own node or the system node is, and
+A cluster is chosen even if it does not respond. Falling back to the local cluster would send files to the wrong cluster
+whenever a node is stopped. A *record* (`machine/node_record.py`) says where the own node or the system node is, and
 which service runs it. The second half of this module words the advice for a chosen node that does not respond.
 """
 
@@ -20,7 +20,8 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from enum import Enum, auto
 from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
@@ -48,6 +49,14 @@ from dfs_core.util.format import shell_word
 
 CLUSTER_NAME = "cluster.json"  # describes a local cluster; `dfs_core.local` writes it to the cluster's root
 DATA_NAME = "data"  # the data directory, inside the directory of a local node
+
+
+class Route(Enum):
+    """A way from this machine to a cluster that needs no option."""
+
+    NODE = auto()  # through the user's own node, or the system node
+    OPERATOR = auto()
+    LOCAL = auto()
 
 
 class SelectedNode(NamedTuple):
@@ -238,7 +247,7 @@ def own_node() -> Path | None:
 def default_node() -> Path | None:
     """Return the data directory of the node that commands use by default: the user's own, or else the system node.
 
-    Returns None if they use the local cluster, or if there is no node. Raises ConfigError like `own_node`.
+    Returns None if they use another route, or if there is no node. Raises ConfigError like `own_node`.
     """
     if (own := own_node()) is not None:
         return own
@@ -254,28 +263,24 @@ def default_node() -> Path | None:
     return system_node.directory
 
 
-def uses_operator() -> bool:
-    """Return whether commands that name no node use the cluster that this user has joined as an operator."""
-    return is_operator() and default_node() is None and not _has_local_cluster()
+def routes() -> Iterator[Route]:
+    """Yield the routes that this user has, in the order of preference. Raises ConfigError like `own_node`."""
+    if default_node() is not None:
+        yield Route.NODE
+    if is_operator():
+        yield Route.OPERATOR
+    if _has_local_cluster():
+        yield Route.LOCAL
+
+
+def default_route() -> Route:
+    """Return the route of a program that names no node. Without any, it is that to a local cluster yet to be made."""
+    return next(routes(), Route.LOCAL)
 
 
 def uses_local_cluster() -> bool:
     """Return whether commands without options use a local cluster that exists."""
-    return default_node() is None and _has_local_cluster()
-
-
-def local_cluster_warning() -> str:
-    """Return a warning if commands that name no node use the local cluster although this user is an operator, or "".
-
-    Scripts rely on that choice. But the user may have created the local cluster only to try dfs, and forgotten it.
-    """
-    if not (is_operator() and uses_local_cluster()):
-        return ""
-    return (
-        "this uses the local cluster. For the cluster that you have joined, add --operator-dir"
-        f" {shell_word(str(operator_dir()))}. If you no longer need the local cluster and its files, run"
-        f" 'dfs-core local down' and delete {shell_word(str(local_root()))}"
-    )
+    return next(routes(), None) is Route.LOCAL
 
 
 def is_operator() -> bool:
@@ -296,19 +301,29 @@ def _has_local_cluster() -> bool:
 def meant_node(data_dir: str | os.PathLike[str] | None = None) -> SelectedNode:
     """Choose the node that a client should connect to, without connecting.
 
-    This is the node in `data_dir` if given, otherwise `default_node()`, otherwise any node of the local cluster.
-    Reads a few small files, and raises ConfigError or StoreError if they cannot be read.
+    This is the node in `data_dir` if given, otherwise `default_node()`, otherwise any node of the local cluster. On an
+    operator, the result has no sockets. Reads a few small files, and raises ConfigError or StoreError if they cannot be
+    read.
     """
     if data_dir is not None:
         return _select_node_in(expand_path(data_dir).absolute())
-    default_dir = default_node()
-    if default_dir is None:
+    return nodes_at(default_route())
+
+
+def nodes_at(route: Route) -> SelectedNode:
+    """Return the nodes of this machine that `route` leads to. Raises the errors of `meant_node`."""
+    if route is Route.LOCAL:
         return _select_local_cluster(local_root())
+    if route is Route.OPERATOR:
+        return SelectedNode((), "this machine is an operator, and has no node")
+    default_dir = default_node()
+    if default_dir is None:  # it was deleted while a client was connected
+        return SelectedNode((), MAKE_NODE())
     selected = _select_node_in(default_dir)
     if os.environ.get("DFS_DATA_DIR"):
         return selected
     with contextlib.suppress(ConfigError):  # errors of an unused local cluster do not matter
-        if local_dirs := _local_data_dirs(local_root()):
+        if local_dirs := local_data_dirs(local_root()):
             alternative = f"; to use the local cluster instead, add --data-dir {shell_word(str(local_dirs[0]))}"
             return selected._replace(advice=selected.advice + alternative)
     return selected
@@ -339,7 +354,7 @@ class _Cluster(msgspec.Struct):
     nodes: list[_Node] = []
 
 
-def _local_data_dirs(root: Path) -> list[Path]:
+def local_data_dirs(root: Path) -> list[Path]:
     """Return the data directories of a local cluster's nodes, oldest first."""
     document = read_cluster(root)
     if document is None:
@@ -385,7 +400,7 @@ def _select_local_cluster(root: Path) -> SelectedNode:
     """Select all nodes of the local cluster in `root`. Without a local cluster, the result has only advice."""
     from dfs_core.transport.control_socket import find_control_socket  # other callers need no sockets
 
-    nodes = _local_data_dirs(root)
+    nodes = local_data_dirs(root)
     if not nodes:
         return SelectedNode(sockets=(), advice=_advice_without_node())
     sockets = tuple(find_control_socket(node) for node in nodes)
@@ -395,8 +410,6 @@ def _select_local_cluster(root: Path) -> SelectedNode:
 def _advice_without_node() -> str:
     if user := _sudo_user_with_node():
         return f"root has no node, but {user} has one: run the same command without sudo"
-    if is_operator():
-        return "this machine is an operator: reach its cluster with --connect or Client.connect_tls"
     return f"{MAKE_NODE()}, or try dfs out with 'dfs-core local up'"
 
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 EPILOG = """\
 Without options, dfs-tui shows this machine's own node, if 'dfs-core init' or 'dfs-core join' has created one.
-Otherwise it starts the local cluster, or else shows the cluster that this machine has joined as an operator. If
+Otherwise it shows the cluster that this machine has joined as an operator, or else starts the local cluster. If
 there is neither, it creates a local cluster of three nodes, in DFS_HOME or in the platform's user data directory.
 """
 

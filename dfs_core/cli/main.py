@@ -211,8 +211,8 @@ class LazyCommandGroup(click.Group):
 def dfs_core_command() -> None:
     """Store files on several of your own machines, and get them from any of them.
 
-    Commands use this machine's node ('dfs-core init' or 'join') or, if there is none, the local cluster ('dfs-core
-    local up'), or else the cluster that this machine has joined as an operator. --connect, --data-dir and --control
+    Commands use this machine's node ('dfs-core init' or 'join') or, if there is none, the cluster that this machine
+    has joined as an operator, or else the local cluster ('dfs-core local up'). --connect, --data-dir and --control
     select another node. Run 'dfs-core COMMAND --help' for details of a command.
     """
 

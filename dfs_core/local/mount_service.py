@@ -13,16 +13,19 @@ from pathlib import Path
 
 from blake3 import blake3
 
+from dfs_core.client.connections.tied_cluster import cluster_at
 from dfs_core.errors import DfsError, InvalidInput
+from dfs_core.local import state
 from dfs_core.local.service_host import delete_service_file, write_service_file
 from dfs_core.local.service_plan import MountPlan
 from dfs_core.local.systemd import SystemdUnit, unit_directory
 from dfs_core.local.unit_file import mount_plan_in, needs_mount_drop_in_text
 from dfs_core.machine.node_record import DEFAULT_SERVICE
-from dfs_core.paths import home, is_default_home
+from dfs_core.paths import Route, default_node, default_route, home, is_default_home, local_root
 
 _PREFIX = "dfs-mount-"
 _KEPT_VARIABLES = ("DFS_DATA_DIR", "DFS_OPERATOR_DIR", "DFS_CONNECT", "XDG_DATA_HOME", "XDG_CACHE_HOME")
+_MOUNTED_FOR = "DFS_MOUNTED_FOR"  # in the unit: the id of the cluster that was the default when it was installed
 _SERVICE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@:-]*")  # nothing that a shell or a unit file interprets
 
 
@@ -68,7 +71,22 @@ class MountService(SystemdUnit):
 def plan_for(directory: Path, folder: str, options: tuple[str, ...], *, system: bool = False) -> MountPlan:
     """Return the plan of a service that uses the same node and cache as this process."""
     kept = [(name, os.environ[name]) for name in _KEPT_VARIABLES if os.environ.get(name)]
-    return MountPlan(directory, folder, options, (("DFS_HOME", str(home())), *kept), system)
+    tie = (_MOUNTED_FOR, cluster_at(default_route()))
+    return MountPlan(directory, folder, options, (("DFS_HOME", str(home())), *kept, tie), system)
+
+
+def tied_cluster(directory: Path) -> str:
+    """Return the id of the cluster that the service of `directory` mounts unless it names a node, or "" for any.
+
+    Other users may read a mount, so it must not change over to the files of another cluster. Does blocking I/O.
+    """
+    if _MOUNTED_FOR in os.environ:
+        return os.environ[_MOUNTED_FOR]
+    plan = installed_mounts().get(directory)
+    if plan is None or _MOUNTED_FOR in dict(plan.variables) or default_node() is not None:
+        return ""
+    # Up to 0.17.0, a unit had no id, and the local cluster came before the joined one, if it existed by then.
+    return "" if state.load(local_root()).created_by else cluster_at(Route.LOCAL)
 
 
 def mount_service(directory: Path, *, system: bool = False) -> MountService:

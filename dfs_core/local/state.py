@@ -20,6 +20,7 @@ from pathlib import Path
 
 import msgspec
 
+from dfs_core import __version__
 from dfs_core.disk import presence
 from dfs_core.disk.file_replacement import Flush, replacing
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NodeFailed, StoreError
@@ -71,6 +72,7 @@ class ClusterRecord(msgspec.Struct, frozen=True):
     `made` is the highest number ever used in a node name (n1, n2, …), so that no name is reused. `base_port` is
     the port from which new nodes count up, or None for the default ports. `planned` is the size that the cluster
     was created with until it has reached that size, and then 0; it lets an interrupted creation continue.
+    `created_by` is the release that has created the cluster, or empty for 0.17.0 and earlier.
     """
 
     format: int = FORMAT
@@ -78,6 +80,7 @@ class ClusterRecord(msgspec.Struct, frozen=True):
     nodes: tuple[NodeRecord, ...] = ()
     base_port: int | None = None
     planned: int = 0
+    created_by: str = ""
 
     def find(self, name: str) -> NodeRecord | None:
         return next((node for node in self.nodes if node.name == name), None)
@@ -110,7 +113,9 @@ def load(root: Path) -> ClusterRecord:
     nodes, or if the file has a newer format or cannot be read.
     """
     document = read_cluster(root)
-    return ClusterRecord() if document is None else _decode(root, document) or _rebuild(root, document)
+    if document is None:
+        return ClusterRecord(created_by=__version__)
+    return _decode(root, document) or _rebuild(root, document)
 
 
 def _decode(root: Path, document: bytes) -> ClusterRecord | None:

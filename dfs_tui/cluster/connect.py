@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from dfs_core.client import DfsError, NodeStatus
 from dfs_core.machine.directory_state import State
-from dfs_core.paths import default_node, is_recorded, operator_dir
+from dfs_core.paths import Route, default_node, default_route, is_recorded, operator_dir
 from dfs_tui.cluster.empty_view_placeholders import CERTIFICATE
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.recording import ReplaySource, is_recording
@@ -106,12 +106,14 @@ def local(clock: Clock, *, nodes: int | None = None, base_port: int | None = Non
     from dfs_tui.cluster.live_source import LiveSource
 
     source = LiveSource(clock, "local", cluster=LocalCluster(), nodes=nodes, base_port=base_port, start=start)
-    source.selected_by = () if _default_node() is None else None
+    with suppress(DfsError):
+        if default_route() is not Route.LOCAL:
+            source.selected_by = None
     return source
 
 
 def _default_node() -> Path | None:
-    """Return the data directory of the node that commands use by default, or None if they use the local cluster."""
+    """Return the data directory of the node that commands use by default, or None if there is none."""
     try:
         return default_node()
     except DfsError:

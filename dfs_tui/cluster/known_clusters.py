@@ -56,12 +56,12 @@ def joined_cluster(operator_folder: str) -> Cluster:
 
 def usual_cluster(operator_folder: str) -> Cluster:
     """Return the cluster to show if the user names none. Raises DfsError if this machine's records cannot be read."""
-    from dfs_core.paths import local_root, uses_operator
+    from dfs_core.paths import Route, default_route, local_root
     from dfs_tui.cluster.connect import local
 
     if (own := own_directory()) is not None:
         return own_cluster(own)
-    if uses_operator():
+    if default_route() is Route.OPERATOR:
         return joined_cluster(operator_folder)
     local_root()  # raises DfsError, with the reason, if the local cluster has no directory to live in
     return Cluster(LOCAL, local, "")

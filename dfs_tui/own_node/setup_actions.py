@@ -8,7 +8,6 @@ because most sessions never need them.
 from __future__ import annotations
 
 import asyncio
-import shutil
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
@@ -16,7 +15,7 @@ from typing import TYPE_CHECKING
 from dfs_core.client import DfsError
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.machine.directory_state import State, state_on_disk
-from dfs_core.paths import expand_path, local_root, operator_dir
+from dfs_core.paths import expand_path, operator_dir
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.known_clusters import Cluster, joined_cluster, own_cluster
 from dfs_tui.cluster.shared_value_types import Level
@@ -231,9 +230,9 @@ class SetupActions(Controller):
                 return
         if not await self._answers():
             return
-        await self.app.take_along.take(setup.folders, partial(self._lead_on, setup, practice))
+        await self.app.take_along.take(setup.folders, partial(self._lead_on, setup))
 
-    def _lead_on(self, setup: Setup, practice: NodeStatus | None) -> None:
+    def _lead_on(self, setup: Setup) -> None:
         if setup.way == "restore_cluster":
             self.bridge.note(Level.INFO, f"The cluster is restored. {KEY_OF['to_do']} lists what remains to be done.")
             return
@@ -246,8 +245,6 @@ class SetupActions(Controller):
             self.app.do("recovery")
             return
         self.bridge.note(Level.INFO, "This machine has joined the cluster.")
-        if setup.is_operator and practice is not None:
-            self._offer_to_delete(practice)
 
     def _offer_existing(self, title: str, machine: Machine) -> None:
         practice = self._practice()
@@ -285,28 +282,6 @@ class SetupActions(Controller):
             await LocalCluster().down()
         except DfsError as error:
             self.bridge.note(Level.WARNING, f"The practice cluster is still running: {error}")
-
-    def _offer_to_delete(self, practice: NodeStatus) -> None:
-        """Offer to delete the practice cluster, which takes precedence over an operator's cluster (see `paths`)."""
-        text = [
-            "As long as it exists, the dashboard and the commands use it by default, and not the cluster that you have"
-            f" joined. {KEY_OF['view_clusters']} switches between the two.",
-            "",
-            f"It has {fmt.plural(practice.keys, 'file')}. Deleting it cannot be undone.",
-        ]
-        delete = Answer("Delete it", lambda: self.run(self._delete_practice(), "setup"))
-        self.confirm("Delete the practice cluster?", text, delete, danger=True)
-
-    async def _delete_practice(self) -> None:
-        from dfs_core.local import LocalCluster
-
-        try:
-            await LocalCluster().down()  # an earlier attempt may have failed
-            await asyncio.to_thread(shutil.rmtree, local_root())
-        except (DfsError, OSError) as error:
-            self.bridge.note(Level.ERROR, f"The practice cluster was not deleted: {error}")
-        else:
-            self.bridge.note(Level.INFO, "Deleted the practice cluster.")
 
 
 def _note_setup(way: str, given_up: Machine) -> None:

@@ -21,7 +21,7 @@ from dfs_core.client.sync_service.config import (
     with_request,
 )
 from dfs_core.client.sync_service.state import current_state, question_digests
-from dfs_core.paths import default_node, operator_dir, own_node
+from dfs_core.paths import Route, default_node, default_route, operator_dir, own_node
 from dfs_core.util.format import shell_line, tilde
 from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.local_fs import expand_home, with_deadline
@@ -69,8 +69,8 @@ def node_target(location: str, operator_folder: str) -> NodeTarget:
     from dfs_core.local import LocalCluster
 
     own = own_node()
-    if not location:  # if this machine has no default node, any node of the local cluster is the default
-        nodes = LocalCluster().nodes() if default_node() is not None else []
+    if not location:  # an empty target means any node of the local cluster only while that is the default
+        nodes = LocalCluster().nodes() if default_route() is not Route.LOCAL else []
         return NodeTarget(data_dir=nodes[0].data_dir) if nodes else NodeTarget()
     if is_remote(location):
         folder = expand_home(operator_folder) if operator_folder else operator_dir()

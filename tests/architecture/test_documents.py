@@ -9,7 +9,7 @@ import pytest
 
 from dfs_core import __version__
 from dfs_core.catalog.schema import NEWEST_VERSION
-from dfs_core.store.data_dir import FORMAT
+from dfs_core.encoding.marker_format import FORMAT
 from dfs_core.transport.hello import PROTOCOL_MAX
 from tests import ablations
 from tools.manual import cli, json_page, permissions, problems, settings

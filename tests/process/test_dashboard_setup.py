@@ -102,7 +102,6 @@ def test_joining_warns_of_a_name_in_use_and_takes_synced_folders_along(dashboard
     terminal.sees("The name n1 is in use")
     terminal.press(f"pc{ENTER}")
     try:
-        terminal.sees("Delete the practice cluster?")
         terminal.sees("pc (operator)")
         terminal.until(lambda: b"Work/plan" in cli.ok("ls", "-r"), "the first sync")
     finally:
@@ -178,14 +177,12 @@ def test_a_pasted_command_joins_and_its_invitation_is_kept_nowhere(dashboard, ma
         terminal.sees("Only the first field takes")
         terminal.press(CLEAR)
         terminal.press(ENTER)
-        terminal.sees("Delete the practice cluster?")
-        terminal.answer("y", "Delete the practice cluster?")
-        terminal.sees("Deleted the practice cluster")
+        terminal.sees("(operator)")
     else:
         terminal.press(f"\t\t\t\t127.0.0.1:0{ENTER}")
         terminal.sees("nodes 2/2")
-        practice = LocalCluster(tmp_path / "second/local")  # while it still runs, q asks whether to stop it
-        terminal.until(lambda: not any(node.pid for node in practice.nodes()), "the end of the practice cluster")
+    practice = LocalCluster(tmp_path / "second/local")  # while it still runs, q asks whether to stop it
+    terminal.until(lambda: not any(node.pid for node in practice.nodes()), "the end of the practice cluster")
     terminal.press("q")
     assert terminal.leaves() == 0
 

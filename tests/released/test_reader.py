@@ -15,10 +15,11 @@ from dfs_core.cli.main import main
 from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet
 from dfs_core.crypto.seal import open_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.encoding.marker_format import Marker
 from dfs_core.model.content.manifest import decode_head
 from dfs_core.model.ids import VersionId
 from dfs_core.reader import read_dfs
-from dfs_core.store.data_dir import MARKER_NAME, Marker
+from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.store.offline_chunk_scan import chunks_in_directory
 from tests.reader.stored_cluster import files_in
 

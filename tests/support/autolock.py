@@ -18,10 +18,11 @@ from dfs_core.autolock.disk_key import forget, using_key
 from dfs_core.autolock.slots import KEY_BYTES, KeySlots, SheetSlot, id_of, read_slots
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.db.page_encryption import SQLITE_HEADER
+from dfs_core.encoding.marker_format import Marker
 from dfs_core.errors import PeerUnreachable
 from dfs_core.server.autolock import key_request
 from dfs_core.server.autolock.conversion import turn_on
-from dfs_core.store.data_dir import DataDir, Marker
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.link import connect_tls
 from tests.simulation.loop import RealWorldRefused

@@ -12,10 +12,10 @@ from dfs_core.crypto.identity import AddressRecord, Identity, node_id_of_certifi
 from dfs_core.crypto.recovery import SnapshotPointer, open_root, seal_root
 from dfs_core.crypto.seal import open_chunk, open_manifest_part, seal, seal_manifest_part
 from dfs_core.crypto.secrets import MARKER, ClusterSecrets
+from dfs_core.encoding.marker_format import Marker
 from dfs_core.errors import InvalidInput, SealBroken, StoreError
 from dfs_core.model.content.chunking import pad
 from dfs_core.model.ids import Address, ClusterId, VersionId
-from dfs_core.store.data_dir import Marker
 
 ANNA = Identity.from_seed(b"a" * 32)
 HOME, VERSION = ClusterId(b"h" * 16), VersionId(b"v" * 16)

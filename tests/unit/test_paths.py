@@ -9,7 +9,17 @@ import pytest
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.local import state
 from dfs_core.local.state import ClusterRecord, NodeRecord
-from dfs_core.paths import expand_path, home, local_root, meant_node, node_data_dir, operator_dir, own_node
+from dfs_core.paths import (
+    Route,
+    default_route,
+    expand_path,
+    home,
+    local_root,
+    meant_node,
+    node_data_dir,
+    operator_dir,
+    own_node,
+)
 from dfs_core.store.data_dir import MARKER_NAME
 
 
@@ -129,8 +139,15 @@ def test_without_any_node_the_error_says_how_to_begin():
     meant = meant_node()
     assert meant.sockets == ()
     assert all(verb in meant.advice for verb in ("dfs-core init", "dfs-core join", "dfs-core local up"))
+
+
+def test_an_own_node_comes_before_the_joined_cluster_and_that_before_the_local_one():
+    local_cluster(local_root(), "n1")
+    assert default_route() is Route.LOCAL
     operator_dir().mkdir()
-    assert "--connect" in meant_node().advice
+    assert default_route() is Route.OPERATOR and meant_node().sockets == ()
+    make_node(node_data_dir())
+    assert default_route() is Route.NODE
 
 
 def test_a_missing_directory_named_by_the_environment_is_not_replaced(monkeypatch, own_home):

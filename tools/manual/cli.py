@@ -44,13 +44,16 @@ A command sends its requests to one node. The command chooses the first node in 
 6. The [system node](../services.md#who-may-use-the-node), which is recorded in `/etc/dfs/node.json`. The command
    skips the system node if you have changed `DFS_HOME`. The command also skips it if you lack permission to use it and
    you have a local cluster or are an operator.
-7. The first node of the [local cluster](#local-clusters) that responds. If this machine is also an
-   [operator](#a-node-on-another-machine), the command warns that it uses the local cluster.
-8. The first node that responds in the cluster that this machine has joined as an operator.
+7. The first node that responds in the cluster that this machine has joined as an
+   [operator](#a-node-on-another-machine).
+8. The first node of the [local cluster](#local-clusters) that responds.
 
 If the selected node is not running, the command prints how to start it. The command does not try the next item of the
-list, so a file never goes to the wrong cluster. If a machine has both its own node and a local cluster, select a node
-of the local cluster with `--data-dir`. `dfs-core local status` lists the data directories of the local cluster.
+list, so a file never goes to the wrong cluster. If the local cluster is not the first, `dfs-core local up` prints the
+`export` that selects it for one shell.
+
+Synced folders, queued uploads and mounts at login remember the id of their cluster, and stay with that cluster when
+another one comes first.
 
 `init` and `join` create a node in the directory that `--data-dir` or else `DFS_DATA_DIR` names, and otherwise in the
 directory of your own node (item 5). Neither `init` nor `join` records the chosen directory in `node.json`, so later

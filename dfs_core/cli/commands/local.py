@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import click
@@ -16,7 +17,7 @@ from dfs_core.errors import InvalidInput, NodeFailed
 from dfs_core.local import NODES_DEFAULT, LocalCluster, LocalNode, NodeWish
 from dfs_core.local.cluster import SHEET_NAME
 from dfs_core.local.state import PORT_MAX, PORT_MIN
-from dfs_core.paths import default_node
+from dfs_core.paths import Route, default_node, default_route
 from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import command_line, shell_word, short_id, suggest
 
@@ -30,8 +31,8 @@ def local() -> None:
     """Run a cluster of several nodes on this machine, to try out dfs. The dashboard uses the same cluster.
 
     The nodes are ordinary node processes and keep running after the command exits. Commands without --control or
-    --data-dir use the first of them that responds, unless this machine has its own node ('dfs-core init', 'dfs-core
-    join').
+    --data-dir use the first of them that responds, unless this machine has created or joined a cluster ('dfs-core
+    init', 'dfs-core join').
     """
 
 
@@ -72,10 +73,21 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
     _show(cluster, cluster.nodes(), as_json)
     if fresh and not as_json:
         say(f"the recovery sheet is in {cluster.root / SHEET_NAME}")
-    if default_node() is not None:
-        first = shell_word(cluster.nodes()[0].data_dir)
-        say(f"other commands use this machine's own node; to use the local cluster, add --data-dir {first}")
+    _say_how_to_practise(cluster)
     return 0
+
+
+def _say_how_to_practise(cluster: LocalCluster) -> None:
+    """Print the command that directs a shell to `cluster`, if this machine has another one that comes first."""
+    data_dirs = [Path(node.data_dir) for node in cluster.nodes()]
+    route = default_route()
+    if route is Route.LOCAL or default_node() in data_dirs:
+        return
+    used = "the cluster that this machine has joined" if route is Route.OPERATOR else "this machine's own node"
+    export = f"export DFS_DATA_DIR={shell_word(str(data_dirs[0]))}"
+    if os.environ.get("DFS_CONNECT"):  # it would come first
+        export += " DFS_CONNECT="
+    say(f"other commands use {used}; to practise in this shell, run: {export}")
 
 
 @local.command()

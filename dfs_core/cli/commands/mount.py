@@ -102,6 +102,10 @@ def mount(
     options = MountOptions(directory, folder, at, mount_cache_dir(), cache_size, node, allow_other)
     with _error_to_systemd():
         mount_point.prepare(directory)
+        if foreground and where.is_default:
+            from dfs_core.local.mount_service import tied_cluster
+
+            where.cluster = tied_cluster(directory)
 
     def run(detach: Callable[[], None]) -> int:
         end_imports()

@@ -16,7 +16,7 @@ from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option, warn_if_empty
 from dfs_core.cli.terminal import confirmed, input_lines, out, say
 from dfs_core.errors import ConfigError, DfsError, Expelled, InvalidInput
-from dfs_core.paths import default_node, operator_dir, service_restart, uses_operator
+from dfs_core.paths import Route, default_node, default_route, operator_dir, service_restart
 from dfs_core.problems.advice import MOVE_NODE
 from dfs_core.util.format import format_size, shell_word, short_id
 from dfs_core.util.sudo import with_sudo
@@ -247,7 +247,7 @@ def join(
         return place.start_service() if place.is_system else run_here(data_dir) if start else 0
     if operator:
         out(f"joined cluster {joined.cluster_id} as operator {short_id(joined.node_id)}")
-        is_default = not data_dir and uses_operator()
+        is_default = not data_dir and default_route() is Route.OPERATOR
         option = "" if is_default else f" --operator-dir {shell_word(str(place.directory))}"
         say(f"try it: dfs-core status{option}")
         return 0

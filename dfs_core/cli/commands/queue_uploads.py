@@ -9,7 +9,7 @@ Its state is one of:
 - "waits": one of these disks is missing, the error may be temporary (`RETRYABLE_CODES`), or the command was
   interrupted. If the cluster was reached but could not store the files (`REFUSED`), the delay grows with each attempt,
   because each attempt may send all files again.
-- "failed": any other error, for example that the machine now uses a different cluster than the job was queued for.
+- "failed": any other error, for example that the machine no longer has the cluster that the job was queued for.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from dfs_core.cli.options import json_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import INTERRUPTED, OK, QUEUED, QUEUED_FOR, RETRYABLE_CODES, NodeSelector
 from dfs_core.cli.terminal import out, printable, say
+from dfs_core.client.connections.tied_cluster import cluster_in
 from dfs_core.errors import DfsError, NotFound
 from dfs_core.local.queued_jobs import (
     PAUSE_S_MIN,
@@ -43,7 +44,6 @@ from dfs_core.local.queued_jobs import (
     save_job,
     stuck_jobs,
 )
-from dfs_core.machine.system_node import is_administrator, system_node_in
 from dfs_core.paths import home, meant_node, operator_dir
 from dfs_core.problems.text_parsers import child_error
 from dfs_core.util.child_python import python_command, python_environment
@@ -84,15 +84,11 @@ def _identity(job: Job) -> tuple[object, ...]:
 
 def _cluster_of(where: NodeSelector) -> str:
     """Return the id of the cluster that `where` selects, or "" if it cannot be read from a local directory."""
-    from dfs_core.store.data_dir import marker_of  # listing the queue does not need this import
-
     if where.control:
         return ""
     with suppress(DfsError):
         folder = (where.operator_dir or operator_dir()) if where.is_remote else meant_node(where.data_dir).folder
-        if folder and (system := system_node_in(folder)) and not is_administrator(system, os.getuid()):
-            return system.cluster
-        return str(marker_of(folder).cluster) if folder else ""
+        return cluster_in(folder) if folder else ""
     return ""
 
 

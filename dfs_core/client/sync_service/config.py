@@ -36,8 +36,8 @@ ID_PREFIX_MIN = 4  # minimum length of an id prefix; a shorter one could be the 
 class NodeTarget(msgspec.Struct, frozen=True):
     """The node that a synced folder connects to, as given by the command line options.
 
-    If all fields are empty, the machine's default node is used. With `system`, `data_dir` was the directory of the
-    system node, and the folder follows that node if it moves.
+    If all fields are empty, the folder finds its cluster on this machine by the id (`tied_cluster.py`). With `system`,
+    `data_dir` was the directory of the system node, and the folder follows that node if it moves.
     """
 
     data_dir: str = ""

@@ -6,14 +6,15 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable
 
-from dfs_core.client.api.client import Client, connect_to_selected
+from dfs_core.client.api.client import Client, connect_by, connect_to_selected
 from dfs_core.client.api.cluster_calls import WATCH_S_MAX
-from dfs_core.client.sync_service.config import NodeTarget
+from dfs_core.client.connections.tied_cluster import route_to
+from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged
 from dfs_core.encoding.message_base import Done, Message, RequestFor
 from dfs_core.errors import DfsError, NotAdmitted, PeerUnreachable
 from dfs_core.machine.system_node import system_node
-from dfs_core.paths import SelectedNode, meant_node, operator_dir
+from dfs_core.paths import Route, SelectedNode, meant_node, operator_dir
 
 
 class SharedClient:
@@ -66,17 +67,18 @@ class Connections:
     """A pool with one open `SharedClient` per node that synced folders use."""
 
     def __init__(self) -> None:
-        self._open: dict[NodeTarget, SharedClient] = {}
+        self._open: dict[NodeTarget | Route, SharedClient] = {}
         self._opening = asyncio.Lock()
 
-    async def get(self, target: NodeTarget) -> SharedClient:
-        """Return the connection to `target`, opening it on first use. It reconnects automatically after that.
+    async def get(self, folder: SyncedFolder) -> SharedClient:
+        """Return the connection of `folder`, opening it on first use. It reconnects automatically after that.
 
         Raises the errors of `connect` if it cannot be opened.
         """
+        target = await _resolved(folder.reach, folder.cluster)
         async with self._opening:
             if target not in self._open:
-                self._open[target] = SharedClient(await connect(target))
+                self._open[target] = SharedClient(await _connect(target))
             return self._open[target]
 
     async def close(self) -> None:
@@ -86,12 +88,22 @@ class Connections:
         self._open.clear()
 
 
-async def connect(target: NodeTarget) -> Client:
-    """Connect to the node `target` and return the client.
+async def connect(target: NodeTarget, cluster: str = "") -> Client:
+    """Connect to the node `target` or, if that is empty, to the cluster with the id `cluster`. Return the client.
 
     Raises NodeNotRunning or PeerUnreachable if the node cannot be reached, and ConfigError if the settings or
     credentials for it are unusable.
     """
+    return await _connect(await _resolved(target, cluster))
+
+
+async def _resolved(target: NodeTarget, cluster: str) -> NodeTarget | Route:
+    return await asyncio.to_thread(route_to, cluster) if target == NodeTarget() else target
+
+
+async def _connect(target: NodeTarget | Route) -> Client:
+    if isinstance(target, Route):
+        return await connect_by(target)
     if target.connect or target.operator_dir:
         directory = target.operator_dir or operator_dir()
         try:

@@ -31,12 +31,13 @@ NOT_TOLD = "the cluster cannot be reached; the sync service will tell it about t
 class _Marker(msgspec.Struct, frozen=True):
     id: str
     reach: NodeTarget
+    cluster: str = ""
 
 
 def mark_reported(folder: SyncedFolder, config_dir: Path) -> None:
     """Write the folder's marker, unless the disk is full, which must not prevent a report. Does blocking I/O."""
     path = _marker_path(folder, config_dir)
-    marker = _Marker(folder.id, folder.reach)
+    marker = _Marker(folder.id, folder.reach, folder.cluster)
     if _read(path) != marker:
         with contextlib.suppress(OSError):
             replace_json_file(path, msgspec.to_builtins(marker), durable=True)
@@ -79,7 +80,7 @@ async def _send(path: Path) -> bool:
     """Report one removal and delete its marker. Return False if that must be tried again."""
     if marker := await asyncio.to_thread(_read, path):
         try:
-            async with await connect(marker.reach) as client:
+            async with await connect(marker.reach, marker.cluster) as client:
                 await SharedClient(client).send(ReportFolderRemoved(marker.id))
         except (ConfigError, NotAdmitted):
             pass  # this machine has left the cluster

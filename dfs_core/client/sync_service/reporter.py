@@ -91,7 +91,7 @@ class FolderReporter:
         return max(self._error_began_at + BRIEF_S * latest.may_be_brief, self._errors_sent_at[0] + REPEAT_S)
 
     async def _send(self) -> None:
-        connection = await self._connections.get(self._folder.reach)
+        connection = await self._connections.get(self._folder)
         folder = self._folder
         await asyncio.to_thread(mark_reported, folder, self._config_dir)
         is_new = self._result_due_at() <= self._now()

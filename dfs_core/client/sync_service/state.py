@@ -10,13 +10,17 @@ from typing import Literal
 
 import msgspec
 
+from dfs_core.client.connections.tied_cluster import route_to
 from dfs_core.client.sync_service.config import (
+    NodeTarget,
     SyncedFolder,
     daemon_is_outdated,
     daemon_pid,
     default_config_dir,
     replace_json_file,
 )
+from dfs_core.errors import ConfigError
+from dfs_core.paths import Route, default_route
 from dfs_core.problems.advice import RENEW_SYNC
 from dfs_core.util.format import shell_word
 
@@ -117,14 +121,29 @@ def current_state(folder: SyncedFolder, config_dir: Path | None = None) -> Folde
     """Return a folder's state as it should be shown to the user. Does blocking I/O.
 
     The saved status is overridden by "paused" if the folder is paused, or by "stopped" if no daemon is running. A
-    daemon that was not restarted after an upgrade adds a note.
+    daemon that was not restarted after an upgrade adds a note, and so does a folder that was left behind with the local
+    cluster.
     """
     state = read_state(folder, config_dir)
+    if _is_left_behind(folder):
+        note = (
+            "synced with the practice cluster, not with the one that commands use; to change that, run"
+            f" 'dfs-core folder remove {shell_word(folder.key)}', and add it again"
+        )
+        state = msgspec.structs.replace(state, notes=(note, *state.notes))
     if folder.paused:
         return msgspec.structs.replace(state, state="paused")
     if daemon_is_outdated(config_dir):
         return msgspec.structs.replace(state, notes=(OUTDATED, how_to_renew(folder), *state.notes))
     return state if daemon_pid(config_dir) else msgspec.structs.replace(state, state="stopped")
+
+
+def _is_left_behind(folder: SyncedFolder) -> bool:
+    """Return whether the folder was added while the local cluster was the default, which it no longer is."""
+    with contextlib.suppress(ConfigError):  # the sync service reports it
+        if folder.reach == NodeTarget() and default_route() is not Route.LOCAL:
+            return route_to(folder.cluster) is Route.LOCAL
+    return False
 
 
 def how_to_renew(folder: SyncedFolder) -> str:

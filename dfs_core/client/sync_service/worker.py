@@ -154,7 +154,7 @@ class FolderWorker:
             await asyncio.to_thread(_check_privacy_settings, path)
         if not await asyncio.to_thread(is_folder, path) and not await self._recreate_if_requested(path):
             return
-        connection = await self._connections.get(self._folder.reach)
+        connection = await self._connections.get(self._folder)
         await self._check_cluster(connection.client)
         sync = await asyncio.to_thread(Synchroniser, connection.client, path, self._folder.key, self._options(), self)
         self._root_paths = {"", self._folder.path, await asyncio.to_thread(os.path.realpath, path)}

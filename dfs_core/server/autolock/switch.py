@@ -21,6 +21,7 @@ from dfs_core.crypto.recovery import RecoverySheet, epochs_text
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.db import page_encryption
 from dfs_core.encoding.autolock_switch_messages import AutolockPreview
+from dfs_core.encoding.marker_format import Marker
 from dfs_core.encoding.peer_messages import MemberRecord
 from dfs_core.errors import InvalidInput
 from dfs_core.server.autolock.conversion import turn_off, turn_on
@@ -30,7 +31,7 @@ from dfs_core.server.creation.locked_creation import ONLY_FULL_NODES
 from dfs_core.server.databases.db_repair import STATE_NAME
 from dfs_core.server.databases.db_upgrade import upgrade_databases
 from dfs_core.server.members.heartbeat import load_members
-from dfs_core.store.data_dir import DataDir, Marker
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
 
 

@@ -31,6 +31,7 @@ from dfs_core.encoding.commands import (
     encode_batch,
     encode_command,
 )
+from dfs_core.encoding.marker_format import Marker
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import (
     InvalidInput,
@@ -49,7 +50,7 @@ from dfs_core.server.config import IDENTITY_NAME, SECRETS_NAME, NodeConfig, merg
 from dfs_core.server.config_file import save_config
 from dfs_core.server.creation.locked_creation import begin_locked, give_sheet_slot
 from dfs_core.server.members.heartbeat import save_members
-from dfs_core.store.data_dir import DataDir, Marker
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.open import claimed_objects
 from dfs_core.util.format import format_size
 

@@ -21,6 +21,7 @@ from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.invitation import Invitation, redeem_proof
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.crypto.signed_node_names import NameRecord
+from dfs_core.encoding.marker_format import FORMAT_DELETION_HOLD, FORMAT_PLAIN, Marker
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, encode_operator
 from dfs_core.encoding.peer_messages import Admitted, MembersKnown, Redeem
 from dfs_core.errors import (
@@ -46,7 +47,7 @@ from dfs_core.server.creation.cluster_init import capacity_to_offer, claim_objec
 from dfs_core.server.creation.locked_creation import ONLY_FULL_NODES, begin_locked, give_sheet_slot
 from dfs_core.server.members.addresses import check_listening, own_addresses, uses_mdns
 from dfs_core.server.members.heartbeat import save_members
-from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, FORMAT_PLAIN, DataDir, Marker
+from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.discovery import find_node, interfaces_of
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import connect_tls

@@ -64,6 +64,7 @@ from dfs_core.encoding.commands import (
     encode_command,
 )
 from dfs_core.encoding.control_messages import Drilled
+from dfs_core.encoding.marker_format import Marker
 from dfs_core.encoding.peer_messages import (
     MemberRecord,
     MembersKnown,
@@ -106,7 +107,7 @@ from dfs_core.server.recovery.snapshot_unpacker import DownloadProgress, Snapsho
 from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivors
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 from dfs_core.server.recovery.vault_sources import DirectVaultSource, MissingDisk, storage_named
-from dfs_core.store.data_dir import MARKER_NAME, DataDir, Marker, marker_of
+from dfs_core.store.data_dir import MARKER_NAME, DataDir, marker_of
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.format import counted, short_id
 from dfs_core.util.shield import finish_future

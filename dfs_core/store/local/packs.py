@@ -41,10 +41,11 @@ from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import data_end, open_file, read_range, size_of_file
 from dfs_core.disk.fsync import drop_cached
 from dfs_core.disk.io_error_classification import NO_ROOM, is_damage, read_or_empty, skip_damaged_file
+from dfs_core.encoding.marker_format import FORMAT_PACKED
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address, PartitionSum
 from dfs_core.store.base import Buffer, Count, Summaries
-from dfs_core.store.data_dir import FORMAT_PACKED, PACKS_NAME, raise_format
+from dfs_core.store.data_dir import PACKS_NAME, raise_format
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local.linked_directories import beside
 from dfs_core.store.local.pack_deletions import PackDeletions

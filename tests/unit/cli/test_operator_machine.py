@@ -1,25 +1,36 @@
 """A machine without a node: its synced folder outlives the node that it was added with, and `doctor` checks it."""
 
 import asyncio
+import dataclasses
 import json
+import logging
 import shutil
+import signal
 
 import pytest
+import pytest_asyncio
+from msgspec.structs import replace
 
+from dfs_core.cli.commands import mount
 from dfs_core.client import Client, NotAdmitted, PeerUnreachable
 from dfs_core.client.connections.operator_connection import IDENTITY_PATH, Operator
 from dfs_core.client.sync_service.config import NodeTarget, default_config_dir, load_folders
 from dfs_core.client.sync_service.connections import connect
-from dfs_core.local import folder_service
-from dfs_core.paths import CLUSTER_NAME, local_root, operator_dir
+from dfs_core.client.sync_service.state import current_state
+from dfs_core.local import folder_service, state
+from dfs_core.local.mount_service import mount_service, plan_for
+from dfs_core.mount import mount_point
+from dfs_core.paths import CLUSTER_NAME, local_root, operator_dir, record_own_node
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.creation.cluster_join import join
 from dfs_tui.__main__ import clusters_of, options_of
 from dfs_tui.cluster.connect import dial
+from dfs_tui.sync.tasks import node_target
 from tests.cluster.problems.cluster_setup import restore_as, start_again, vault_with_restore_point
 from tests.support.sync_machines import Machine
-from tests.support.virtual_time import advance, advance_until
+from tests.support.virtual_time import advance, advance_until, settle
+from tests.world import World
 
 from .command import run
 
@@ -128,20 +139,105 @@ async def test_a_new_node_is_accepted_but_one_of_another_cluster_is_not(own_worl
         assert "another cluster" in (await dfs(*adding, address(other), "--operator-dir", tmp_path / "second")).err
 
 
-async def test_commands_and_the_dashboard_use_the_joined_cluster_and_warn_if_a_local_one_hides_it(own_world, tmp_path):
+@pytest_asyncio.fixture(loop_scope="module")
+async def practice():
+    """A running local cluster of one node, as a world."""
+    async with World.running(local_root()) as world:
+        local_root().joinpath(CLUSTER_NAME).write_text('{"nodes": [{"name": "one", "port": 1}]}')
+        (local_root() / "one").mkdir()
+        (local_root() / "one/data").symlink_to(world.place / "n1")
+        yield world
+
+
+async def test_the_joined_cluster_comes_before_the_practice_cluster(own_world, practice, tmp_path):
+    async def cluster_of(connecting):
+        async with await connecting as client:
+            return (await client.status()).cluster
+
+    assert await cluster_of(Client.connect()) == practice.founded.cluster_id
     await become_operator(own_world)
     (tmp_path / "tax.txt").write_text("tax")
     assert (await dfs("put", tmp_path / "tax.txt", "letters/")).code == 0
     assert await own_world.client.retrieve("letters/tax.txt") == b"tax"
     (shown,) = clusters_of(options_of([]))
-    async with await dial(shown.location) as client:
-        assert (await client.status()).cluster == (await own_world.client.status()).cluster
+    assert await cluster_of(dial(shown.location)) == await cluster_of(Client.connect()) == own_world.founded.cluster_id
+    assert await cluster_of(connect(node_target("", ""))) == practice.founded.cluster_id  # for the dashboard's --local
 
-    local_root().mkdir()
-    (local_root() / CLUSTER_NAME).write_text("{}")
-    hidden = await dfs("ls")
-    assert hidden.code != 0 and "this uses the local cluster" in hidden.err
-    assert "letters" in (await dfs("ls", "--operator-dir", operator_dir())).out
+    await own_world.stop(own_world.node)
+    assert (await dfs("put", tmp_path / "tax.txt")).code == 9
+    with pytest.raises(PeerUnreachable):
+        await Client.connect()
+    assert not (await practice.client.page_keys("")).entries
+
+
+async def test_a_client_of_the_practice_cluster_does_not_reconnect_to_another(own_world, practice):
+    async with Client.connect() as client:
+        record_own_node(own_world.place / "n1")
+        async with practice.stopped():
+            await settle()
+        assert (await client.status()).cluster == practice.founded.cluster_id
+
+
+async def test_a_synced_folder_stays_with_its_cluster_and_says_so(own_world, practice, tmp_path):
+    for name in ("early", "late"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "a").write_text(name)
+    assert (await dfs("folder", "add", tmp_path / "early")).code == 0
+    await become_operator(own_world)
+    assert (await dfs("folder", "add", tmp_path / "late")).code == 0
+    assert "with another cluster" in (await dfs("folder", "add", tmp_path / "early")).err
+    machine = Machine(own_world, default_config_dir())
+    await practice.stop(practice.node)
+    async with machine.running(lambda state: "local up" in state.problem):
+        practice.node = await practice.start("n1")
+        await advance_until(lambda: machine.state(0).state == machine.state(1).state == "same")
+        early, late = (current_state(folder).notes for folder in load_folders())
+        assert "practice cluster" in early[0] and not late
+        for world, key in ((practice, "early"), (own_world, "late")):
+            assert [entry.key async for entry in world.client.keys("")] == [f"{key}/a"]
+            await advance_until(world.client.remembered_folders, len)
+            assert [each.key for each in await world.client.remembered_folders()] == [key]
+    assert (await dfs("folder", "remove", "early")).code == 0
+    assert not await practice.client.remembered_folders()
+
+
+@pytest.mark.parametrize(
+    ("unit_by", "practice_by", "installed", "mounts"),
+    [
+        ("today", "today", "before joining", "practice"),
+        ("today", "0.17.0", "after joining", "joined"),
+        ("0.17.0", "0.17.0", "after joining", "practice"),
+        ("0.17.0", "today", "after joining", "joined"),
+    ],
+)
+async def test_a_mount_at_login_keeps_its_cluster(
+    own_world, practice, tmp_path, monkeypatch, unit_by, practice_by, installed, mounts
+):
+    async def instead_of_fuse(options, connect, stop, on_ready):
+        async with await connect() as client:
+            mounted.append((await client.status()).cluster)
+
+    mounted, directory = [], tmp_path / "films"
+    monkeypatch.setattr(signal, "getsignal", lambda _: signal.SIG_IGN)  # the command runs in a thread
+    monkeypatch.setattr(logging, "basicConfig", lambda **_: None)
+    monkeypatch.setattr(mount_point, "prepare", lambda _: None)
+    monkeypatch.setattr(mount, "run_mount", instead_of_fuse)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    if practice_by == "today":
+        state.change(local_root(), lambda known: replace(known, created_by=state.load(tmp_path).created_by))
+    plan = plan_for(directory, "", ())
+    await become_operator(own_world)
+    if installed == "after joining":
+        plan = plan_for(directory, "", ())
+    if unit_by == "0.17.0":
+        plan = dataclasses.replace(plan, variables=plan.variables[:-1])
+    service = mount_service(directory)
+    service.path.parent.mkdir(parents=True)
+    service.path.write_text(service.text(plan))
+    for name, value in plan.variables:
+        monkeypatch.setenv(name, value)
+    assert (await dfs(*plan.command[plan.command.index("mount") :])).code == 0
+    assert mounted == [{"practice": practice, "joined": own_world}[mounts].founded.cluster_id]
 
 
 async def test_adding_a_folder_again_changes_only_its_address_and_excludes(own_world, tmp_path):

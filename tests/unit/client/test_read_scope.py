@@ -74,7 +74,7 @@ async def test_a_confirmed_read_moves_to_a_node_that_has_a_leader(own_world, mon
     other = await own_world.join("full")
     await advance_until(lambda: other.full.consensus.leader is not None)
     sockets = (own_world.control, Path(str(other.ready_line["control"])))
-    monkeypatch.setattr("dfs_core.client.api.client.meant_node", lambda _: SelectedNode(sockets, ""))
+    monkeypatch.setattr("dfs_core.client.api.client.nodes_at", lambda _: SelectedNode(sockets, ""))
     async with Client.connect() as client:
         with own_world.without_leader():
             assert (await client.stat(own_world.key("a"))).stale

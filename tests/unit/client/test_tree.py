@@ -21,12 +21,13 @@ from dfs_core.client.folders.state.stat_cache import StatCache
 from dfs_core.client.local_files.found_files import mtime_of
 from dfs_core.client.local_files.partial_files import partial_name
 from dfs_core.client.tree import STAT_CACHE_NAME, Walked
+from dfs_core.encoding.marker_format import Marker
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, encode_operator
 from dfs_core.encoding.peer_messages import MembersKnown
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.local.state import ClusterRecord, save
 from dfs_core.model.ids import ClusterId, NodeId, check_key
-from dfs_core.store.data_dir import DataDir, Marker
+from dfs_core.store.data_dir import DataDir
 from tests.support import isolation
 
 from .conftest import Watcher

@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from dfs_core import __version__
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.errors import ConfigError, StoreError
 from dfs_core.limits import MIB
@@ -29,7 +30,7 @@ from dfs_core.model.ids import NodeId
 
 
 def test_saved_state_is_loaded(tmp_path):
-    assert state.load(tmp_path) == ClusterRecord()
+    assert state.load(tmp_path) == ClusterRecord(created_by=__version__)
     nodes = (NodeRecord("n1", 3000, "ab", "/c", 7, "boot:1", True), NodeRecord("n2", 7000))
     record = ClusterRecord(made=2, nodes=nodes)
     state.save(tmp_path, record)

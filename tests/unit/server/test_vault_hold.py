@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec import structs
 
+from dfs_core.encoding.marker_format import FORMAT_DELETION_HOLD, FORMAT_PLAIN, Marker
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import ConfigError, StoreError
 from dfs_core.limits import PACKED_BYTES_MAX
@@ -15,7 +16,7 @@ from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.maintenance.vault_hold import DAY_S, HOLD_S_DEFAULT, SNAPSHOTS_BYTES, VaultHold, with_hold
 from dfs_core.store import data_dir as folders
-from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, FORMAT_PLAIN, DataDir, Marker
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.hold.deletion_hold import DeletionHoldStore
 from dfs_core.store.hold.deletion_hold_index import HELD_NAME, read_roots
 from dfs_core.store.local.local_backend import FileChunkStore

@@ -8,9 +8,10 @@ import os
 
 import pytest
 
+from dfs_core.encoding.marker_format import Marker
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.model.ids import Address, ClusterId, NodeId
-from dfs_core.store.data_dir import DataDir, Marker
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.hold.deletion_hold import DeletionHoldStore
 from dfs_core.store.hold.deletion_hold_index import HELD_NAME, DeletionHoldIndex

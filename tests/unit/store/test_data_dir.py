@@ -15,12 +15,13 @@ from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.autolock.slots import read_slots
 from dfs_core.catalog.log_end_marker import LogPosition
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.encoding.marker_format import Marker
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.replication.log.stamp_file import StampFile
 from dfs_core.server.creation.locked_creation import begin_locked, give_sheet_slot
 from dfs_core.store import data_dir as module
-from dfs_core.store.data_dir import DataDir, Marker
+from dfs_core.store.data_dir import DataDir
 from tests.support.autolock import also_with_autolock, reboot
 from tests.support.crash_disk import RecordingDisk, make_tree, states_after
 from tests.support.odd_files import KINDS, lengthen, make_odd

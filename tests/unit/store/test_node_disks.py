@@ -13,11 +13,12 @@ from unittest.mock import patch
 import psutil
 import pytest
 
+from dfs_core.encoding.marker_format import Marker
 from dfs_core.errors import ChunkNotFound, InvalidInput, Refused, StoreError
 from dfs_core.limits import GIB, KIB, MIB
 from dfs_core.model.ids import PARTITION_COUNT, Address, ClusterId, NodeId, sum_of
 from dfs_core.model.storage_state import HUNG_S
-from dfs_core.store.data_dir import DataDir, Marker, marker_of
+from dfs_core.store.data_dir import DataDir, marker_of
 from dfs_core.store.disks import disk_mover
 from dfs_core.store.disks.disk_list import DiskOwner, create_disk_directory
 from dfs_core.store.disks.multi_disk_store import MultiDiskStore

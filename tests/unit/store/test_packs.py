@@ -10,11 +10,12 @@ from unittest.mock import Mock
 
 import pytest
 
+from dfs_core.encoding.marker_format import Marker
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.store import directory_usage
-from dfs_core.store.data_dir import DataDir, Marker
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local import pack_deletions, pack_index_cache, packs
 from dfs_core.store.local.local_backend import FileChunkStore
