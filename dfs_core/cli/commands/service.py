@@ -259,8 +259,8 @@ def restart(everything: bool, system: bool, unit: str, unit_dir: Path | None) ->
     """Restart the node's service and the sync service, for example after an upgrade, and wait until the node answers.
 
     Mounts that come back at login are restarted too, unless they are unmounted. With sudo, this restarts the system
-    service, and the running sync services and mounts of all users. The exit code is 13 if the node or a mount does not
-    start.
+    service, and the running sync services and mounts of all users. The exit code is 13 if a restart is refused, or if
+    the node or a mount does not start.
     """
     if everything:
         return _restart_all()
@@ -285,10 +285,8 @@ def restart(everything: bool, system: bool, unit: str, unit_dir: Path | None) ->
 
 
 def _restart_clients_of_all_users() -> list[bool]:
-    """Restart the running sync services and mounts. Nothing waits for them, so each counts as started."""
-    clients = [running for running in _running_services() if running.is_client]
-    _restart_each(clients)
-    return [True for _ in clients]
+    """Restart the running sync services and mounts. Return for each whether systemd has accepted the request."""
+    return _restart_each([running for running in _running_services() if running.is_client])
 
 
 def _restart_own_clients() -> list[bool]:
@@ -340,20 +338,23 @@ def _running_services() -> list[RunningService]:
     return running_services() if sys.platform == "linux" else []
 
 
-def _restart_each(services: list[RunningService]) -> None:
-    """Restart the services without waiting for them."""
+def _restart_each(services: list[RunningService]) -> list[bool]:
+    """Restart the services without waiting for them. Return for each whether systemd has accepted the request."""
+    accepted = []
     for running in services:
-        if running.restart():
+        accepted.append(running.restart())
+        if accepted[-1]:
             out(f"restarting {running}")
         else:
             say(f"{running} could not be restarted")
+    return accepted
 
 
 def _restart_all() -> int:
     """Restart every running service of this installation, as a package does after an upgrade. Stopped ones stay so."""
     service_setup.check_root()
     pending = _running_services()
-    _restart_each(pending)
+    accepted = _restart_each(pending)
     give_up_at = time.monotonic() + RESTART_ALL_S
     while True:
         pending = [restarted for restarted in pending if not restarted.is_active()]
@@ -363,7 +364,7 @@ def _restart_all() -> int:
     for restarted in pending:
         say(f"{restarted} has not started yet; see its journal")
     keepalived.renew(say)  # after the node, which responds to its checks
-    return NOT_RUNNING if pending else 0
+    return NOT_RUNNING if pending or not all(accepted) else 0
 
 
 @service_command.command()

@@ -620,6 +620,20 @@ def test_root_restarts_the_clients_of_all_users_although_there_is_no_node(machin
     assert (result.return_value, result.output) == (0, "restarting mount.service of the system\n")
 
 
+@pytest.mark.parametrize("option", ["--system", "--all"])
+@pytest.mark.parametrize("command", ["mount", "folder run"])
+def test_a_refused_restart_fails_although_the_service_still_runs(machine, monkeypatch, option, command):
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    running = [RunningService(f"{name}.service", None, command) for name in ("refusing", "other")]
+    monkeypatch.setattr(service_commands, "running_services", lambda: running)
+    (machine / "systemctl").write_text(
+        '#!/bin/sh\ncase "$*" in try-restart*refusing*) exit 1;; *) echo ActiveState=active;; esac\n'
+    )
+    result = run("service", "restart", option)
+    assert result.return_value == 13 and "refusing.service of the system could not be restarted" in result.output
+    assert "restarting other.service" in result.output
+
+
 @pytest.mark.parametrize(("state", "code"), [("active", 0), ("activating", 13)])
 def test_restart_all_names_the_services_that_have_not_started(machine, monkeypatch, state, code):
     monkeypatch.setattr(os, "geteuid", lambda: 0)
