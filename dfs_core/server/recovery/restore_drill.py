@@ -113,9 +113,9 @@ class DrillWorker:
         for vault in vaults:
             if vault not in undialable:
                 addresses += self._addresses(vault)
-        result = await self._drill(addresses) if addresses else Drilled()  # an empty result counts as a failure
+        result = await self._drill(addresses) if addresses else None  # the report may be older than a vault's removal
         # A failure proves nothing if a vault was out of reach, or if the vaults fell behind during the drill.
-        if not result.ok and (undialable or not self._vault_cover().restorable):
+        if result is None or (not result.ok and (undialable or not self._vault_cover().restorable)):
             self._postpone(undialable)
             return False
         await self._save(result)

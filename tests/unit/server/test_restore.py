@@ -564,6 +564,23 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
     assert await worker.step(), "a result from the future delays nothing"
 
 
+@pytest.mark.parametrize("vault", ["has no address", "was just removed"])
+async def test_a_drill_without_a_vault_to_dial_keeps_the_last_result(cluster, monkeypatch, vault):
+    monkeypatch.setattr(restore_drill, "STARTUP_DELAY_S", 0.0)
+    worker, board = cluster.full.full.drill, cluster.full.chunk_service.health_board
+    await advance_until(lambda: cluster.full.health.report.vaults.restorable)
+    assert await worker.step()
+    last, report = worker.last, board.current()
+    monkeypatch.setattr(restore_drill, "PERIOD_S", 0.0)
+    monkeypatch.setattr(board, "current", lambda: report)  # the next audit has not run yet
+    if vault == "has no address":
+        monkeypatch.setattr(cluster.full.context.peers, "addresses", lambda _: ())
+    else:
+        await cluster.full.full.admission.remove(cluster.vault.node_id)
+    assert not await worker.step()
+    assert worker.last == last and last.ok
+
+
 async def test_a_drill_does_not_count_if_the_vaults_fall_behind_meanwhile(cluster, state, tmp_path, monkeypatch):
     monkeypatch.setattr(restore_drill, "STARTUP_DELAY_S", 0.0)
     covers = [VaultCover(restorable=True)]
