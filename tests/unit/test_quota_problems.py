@@ -7,6 +7,8 @@ import shlex
 import pytest
 
 from dfs_core.client import NotEnoughCopies, QuotaExceeded
+from dfs_core.client.transfers.upload import new_upload_id
+from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.limits import KIB, MIB
 from dfs_core.problems.kinds import without_names
 from dfs_core.server.space import quota_history, refused_uploads
@@ -24,6 +26,10 @@ async def shown(node, kind):
     (problem,) = await advance_until(lambda: listed_on(node, kind))
     assert "private" not in repr(without_names(problem))
     return problem
+
+
+def small_file(key, size):
+    return SmallFile(key, new_upload_id(), 0, 0, os.urandom(size))
 
 
 async def follow(world, problem, verb):
@@ -77,7 +83,7 @@ async def test_a_refused_move_onto_a_name_that_was_deleted_for_it_is_named_too(o
     assert await world.client.retrieve("private/doc") == b"old"
 
 
-@pytest.mark.parametrize("way", ["whole", "in a batch", "in parts"])
+@pytest.mark.parametrize("way", ["whole", "in a batch", "in a batch of Python", "in parts"])
 async def test_an_upload_that_a_full_cluster_refuses_is_a_problem_for_a_day(own_world, monkeypatch, tmp_path, way):
     world = own_world
     monkeypatch.setattr(refused_uploads, "SHOWN_S", 20.0)
@@ -91,6 +97,9 @@ async def test_an_upload_that_a_full_cluster_refuses_is_a_problem_for_a_day(own_
         for name in "ab":
             (tmp_path / "d" / name).write_bytes(os.urandom(80 * KIB))
         assert (await world.run("put", "-r", str(tmp_path / "d"), "--key", "private"))[0] == 6
+    elif way == "in a batch of Python":  # nothing repeats its files one by one
+        with pytest.raises(NotEnoughCopies):
+            await world.client.store_files([small_file(f"private/{name}", 80 * KIB) for name in "ab"])
     else:
         async with visiting(world) as visitor:
             dav = visitor(await world.client.create_access("one", bucket="private"))
@@ -100,6 +109,17 @@ async def test_an_upload_that_a_full_cluster_refuses_is_a_problem_for_a_day(own_
     assert re.search("the cluster was full, last 'private/[ab]'", problem.details)
     await advance(21)
     assert not await listed_on(world.node, "uploads_refused")
+
+
+async def test_a_refused_batch_whose_files_fit_later_is_no_problem(own_world):
+    await own_world.client.store("private/film", os.urandom(5 * MIB))
+    await limit_capacity(own_world, own_world.node, "5M")
+    with pytest.raises(NotEnoughCopies):
+        await own_world.client.store_files([small_file(name, 80 * KIB) for name in "ab"])
+    for name in "ab":
+        await own_world.client.store(name, b"short")
+    await advance(refused_uploads.REPEAT_S + 5)
+    assert not await listed_on(own_world.node, "uploads_refused")
 
 
 @pytest.mark.parametrize("lacks", ["room for the log", "room for a copy"])

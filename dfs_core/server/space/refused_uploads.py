@@ -11,10 +11,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
+from typing import NamedTuple
 
 import msgspec
 
 from dfs_core.errors import NotEnoughCopies, QuotaExceeded, StoreError
+from dfs_core.limits import SMALL_FILES_MAX
 from dfs_core.model.ids import FOLDER_PART, is_hidden
 from dfs_core.model.space.quotas import Quotas
 from dfs_core.problems.advice import FREE_SPACE
@@ -29,6 +31,7 @@ from dfs_core.util.format import command_line, counted, format_wall, suggest
 from dfs_core.util.last_known import LastKnown
 
 SHOWN_S = 86_400.0
+REPEAT_S = 30.0  # most clients repeat the files of a refused batch one by one, and some of them then fit
 SAVES_MAX = 20  # for each folder
 _NAMED_MAX = 3
 _HISTORY_ROWS = 16  # one save can add several empty versions and tombstones
@@ -48,6 +51,19 @@ class Refusals(msgspec.Struct, frozen=True):
     full_node: str = ""  # the short id of the node, if only that one had no room
 
 
+class _Cause(NamedTuple):
+    """What has refused an upload. `name` is that of its record, and the other fields are as in `Refusals`."""
+
+    name: str
+    quota_bytes: int
+    full_node: str
+
+    @classmethod
+    def of(cls, error: NotEnoughCopies) -> _Cause:
+        name, quota_bytes = (error.folder, error.quota_bytes) if isinstance(error, QuotaExceeded) else (_CLUSTER, 0)
+        return cls(name, quota_bytes, error.only_full_node)
+
+
 class RefusedUploads:
     def __init__(
         self, context: FullContext, reader: FileReader, records: RecordStore, quotas: Callable[[], Quotas]
@@ -58,22 +74,38 @@ class RefusedUploads:
         self._records = Topic(records, "refused uploads", Refusals)
         self._read_for: tuple[int, set[str]] = (-1, set())  # the log index and the keys
         self._restorable: dict[str, int] = {}  # the last content of the saved keys that are empty or missing
+        self._unrepeated: dict[str, tuple[_Cause, float]] = {}  # the keys of refused batches, with the time
         self._lookup = LastKnown(self._read, None)
 
     @asynccontextmanager
     async def recording(self, keys: Sequence[str]) -> AsyncIterator[None]:
-        """Record it if the block, which uploads `keys`, fails for lack of room."""
+        """Record it if the block, which uploads `keys`, fails for lack of room.
+
+        A file of a batch is recorded only if it is not sent again within REPEAT_S.
+        """
+        for key in keys:
+            self._unrepeated.pop(key, None)
         try:
             yield
         except NotEnoughCopies as error:
-            # Clients repeat the files of a batch one by one after it was refused, and some of them fit.
             if error.lacks_room and len(keys) <= 1:
-                with suppress(StoreError):  # the client must get the refusal
-                    self._record(error, await asyncio.to_thread(self._last_contents, keys))
+                await self._record(_Cause.of(error), keys)
+            elif error.lacks_room and len(self._unrepeated) < SMALL_FILES_MAX:
+                self._unrepeated |= dict.fromkeys(keys, (_Cause.of(error), self._context.clock.now()))
             raise
+
+    async def _record_unrepeated(self) -> None:
+        due: dict[_Cause, list[str]] = {}
+        for key, (cause, refused_at) in list(self._unrepeated.items()):
+            if self._context.clock.now() - refused_at >= REPEAT_S:
+                del self._unrepeated[key]
+                due.setdefault(cause, []).append(key)
+        for cause, keys in due.items():
+            await self._record(cause, keys)
 
     async def refresh(self) -> None:
         """Forget the old refusals, and look up which of the refused files have no content."""
+        await self._record_unrepeated()
         if self._context.has_majority():  # a node that is cut off cannot compare its clock
             since_ms = (self._context.clock_trust.trusted_wall() - SHOWN_S) * 1000
             self._records.note({name: None for name, each in self._records.all().items() if each.at_ms < since_ms})
@@ -107,16 +139,18 @@ class RefusedUploads:
                 found[file] = next((row.number for row in rows if row.size), 0)
         return found
 
-    def _record(self, error: NotEnoughCopies, contents: dict[str, int]) -> None:
-        if not contents:
-            return
-        name, quota_bytes = (error.folder, error.quota_bytes) if isinstance(error, QuotaExceeded) else (_CLUSTER, 0)
-        before = self._records.all().get(name)
+    async def _record(self, cause: _Cause, keys: Sequence[str]) -> None:
+        with suppress(StoreError):  # the client must get the refusal
+            if contents := await asyncio.to_thread(self._last_contents, keys):
+                self._note(cause, contents)
+
+    def _note(self, cause: _Cause, contents: dict[str, int]) -> None:
+        before = self._records.all().get(cause.name)
         saves = [each for each in before.saves.items() if each[0] not in contents] if before else []
         saves += [(key, number) for key, number in contents.items() if number]
         now_ms = int(self._context.clock.wall() * 1000)
-        refusals = Refusals([*contents][-1], now_ms, quota_bytes, dict(saves[-SAVES_MAX:]), error.only_full_node)
-        self._records.note({name: refusals})
+        refusals = Refusals([*contents][-1], now_ms, cause.quota_bytes, dict(saves[-SAVES_MAX:]), cause.full_node)
+        self._records.note({cause.name: refusals})
 
     def _saved_keys(self) -> set[str]:
         return {key for each in self._records.all().values() for key in each.saves}
