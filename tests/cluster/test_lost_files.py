@@ -13,6 +13,8 @@ import pytest
 
 from dfs_core.catalog import missing_versions
 from dfs_core.client.texts.problem_list import problems_of
+from dfs_core.client.transfers.upload import new_upload_id
+from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.encoding.peer_messages import AskChunks
 from dfs_core.errors import PeerUnreachable
 from dfs_core.model.ids import Address
@@ -143,6 +145,22 @@ async def test_the_files_that_only_a_vault_lists_are_named_and_the_remedy_ends_t
     await succeed(world, "recovery", "lift", "--yes")
     await restart(world)
     assert await kinds(world) == set()
+
+
+async def test_a_file_is_recoverable_although_more_than_a_thousand_newer_versions_are_lost(world):
+    (other,) = await join_voters(world, "full")
+    await with_vault(world)
+    async with forgotten(world, other):
+        await snapshot(world)
+        await store(world, "log")  # it is in no restore point
+        for _ in range(3):
+            await world.client.store_files([SmallFile("log", new_upload_id(), 0, 0, b"x" * 20_000) for _ in range(340)])
+        assert len(world.node.full.catalog.history("log", 2000)) == 1021
+        world.pause()
+        destroy(world, chunks_of(world, "log"))
+        await world.client.take_snapshot()
+        await advance(3)
+    assert await missing(world) == {"log": "recoverable"}
 
 
 async def test_the_count_falls_also_after_a_rotation_and_a_returned_file_is_never_counted_again(world):

@@ -13,6 +13,7 @@ from dfs_core.client import Client
 from dfs_core.client.api.shared_certificates import shared_certificates
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address
+from dfs_core.server.recovery.vault_comparison import VaultComparison
 from tests.simulation.cluster import SimNode, run_simulated
 from tests.simulation.contents import text
 from tests.simulation.recovery_cluster import RecoveryCluster
@@ -230,7 +231,8 @@ def test_no_version_is_given_up_if_its_chunks_belong_on_a_vault_that_is_off(tmp_
     simulated(tmp_path, scenario, vaults=2)
 
 
-def test_a_vault_that_rejoins_from_a_rival_restore_has_its_files_named(tmp_path, monkeypatch):
+@pytest.mark.parametrize("later_snapshots", [0, 30])
+def test_a_vault_that_rejoins_from_a_rival_restore_has_its_files_named(tmp_path, monkeypatch, later_snapshots):
     async def scenario(cluster: RecoveryCluster) -> None:
         _, one, other = cluster.nodes
         await store_all(cluster, "old")
@@ -257,7 +259,19 @@ def test_a_vault_that_rejoins_from_a_rival_restore_has_its_files_named(tmp_path,
             await cluster.ask(rival, rival.ready.store("new", b"draft %d" % draft))
         await cluster.command(rival, lambda client: client.take_snapshot())
         new = await restore_from(other, VERSIONS_GAP + 1000)
-        await cluster.rejoin(one, new)
+        with monkeypatch.context() as delayed:
+            delayed.setattr(VaultComparison, "unchecked", lambda _: {})
+            former = str(one.node_id)
+            await cluster.rejoin(one, new)
+            if later_snapshots:  # afterwards, the catalog drops its older snapshots, which the vault still has
+                await cluster.command(new, lambda client: client.lift_hold())
+                await cluster.command(new, lambda client: client.remove_member(former, force=True))
+            for number in range(later_snapshots):
+                await cluster.ask(new, new.ready.store("other", b"%d" % number))
+                await cluster.command(new, lambda client: client.take_snapshot())
+                await asyncio.sleep(1.0)
+        comparison = new.ready.full.recovery.vault_comparison
+        await cluster.until(lambda: one.node_id not in comparison.unchecked(), "the vault is compared", 60.0)
         assert await missing() == [("new", "recoverable")]
         await cluster.ask(new, new.ready.store("new", b"draft 29"))
         assert await missing() == []

@@ -85,6 +85,17 @@ def _is_in_gap(number: int, gaps: Iterable[VersionsLost]) -> bool:
     return any(gap.first <= number <= gap.last for gap in gaps)
 
 
+def _versions_before(catalog: CatalogReader, file: LostFile) -> Iterator[Version]:
+    """Yield the earlier versions of `file`, newest first."""
+    before = file.number
+    while page := catalog.history(file.key, _PAGE, before=before):
+        for row in page:
+            if row.removed:  # older versions belong to a file that was deleted
+                return
+            yield row
+        before = page[-1].number
+
+
 def has_same_content(reader: FileReader, one: Version, other: Version) -> bool:
     """Return whether two versions have the same content. Their tokens differ if the secret was rotated in between."""
     if one.removed or other.removed or one.size != other.size:
@@ -139,9 +150,7 @@ class LostFileList:
         earlier_versions = []
         with closing(CatalogReader(self._data_dir / name)) as catalog:
             for file in files:
-                for row in catalog.history(file.key, _PAGE, before=file.number):
-                    if row.removed:  # older versions belong to a file that was deleted
-                        break
+                for row in _versions_before(catalog, file):
                     if row.number > newest or _is_in_gap(row.number, gaps):
                         earlier_versions.append(LostFile(name, file.key, row.number))
         return earlier_versions

@@ -71,6 +71,7 @@ class VaultComparison:
         self._reading = asyncio.Lock()  # of the work directory
         self._failed: dict[NodeId, tuple[str, float]] = {}  # why, and when to try again
         self._next_pause_s: dict[NodeId, float] = {}  # doubles with each incomplete comparison
+        self._generations: dict[Address, bytes] = {}  # by snapshot, so that a retry does not download them again
         self._task = context.tasks.add(
             TaskRecord("vault_comparison", "compare the vaults with the recovered cluster", is_essential=False)
         )
@@ -207,9 +208,10 @@ class VaultComparison:
     async def _rival_log(self, snapshots: VaultSnapshots) -> list[VaultSnapshot]:
         """Return the snapshots of a rival of the current log, newest first. Both logs use the same indexes."""
         unknown = await asyncio.to_thread(self._unknown_in_current_log, snapshots.snapshots)
-        for at, state in enumerate(unknown[:UNREADABLE_MAX]):
-            path = await snapshots.catalog_if_readable(state)
-            if path and await asyncio.to_thread(_generation_id, path) != self._log.generation_id:
+        for at, state in enumerate(unknown):  # any number of dropped ones of the current log may come first
+            if state.root not in self._generations and (path := await snapshots.catalog_if_readable(state)):
+                self._generations[state.root] = await asyncio.to_thread(_generation_id, path)
+            if self._generations.get(state.root, self._log.generation_id) != self._log.generation_id:
                 return unknown[at:]
         return []
 
