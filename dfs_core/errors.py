@@ -305,9 +305,10 @@ class NotAllowed(DfsError):
     """The caller's role does not permit this request."""
 
     code = "not_allowed"
-    later_fields = ("is_removed",)
+    later_fields = ("is_removed", "second_copy_bytes")
 
     is_removed = False  # a node cannot join or be unlocked, because the cluster no longer knows it
+    second_copy_bytes = 0  # a node is unfit for the second copy of everything, which needs this capacity
     is_system_node = False  # this user may not use the node of this machine; no operator certificate would help
 
 

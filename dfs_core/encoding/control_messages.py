@@ -832,7 +832,7 @@ class CancelTransfer(ClientRequest, frozen=True, tag="cancel_transfer"):
 class Invited(Message, frozen=True, tag="invited"):
     """A new invitation. Anyone who has its `line` can join the cluster until it is used or expires.
 
-    `warnings` name the files that the new node would make less safe.
+    `warnings` say what the new node changes for files that have one copy.
     """
 
     line: str

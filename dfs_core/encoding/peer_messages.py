@@ -487,6 +487,7 @@ class Redeem(Message, frozen=True, tag="redeem"):
     name: bytes = b""
     away_ms: int = 0  # as in MemberRecord
     cluster: bytes = b""  # if set, the only cluster that the node may join, because it has chunks of that one
+    room: int | None = None  # how much of `capacity` its disk has free, if that is known
     reply = Admitted
     senders = JOINER
 

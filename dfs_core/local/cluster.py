@@ -212,7 +212,7 @@ class LocalCluster:
 
         `wish` holds the requested name, directory, port and so on. Raises InvalidInput if these cannot be used; nothing
         is changed then. Raises NodeNotRunning if no node is running to invite the new one. Raises NodeFailed if the
-        node fails to join or start; it is then still listed by `nodes()`.
+        node cannot join, or fails to start; in the second case it is still listed by `nodes()`.
         """
         report = on_progress or _ignore_progress
         async with self._change():
@@ -461,8 +461,15 @@ class LocalCluster:
             return text
 
         # The marker exists if an earlier run was interrupted after this step.
-        if not presence.exists(self._processes.plan(record).data_dir / MARKER_NAME):
-            record, _ = await self._set_up(record, wish, ["join", "-"], report, given=line)
+        plan = self._processes.plan(record)
+        if not presence.exists(plan.data_dir / MARKER_NAME):
+            is_new = not presence.exists(plan.folder)
+            try:
+                record, _ = await self._set_up(record, wish, ["join", "-"], report, given=line)
+            except NodeFailed:
+                if is_new and not presence.exists(plan.data_dir):  # it was refused, and has only a log
+                    await asyncio.to_thread(shutil.rmtree, plan.folder, ignore_errors=True)
+                raise
         report(record.name, "joined")
         return record
 

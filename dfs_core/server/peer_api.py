@@ -313,7 +313,7 @@ class PeerApi:
     async def _redeem(self, exchange: Exchange, request: Redeem) -> None:
         admission = self._current_admission()
         record, spent = await asyncio.to_thread(admission.check, request)
-        await admission.admit(record, spent, request.level)
+        await admission.admit(record, spent, request.level, request.room)
         if request.name:
             self._broadcast_name(request.name)
         admitted = await asyncio.to_thread(admission.welcome, record)

@@ -38,8 +38,8 @@ def content_of(directory: Path) -> dict[Path, bytes]:
 async def removed_with_last_copies(world: World, role: str, **options: object) -> Node:
     """Store FILES with one copy on two nodes, and remove the second one, whose chunks are on a real disk."""
     world.on_disk.add("n2")
-    await world.client.change_setting("copies", 1)
     other = await world.join(role, name="attic", zone="roof", **options)
+    await world.client.change_setting("copies", 1)
     for key, data in FILES.items():
         await world.client.store(key, data)
     await world.client.remove_member(str(other.node_id), force=True)
@@ -176,8 +176,8 @@ async def test_import_needs_only_the_chunks_and_verifies_them(own_world, in_buck
 
 async def test_import_does_not_trust_a_health_report_from_before_a_node_stopped(own_world):
     world = own_world
-    await world.client.change_setting("copies", 1)
     other = await world.join("vault")
+    await world.client.change_setting("copies", 1)
     await world.client.store("large", FILES["large"])
     world.answers[GetHealth] = await advance_until(world.client.health, lambda found: all_readable(found.report))
     await world.stop(other)
@@ -188,9 +188,9 @@ async def test_import_does_not_trust_a_health_report_from_before_a_node_stopped(
 
 async def test_files_that_only_a_former_catalog_lists_are_read_with_chunks_from_a_running_node(own_world, monkeypatch):
     world, directory = own_world, own_world.place / "n2"
-    await world.client.change_setting("copies", 1)
     world.on_disk.add("n2")
     other = await world.join("full")
+    await world.client.change_setting("copies", 1)
     await advance_until(lambda: other.full.consensus.leader is not None)
     await world.stop(other)
     early = (directory / "catalog.sqlite").read_bytes()
@@ -329,8 +329,8 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
 async def test_lost_and_remove_tell_where_the_chunks_of_a_rejoining_node_are(own_world):
     world = own_world
     world.on_disk.add("n2")
-    await world.client.change_setting("copies", 1)
     old = await world.join("vault")
+    await world.client.change_setting("copies", 1)
     await world.client.store("large", FILES["large"])
     await world.stop(old)
     await advance_until(lambda: world.run("lost"), lambda ended: "too old or rejected" in ended[1])

@@ -308,11 +308,12 @@ class SimCluster:
     async def found(self) -> None:
         """Create the cluster on the first node, join the others one by one, and wait until the voters are complete."""
         data_dir = self._directory / "n1"
+        is_pool = self.copies == 1 and bool(self._to_join)  # its owner lowers the setting after the joins
         created = init(
             data_dir,
             listen=address_of(1),
             capacity=CAPACITY_BYTES,
-            copies=self.copies,
+            copies=2 if is_pool else self.copies,
             chunk_bytes=self._chunk_bytes,
             settings=self._settings,
             placement_groups=self._placement_groups,
@@ -322,6 +323,8 @@ class SimCluster:
         await self.start(self.nodes[0])
         for role, away_ms in self._to_join:
             await self.join(role, away_ms)
+        if is_pool:
+            await self.command(self.nodes[0], lambda client: client.change_setting("copies", 1))
         wanted = min(self._always_on_count, 5 if self._always_on_count != 4 else 3)
         wanted += wanted == 2 and (WITNESS, 0) in self._to_join
         await self.until(

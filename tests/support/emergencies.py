@@ -288,7 +288,7 @@ class Site:
         desk = self.machine("desk")
         desk.run("dfs-core init --name desk --capacity 1G > /dev/null")
         desk.start()
-        desk.run(f"dfs-core settings chunk_bytes {CHUNK_BYTES_MIN} && dfs-core settings copies {copies}")
+        desk.run(f"dfs-core settings chunk_bytes {CHUNK_BYTES_MIN}")
         self.export_sheet(desk)
         for name in ("attic", "cellar"):
             self.machine(name).join(
@@ -296,6 +296,7 @@ class Site:
             )
         eventually_sync(lambda: len(desk.status()["voters"]) == 3)
         self.machine("shed").join(desk.run(f"dfs-core invite --role {fourth} 2> /dev/null"), three_disks=three_disks)
+        desk.run(f"dfs-core settings copies {copies}")  # after the joins, which would raise a 1
         await_connected(*self.machines)
         desk.store(FILM)
         desk.await_copies(files=1)

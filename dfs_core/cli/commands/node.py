@@ -205,9 +205,13 @@ def join(
     The inviting node must be running. Afterwards, run the new node with 'dfs-core node', or add --start to run it
     immediately. With --system, a service runs the node at once.
 
+    A cluster that keeps one copy on one node keeps two once a second node stores files. That node must have room for
+    all files, and cannot be intermittent.
+
     An operator invitation creates no node, but a directory with the credentials for the cluster. That directory is
     --data-dir, else DFS_OPERATOR_DIR, else 'operator' below DFS_HOME.
     """
+    from dfs_core.cli.join_remedies import naming_remedies
     from dfs_core.cli.new_node import NodePlace, place_for_node
     from dfs_core.crypto.invitation import Invitation
     from dfs_core.server.creation.cluster_join import join as join_cluster
@@ -222,7 +226,7 @@ def join(
     else:
         place = place_for_node(data_dir, system=system, chunks=chunks)
     passphrase = unlocking.passphrase()
-    with place.creating():
+    with place.creating(), naming_remedies(invitation, place.directory, chunks, away_s=away, as_json=as_json):
         if not operator:
             capacity = _checked_capacity(place.directory, capacity, chunks)
         joined = join_cluster(

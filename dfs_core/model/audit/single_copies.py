@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.second_copy import keeps_only_copy_on_one_node
 from dfs_core.problems.advice import MORE_COPIES
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.suggestion_kinds import SINGLE_COPIES, SINGLE_COPY_FOLDERS
@@ -25,7 +26,7 @@ def single_copy_suggestions(layout: Layout, folder_copies: Mapping[str, int]) ->
 
 def warnings_before_join(layout: Layout, folder_copies: Mapping[str, int], role: str) -> Iterator[str]:
     """Yield what the owner must know before one more node with this role stores chunks."""
-    if layout.copies == 1:
+    if layout.copies == 1 and layout.possible_holders and not keeps_only_copy_on_one_node(layout):
         yield _about_setting("will be", [*_storing_roles(layout), role], folder_copies).text
     if names := _single_copy_folders(folder_copies):
         yield f"these folders are set to 1 copy, and will also depend on the disk of the new node: {names}"

@@ -124,7 +124,7 @@ def preview(
     at_risk, lost = 0, 0
     moves: dict[NodeId, dict[bytes, int]] = {}
     placed: dict[NodeId, list[int]] = {
-        member.node: [0, 0] for member in before.members if member.stores_chunks and member.listed
+        member.node: [0, 0] for member in (*before.members, *after.members) if member.stores_chunks and member.listed
     }
     for address, size in sample:
         number = copies.get(address, 0) if copies else 0

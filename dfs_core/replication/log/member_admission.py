@@ -12,6 +12,7 @@ import logging
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import NamedTuple, Self
 
 from dfs_core.catalog.schema import END_OF_INVITATIONS
@@ -33,7 +34,8 @@ from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member, Role, check_permission, check_role
 from dfs_core.problems.advice import GET_NEW_INVITATION, explained
-from dfs_core.replication.log.member_list import members_in, record_of
+from dfs_core.replication.log.copies_guard import protect_only_copy, second_node_refusal
+from dfs_core.replication.log.member_list import member_of, members_in, record_of
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
 
@@ -179,7 +181,7 @@ class Admission:
         `reload` refreshes this node's member list. It is awaited after each admission or removal, so that the list is
         up to date when the call returns.
         """
-        self._has_autolock = has_autolock
+        self._context, self._has_autolock = context, has_autolock
         self._cluster, self._consensus, self._catalog = context.cluster, context.consensus, context.catalog
         self._token, self._identity, self._secrets = context.token, identity, secrets
         self._issued, self._addresses, self._reload = issued, addresses, reload
@@ -290,16 +292,17 @@ class Admission:
     def _is_listed(self, node: NodeId) -> bool:
         return any(each.node == node.digest and each.state != "removed" for each in members_in(self._catalog).members)
 
-    async def admit(self, record: MemberRecord, spent: bytes, level: int) -> None:
+    async def admit(self, record: MemberRecord, spent: bytes, level: int, room: int | None = None) -> None:
         """Commit the new member to the log and refresh this node's member list. Idempotent.
 
         `spent` is the hash of the invitation secret, and `level` is the highest feature level that the new node
-        supports. Raises NotAllowed if the invitation was already used or has ended, or if the new node does not support
-        the cluster's level.
+        supports. `room` is as in `Redeem`. Raises NotAllowed if the invitation was already used or has ended, if the
+        new node does not support the cluster's level, or if it is unfit for a second copy that it would have to hold.
         """
         if not await self._consensus.catch_up(patient=True):
             raise self._consensus.no_majority()
         issued = await asyncio.to_thread(self._valid_terms, spent)
+        await self._protect_only_copy(record, spent, room)
         has_presence = record.away_ms > 0 or record.witness
         outcome = await self._consensus.propose(
             Admit(self._token(16), spent, record, self._identity.node_id.digest, level)
@@ -315,6 +318,16 @@ class Admission:
             await self._consensus.propose(SetPresence(self._token(16), record.node, record.away_ms, record.witness))
         self._issued.mark_used(spent)
         await self._reload()
+
+    async def _protect_only_copy(self, record: MemberRecord, spent: bytes, room: int | None) -> None:
+        before = await asyncio.to_thread(self._catalog.layout)
+        is_spent = await asyncio.to_thread(self._catalog.is_spent, spent)
+        if is_spent or before.member(NodeId(record.node)):
+            return  # the log admits nobody new
+        after = replace(before, members=(*before.members, member_of(record)))
+        if refusal := await second_node_refusal(self._context, before, after, room):
+            raise refusal
+        await protect_only_copy(self._context, before, after)
 
     def welcome(self, record: MemberRecord) -> Admitted:
         """Build the reply to a newly admitted member: the member list and, for a full node, the secrets.

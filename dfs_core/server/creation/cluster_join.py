@@ -11,13 +11,15 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Generator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
+import msgspec
+
 from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.catalog.log import LogStore
-from dfs_core.crypto.identity import Identity
+from dfs_core.crypto.identity import Identity, node_id_of_certificate
 from dfs_core.crypto.invitation import Invitation, redeem_proof
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.crypto.signed_node_names import NameRecord
@@ -34,12 +36,14 @@ from dfs_core.errors import (
     StoreError,
 )
 from dfs_core.limits import AWAY_S_MAX, HANDSHAKE_TIMEOUT_S
-from dfs_core.model.copies.layout import FEATURE_LEVEL
+from dfs_core.model.copies.layout import FEATURE_LEVEL, Layout
+from dfs_core.model.copies.second_copy import spreads_only_copy
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.members.member import check_listen, check_zone, split_host_port
 from dfs_core.model.members.node_names import check_name, own_name
 from dfs_core.paths import expand_path
 from dfs_core.problems.advice import REACH_INVITER, explained
+from dfs_core.replication.log.copies_guard import RAISE_COPIES
 from dfs_core.replication.log.member_list import member_of
 from dfs_core.server.config import IDENTITY_NAME, SECRETS_NAME, NodeConfig, merged_config
 from dfs_core.server.config_file import save_config
@@ -121,7 +125,8 @@ def join(
     Raises InvalidInput if the invitation is malformed, NotAllowed if it is used, expired or unknown, and
     PeerUnreachable if the inviting node responds neither at its addresses nor on the local network. Raises ConfigError,
     StoreError or StoreFull if this machine cannot run the node as configured (port, directory, disk space); the
-    invitation then stays valid.
+    invitation then stays valid. It also does after a NotAllowed for a second storing node that is too small or
+    intermittent: a cluster that keeps one copy must keep two with that node.
     """
     if _is_in_event_loop():
         return cast(JoinResult, _join_in_thread(**locals()))
@@ -143,10 +148,12 @@ def join(
         raise InvalidInput(ONLY_FULL_NODES)
     with DataDir.create(data_dir) as directory:
         _clear_earlier_attempt(directory, invitation, autolock)
+        room = None
         try:
             if invitation.role != "operator":  # an operator stores nothing and does not listen
                 check_listening(config.listen)
                 capacity = capacity_to_offer(data_dir, capacity, chunks=config.chunks)
+                room = None if config.chunks else min(capacity, capacity_to_offer(data_dir, None))
             elif chunks:
                 raise InvalidInput("an operator stores nothing: leave out --chunks")
         except BaseException:
@@ -159,6 +166,7 @@ def join(
             has_lost_identity = begin_locked(directory, is_locked, passphrases)
             identity = load_or_create_identity(directory)
             request = join_request(invitation, identity, config, zone, capacity or 0, int(away_s * 1000))
+            request = msgspec.structs.replace(request, room=room)
             try:
                 return _become_member(directory, identity, invitation, request, config, settings)
             except NotAllowed as error:
@@ -385,4 +393,17 @@ async def _redeem_at(address: str, invitation: Invitation, request: Redeem, atte
         raise
     finally:
         await link.close("joined")
+    _check_only_copy_stays(answer, node_id_of_certificate(request.certificate))
     return answer
+
+
+def _check_only_copy_stays(admitted: Admitted, node: NodeId) -> None:
+    """Raise NotAllowed if `node` would take the only copy, because an inviter of 0.17.0 has not raised `copies`.
+
+    The node is a member by now. But it gets no chunks as long as its directory is unfinished.
+    """
+    after = Layout(admitted.revision, tuple(map(member_of, admitted.members)), admitted.copies)
+    before = replace(after, members=tuple(each for each in after.members if each.node != node))
+    if spreads_only_copy(before, after):
+        problem = "the cluster keeps 1 copy, which would move to this node, so the join is not finished"
+        raise NotAllowed(explained(problem, f"run '{RAISE_COPIES}' on the inviting node, and then repeat this command"))

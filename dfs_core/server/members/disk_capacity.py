@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from dfs_core.encoding.commands import SetMember
+from dfs_core.model.copies.layout_preview import MemberEdit, edited_layout
 from dfs_core.model.ids import NodeId
+from dfs_core.replication.log.copies_guard import protect_only_copy
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.util.format import format_size
@@ -33,6 +37,8 @@ def _needs_capacity(context: FullContext, node: NodeId, wanted: int) -> bool:
 
 
 async def _set_capacity(context: FullContext, node: NodeId, wanted: int) -> None:
+    before = await asyncio.to_thread(context.catalog.layout)
+    await protect_only_copy(context, before, edited_layout(before, {node: MemberEdit(capacity=wanted)}))
     outcome = await context.consensus.propose(SetMember(context.token(16), node.digest, capacity=wanted))
     if not outcome.reason:
         context.events.record("info", f"layout changed: the disks of {node.short} now hold {format_size(wanted)}")

@@ -28,8 +28,10 @@ from dfs_core.errors import DfsError, InvalidInput, NotLeader, Refused, StaleLay
 from dfs_core.limits import ASK_CHUNKS_MAX, AWAY_S_MAX
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, edited_layout, preview
+from dfs_core.model.copies.second_copy import spreads_only_copy
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.members.member import Member, check_state
+from dfs_core.replication.log.copies_guard import protect_only_copy, second_node_refusal
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.dispatch import answers
@@ -79,6 +81,7 @@ class LayoutApi:
 
         Only the leader has these counts. `only_on` is `AuditService.only_on`, and `held_here` is `ChunkStore.which`.
         """
+        self._context = context
         self._consensus = context.consensus
         self._catalog = context.catalog
         self._peers = context.peers
@@ -159,6 +162,9 @@ class LayoutApi:
         before = await asyncio.to_thread(self._catalog.layout)
         edits = _edits(request.changes)
         after = edited_layout(before, edits, request.copies or None)
+        refusal = await self._refusal(before, after)
+        if spreads_only_copy(before, after):
+            after = replace(after, copies=2)
         switches_to_groups = request.placement_groups and not before.placement_groups
         if switches_to_groups:
             after = replace(after, placement_groups=True)
@@ -180,7 +186,6 @@ class LayoutApi:
                 # The estimate assumes that chunks are where they belong. The search has found copies on other nodes.
                 at_risk_chunks += lost_chunks
                 lost_chunks = 0
-        refusal = rejection_reason(after)
         lost_files = [item for listing in losses.listings for item in listing.items]
         has_further_pages = any(listing.key for listing in losses.listings)  # `key` begins the next page
         await exchange.respond(
@@ -207,6 +212,10 @@ class LayoutApi:
                 lacking_bytes=self._lacking_for(before, estimate) if switches_to_groups else {},
             )
         )
+
+    async def _refusal(self, before: Layout, after: Layout) -> str:
+        """Return why the change to `after` must be rejected, or "" if it is acceptable."""
+        return rejection_reason(after) or str(await second_node_refusal(self._context, before, after) or "")
 
     async def _without_existing_copies(self, estimate: Preview) -> Preview:
         """Return `estimate` without the moves to nodes that hold those chunks already."""
@@ -293,7 +302,7 @@ class LayoutApi:
             )
         edits = _edits(request.changes)
         after = edited_layout(before, edits)
-        if why := rejection_reason(after):
+        if why := await self._refusal(before, after):
             raise Refused("layout", why)
         if any(edit.state == "removed" for edit in edits.values()):
             raise InvalidInput(
@@ -305,6 +314,7 @@ class LayoutApi:
         if request.placement_groups and not before.placement_groups:
             await self._consensus.propose(PlaceGroups(self._token(16)))
             self._events.record("info", "layout changed: chunks are placed in groups")
+        await protect_only_copy(self._context, before, after)
         for node, edit in edits.items():
             member = before.member(node)
             assert member is not None

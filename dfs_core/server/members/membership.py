@@ -13,11 +13,13 @@ from dfs_core.encoding.peer_messages import AskLogPlace
 from dfs_core.errors import InvalidInput, NotAllowed, NotLeader, PeerError, Refused
 from dfs_core.model.audit.replacement_advice import add_instead_of
 from dfs_core.model.audit.single_copies import warnings_before_join
+from dfs_core.model.copies.second_copy import keeps_only_copy_on_one_node
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.model.unmovable_files import NAMED_MAX, explain_unmovable, name_files
 from dfs_core.problems.advice import DRAIN, FORCE_REMOVE, RETRY_SOON, START, UNDO_DRAIN, Explanation, explained
 from dfs_core.problems.name_lists import some_names
+from dfs_core.replication.log.copies_guard import second_node_notice
 from dfs_core.replication.log.member_admission import WITNESS, Admission
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.dispatch import answers
@@ -169,7 +171,7 @@ class ClusterApi:
 
     def __init__(self, context: FullContext, *, admission: Admission, removal: RemovalCheck) -> None:
         self._consensus, self._events, self._members = context.consensus, context.events, context.members
-        self._catalog, self._admission, self._removal = context.catalog, admission, removal
+        self._context, self._catalog, self._admission, self._removal = context, context.catalog, admission, removal
 
     @answers(Invite)
     async def _invite(self, exchange: Exchange, request: Invite) -> None:
@@ -194,7 +196,9 @@ class ClusterApi:
     def _warnings(self, role: str) -> list[str]:
         """Return the warnings about a new node that stores chunks. Does blocking I/O."""
         folders = {escaped(path): copies for path, copies in self._catalog.copies_in_use().items() if path}
-        return list(warnings_before_join(self._catalog.layout(), folders, role))
+        layout = self._catalog.layout()
+        notices = [second_node_notice(self._context)] if keeps_only_copy_on_one_node(layout) else []
+        return [*notices, *warnings_before_join(layout, folders, role)]
 
     @answers(RemoveMember)
     async def _remove_member(self, exchange: Exchange, request: RemoveMember) -> None:

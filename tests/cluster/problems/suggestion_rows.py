@@ -55,8 +55,9 @@ async def first_node(world, monkeypatch):
 
 @row("single_copies", advice.MORE_COPIES)
 async def one_copy_on_two_nodes(world, monkeypatch):
+    other = await world.join("full")
     await world.client.change_setting("copies", 1)
-    yield Caused(seen_on=await world.join("full"))
+    yield Caused(seen_on=other)
 
 
 @row("single_copy_folders")

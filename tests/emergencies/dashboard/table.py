@@ -34,13 +34,14 @@ def cluster(site: Site, *roles: str, copies: int = 0) -> list[Machine]:
     desk.run("dfs-core init --name desk --capacity 1G > /dev/null")
     desk.start()
     full_nodes = min(1 + roles.count("full"), 3)
-    desk.run(f"dfs-core settings chunk_bytes {CHUNK_BYTES_MIN} && dfs-core settings copies {copies or full_nodes}")
+    desk.run(f"dfs-core settings chunk_bytes {CHUNK_BYTES_MIN}")
     site.export_sheet(desk)
     desk.run("dfs-core recovery confirm")
     for name, role in zip(("attic", "cellar", "shed"), roles, strict=False):
         site.machine(name).join(desk.run(f"dfs-core invite --role {role} 2> /dev/null"))
         if name == "cellar":  # so that shed is the one that does not vote
             eventually_sync(lambda: len(desk.status()["voters"]) >= min(1 + roles[:2].count("full"), 3))
+    desk.run(f"dfs-core settings copies {copies or full_nodes}")  # after the joins, which would raise a 1
     desk.store(FILM)
     desk.await_copies(files=1)
     return [*site.machines]

@@ -363,8 +363,8 @@ def test_only_a_proof_for_this_invitation_and_key_is_accepted(admission):
 async def test_remove_names_the_files_that_lose_their_last_copy_before_it_asks(own_world, monkeypatch):
     """The audit takes a few seconds to count the copies."""
     monkeypatch.setattr("dfs_core.replication.files.under_replicated.SCAN_VERSIONS_MAX", 1)  # as in a large catalog
-    await own_world.client.change_setting("copies", 1)
     vault = await own_world.join("vault")
+    await own_world.client.change_setting("copies", 1)
     await own_world.client.change_layout(MemberChange(str(own_world.node.node_id), state="draining"))
     for name in ("a", "b"):
         await own_world.put(name, data=name.encode() * 100_000)
