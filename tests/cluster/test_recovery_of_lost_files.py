@@ -140,6 +140,24 @@ async def test_the_printed_commands_work_with_odd_names_and_keep_the_permissions
     assert "-r/edited" in await theft.shell(*commands(output, "restore"))
 
 
+async def test_the_put_changes_only_the_lost_files_of_a_half_purged_repository(theft):
+    def ref(digit: str) -> bytes:
+        return digit.encode() * 40 + b"\n"
+
+    lost = {"HEAD": b"ref: refs/heads/main\n", "objects/ab/lost": b"object", "refs/heads/lost": ref("1")}
+    lost["packed-refs"] = b"2" * 40 + b" refs/heads/main\n"
+    kept = {"config": b"", "refs/heads/main": ref("3"), "MERGE_HEAD": ref("4")}
+    for name, data in (lost | kept).items():
+        await theft.client.store(f"project/.git/{name}", data)
+    await theft.client.store(folder_key("project/.git/refs/tags"), b"", mode=0o40755)
+    await theft.take_snapshot()
+    purged = {f"project/.git/{name}" for name in lost}
+    await theft.client.remove([*purged], purge=True)
+    (put,) = commands((await theft.fetch())[1], "put")
+    assert await theft.changed_by(put) == purged
+    assert await theft.changed_by(put) == set(), "it can be repeated"
+
+
 async def test_the_put_takes_no_deleted_name_for_its_destination(theft):
     purged = [".hidden/file", "visible/file"]
     await store(theft.world, *purged)

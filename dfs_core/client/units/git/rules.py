@@ -4,7 +4,7 @@
    the side that did the work (`work_of`).
 2. No commit of the loser's own work becomes unreachable (`survivors`). A ref keeps its name if that is free, and else
    gets a conflict name. If dfs cannot read the refs, the losing repository is copied whole.
-3. An upload leaves what another directory has stored, unless that is `falsifying`.
+3. An upload leaves what another directory has stored, unless it replaces that state and the file is `falsifying`.
 4. A file that git never leaves empty does not replace its stored version if it is (`emptied_problem`).
 """
 

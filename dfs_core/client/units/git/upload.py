@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 import msgspec
 
@@ -48,10 +48,14 @@ async def plan_upload(
     # Without a new pack, a missing object was lost, and the stored one may be the last copy.
     examined = [name for name in stored if is_repacked or role_of(name) is not GitFileRole.OBJECT]
     gone = await asyncio.to_thread(_missing, path, [name for name in examined if name not in files])
-    foreign = {name for name in examined if not await base.has_version(name, stored[name])}
-    foreign = {name for name in foreign if not is_folder_key(name) and role_of(name) is not GitFileRole.TRANSIENT}
+    unknown = {name for name in examined if not await base.has_version(name, stored[name])}
+    unknown = {name for name in unknown if role_of(name) is not GitFileRole.TRANSIENT}
+    foreign = {name for name in unknown if not is_folder_key(name)}
+    has_foreign_state = any(role_of(name) is GitFileRole.STATE for name in foreign)
     replaced = None
-    if any(role_of(name) is GitFileRole.STATE for name in foreign):
+    if has_foreign_state and await _only_adds(local, stored, foreign):
+        plan.kept = Survivors(unknown)
+    elif has_foreign_state:
         leftovers = await leftover_names(stored, read)
         valid = {name: entry for name, entry in stored.items() if name not in leftovers}
         replaced = await State.in_cluster(valid, read, local)
@@ -72,6 +76,15 @@ async def plan_upload(
         removed = [name_in(base.key, entry.key) for entry in (*plan.state, *plan.objects)]
         plan.removal = await removal_of(replaced, local, plan.kept, removed)
     return plan
+
+
+async def _only_adds(local: State, stored: Mapping[str, KeyEntry], foreign: Collection[str]) -> bool:
+    """Return whether `local` replaces no stored file, and has none of the `foreign` ones, such as their HEAD.
+
+    It is then no other state of the repository, but completes the stored one, as the files of `recovery files --lost`.
+    """
+    common = [name for name in local.names if name in stored]
+    return all([name not in foreign and stored[name].hash == await local.hash(name) for name in common])
 
 
 def _missing(repository: str, names: list[str]) -> list[str]:
