@@ -385,7 +385,7 @@ class FileOperations:
             planning = partial(_plan_restore, versions=versions, folders=folders, past=past)
             plan = await self.bridge.source.call(planning, wait_s=None)
             outcome = Outcome()
-            file_count = sum(not is_folder_key(key) for key in plan.keys)
+            file_count = sum(not is_folder_key(key) for key in (*plan.keys, *plan.obsolete))
             try:
                 count_file = action.start_counting(file_count, "restored")
                 await execute_plan(self.bridge, action, plan, outcome, changes, file_count, count_file)
@@ -411,7 +411,8 @@ def _report_restore(
     action: RunningAction, names: str, folders: Sequence[str], changes: Sequence[Group], outcome: Outcome
 ) -> None:
     """Give `action` the result of a restore from a past listing. `names` describes the files that the user chose."""
-    restored = _changed_files(changes)
+    removed = {effect.key for effect in outcome.effects if not effect.stored}  # the newer state of a repository
+    restored = [key for key in _changed_files(changes) if key not in removed]
     left_out = [warning.key for warning in of_type(outcome.warnings, LeftOut) if warning.reason != "renamed"]
     action.outcome = f"{fmt.plural(len(restored), 'file')} restored"
     if changes:

@@ -227,9 +227,10 @@ def restore(
     Mercurial, Subversion or Bazaar repository come back only if they were deleted together with that repository.
 
     With -r and --at, every file below KEY/ gets the content that it had at that time. Keys that were added later are
-    kept, unless --delete is given. With --delete, files and folders that were renamed within KEY/ also move back, and
-    keep their number of copies. Nothing outside KEY/ changes: a file that was moved out comes back as a copy, and one
-    that was moved in is treated like any later change. The command names such files, and says how to undo their move.
+    kept, unless --delete is given. A repository always gets its whole state of that time, without later branches. With
+    --delete, files and folders that were renamed within KEY/ also move back, and keep their number of copies. Nothing
+    outside KEY/ changes: a file that was moved out comes back as a copy, and one that was moved in is treated like any
+    later change. The command names such files, and says how to undo their move.
 
     Example: dfs-core restore -r Pictures --at 2d
     """

@@ -20,7 +20,6 @@ from dfs_core.client.operations.repository_files import DELETION_PAUSE_MS
 from dfs_core.client.operations.restore_plan import RestorePlan, plan_return_to, plan_undeletion
 from dfs_core.client.operations.warning_types import (
     LeftOut,
-    MixedRepository,
     NewerJournal,
     OperationWarning,
     OutsideMoves,
@@ -119,7 +118,7 @@ def _say_repositories(left_out: Sequence[LeftOut]) -> None:
         say(f"left out such files in {counted(unnamed, 'more repository', 'more repositories')}")
     folder = shell_word(repositories[0]) if len(repositories) == 1 else "REPOSITORY"
     say(
-        f"to return a repository to an earlier time, run 'dfs-core restore -r {folder} --at TIME --delete';"
+        f"to return a repository to an earlier time, run 'dfs-core restore -r {folder} --at TIME';"
         " to get one file anyway, run 'dfs-core restore KEY'"
     )
 
@@ -169,8 +168,6 @@ async def _say_warnings(client: Client, warnings: Iterable[OperationWarning], at
         match warning:
             case NewerJournal():
                 say(f"{warning.text}; remove it, or add --delete")
-            case MixedRepository():
-                say(f"{warning.text}; add --delete")
             case OutsideMoves():
                 async for note in outside_move_notes(client, warning.keys, at, inward=warning.inward):
                     say(note)
@@ -182,25 +179,17 @@ def _say_planned_removals(plan: RestorePlan, *, delete: bool) -> None:
     for old, move in plan.moves.items():
         if not is_folder_key(old):
             say(f"{move.source} would be renamed back to {old}")
-    newer_keys = counted(_count_files(plan.newer), "newer key")
-    if not delete:
-        say(f"{newer_keys} would stay")
-        return
-    for key in plan.newer:
+    for key in plan.newer if delete else plan.obsolete:
         if not is_folder_key(key):
             say(f"{key} would be removed")
-    say(f"{newer_keys} would be removed")
+    say(f"{counted(_count_files(plan.newer), 'newer key')} would {'be removed' if delete else 'stay'}")
 
 
 def _print_result(plan: RestorePlan, outcome: Outcome, restored: set[str], below: str, *, delete: bool) -> None:
     out(f"restored {counted(_count_files(restored), 'key')} below {printable(below)}")
     if moved := _count_files(restored & plan.moves.keys()):
         out(f"renamed {moved:,} of them back")
-    if delete:
-        verb = "removed"
-        newer_count = _count_files(effect.key for effect in outcome.effects if not effect.stored)
-    else:
-        verb = "kept"
-        newer_count = _count_files(plan.newer)
-    if newer_count:
-        out(f"{verb} {counted(newer_count, 'newer key')}")
+    if removed := _count_files(effect.key for effect in outcome.effects if not effect.stored):
+        out(f"removed {counted(removed, 'newer key')}{'' if delete else ' that would not fit a restored repository'}")
+    if not delete and (kept := _count_files(plan.newer)):
+        out(f"kept {counted(kept, 'newer key')}")

@@ -38,6 +38,14 @@ class FolderRestore:
     moved_in: dict[str, str] = field(default_factory=dict)  # only those that the restore removes or replaces
     moved_out: dict[str, str] = field(default_factory=dict)
 
+    def leave_out(self, folder: str) -> None:
+        """Restore nothing below `folder`, and move nothing out of it."""
+        self.entries = [entry for entry in self.entries if not is_below(entry.key, folder)]
+        self.moves = {
+            old: now for old, now in self.moves.items() if not (is_below(old, folder) or is_below(now.key, folder))
+        }
+        self.renamed = {key: old for key, old in self.renamed.items() if not is_below(old, folder)}
+
 
 async def compare_with_past(client: Client, prefix: str, at: datetime, *, delete: bool) -> FolderRestore:
     """Compare the keys that begin with `prefix` with those at the time `at`.
@@ -47,13 +55,12 @@ async def compare_with_past(client: Client, prefix: str, at: datetime, *, delete
     """
     plan = FolderRestore(at)
     arrivals: dict[str, KeyEntry] = {}  # old name -> the file, now under a key that loses it
-    latest_ms = (time.time() + CLOCK_DIFFERENCE_S_MAX) * 1000
     async for change in client.changes(prefix, at, folders=True):
         before, now, origin = change.before, change.now, change.origin
         if before is None and now is not None:
             if is_folder_key(now.key) and now.key.count("/") == 1 and not origin:
                 continue  # it may hold the settings of a bucket, which no restore changes
-            if delete and now.stored_ms > latest_ms:  # a wrong clock has dated it, so it may have existed then
+            if delete and is_misdated(now):
                 plan.misdated += [] if is_folder_key(now.key) else [now]
                 continue
             plan.newer[now.key] = now.version
@@ -74,6 +81,11 @@ async def compare_with_past(client: Client, prefix: str, at: datetime, *, delete
     for now in plan.moves.values():
         plan.newer.pop(now.key, None)
     return plan
+
+
+def is_misdated(entry: KeyEntry) -> bool:
+    """Return whether a wrong clock has dated the version, so that it may have existed at any time."""
+    return entry.stored_ms > (time.time() + CLOCK_DIFFERENCE_S_MAX) * 1000
 
 
 async def _leaves_history(client: Client, replaced: KeyEntry, origin: KeyEntry) -> bool:

@@ -11,12 +11,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.connections.read_scope import confirmed_reads
-from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.operations.execution import Caller, KeyEffect, Outcome, current_entry, gather_each
 from dfs_core.client.operations.folder_transfer import copies_changes, numbers_of_copies
 from dfs_core.client.operations.journal_files import journals_of
 from dfs_core.client.operations.point_in_time_restore import (
-    FolderRestore,
     compare_with_past,
     folders_moving_back,
     is_same,
@@ -24,14 +23,13 @@ from dfs_core.client.operations.point_in_time_restore import (
 )
 from dfs_core.client.operations.quota_lookup import quotas_by_folder
 from dfs_core.client.operations.removal import RemovalPlan
-from dfs_core.client.operations.repository_files import repository_folders
+from dfs_core.client.operations.repository_restore import plan_repositories
 from dfs_core.client.operations.restore import removed_below, select_deleted
 from dfs_core.client.operations.warning_types import (
     CopiesChange,
     CopiesMoveBack,
     ForeignJournal,
     FutureDate,
-    MixedRepository,
     NewerJournal,
     OperationWarning,
     OutsideMoves,
@@ -71,7 +69,8 @@ class RestorePlan:
 
     `moves` has the files that first return to their old names, by those names, and `folders` the present and the old
     name of each folder whose number of copies or quota goes along. `newer` has the keys that did not exist at the time
-    to which a folder returns, with their versions; they are removed if `delete` is set.
+    to which a folder returns, with their versions; they are removed if `delete` is set. `state` and `obsolete` are
+    those of `RepositoryRestore`.
     """
 
     keys: dict[str, KeyRestore] = field(default_factory=dict)
@@ -81,6 +80,8 @@ class RestorePlan:
     folders: list[tuple[str, str]] = field(default_factory=list)
     newer: dict[str, int] = field(default_factory=dict)
     delete: bool = False
+    state: dict[str, str] = field(default_factory=dict)
+    obsolete: dict[str, int] = field(default_factory=dict)
     renamed: dict[str, str] = field(default_factory=dict)  # as in `FolderRestore`
     numbers: dict[str, int] = field(default_factory=dict)  # of copies, if a file was renamed
 
@@ -124,15 +125,23 @@ class RestorePlan:
         waiting = set(self.moves)  # a key whose file has not come back must not be overwritten: it may be in a chain
         await outcome.run_each(chains, lambda key: self._move_back(call, outcome, chains[key], current, waiting))
         for stage in (NORMAL, LAST):
+            waiting |= self._stalled_state(outcome)
             keys = (key for key, step in self.keys.items() if step.stage == stage and key not in waiting)
             await outcome.run_each(
                 [key for key in keys if key not in self.moves or not self.moves[key].suffices], restore
             )
-        if self.delete and outcome.stopped_by is None:
-            entries = {key: PlannedRemoval(key, version) for key, version in self.newer.items()}
+        removals = self.obsolete | (self.newer if self.delete else {})
+        if removals and outcome.stopped_by is None:
+            stalled = self._stalled_state(outcome)
+            entries = {key: PlannedRemoval(key, version) for key, version in removals.items() if key not in stalled}
             await RemovalPlan(entries=entries, is_conditional=True).execute(call, outcome)
         if self.folders and outcome.stopped_by is None:
             await call(end)
+
+    def _stalled_state(self, outcome: Outcome) -> set[str]:
+        """Return the state of the repositories in which a file has failed. It might refer to that file."""
+        failed_folders = {folder for key in outcome.failures for folder in folders_above(key)}
+        return {key for key, folder in self.state.items() if folder in failed_folders}
 
     def _chains(self) -> Iterator[list[str]]:
         """Yield the old names in `moves` in groups, each in an order in which a name is vacated before it is filled.
@@ -187,11 +196,13 @@ class RestorePlan:
         ]
 
     def include(self, other: RestorePlan) -> None:
-        """Add the plan of other keys, which removes none."""
+        """Add the plan of other keys, which was made without `delete`."""
         self.keys |= other.keys
         self.entries += other.entries
         self.warnings += other.warnings
         self.moves |= other.moves
+        self.state |= other.state
+        self.obsolete |= other.obsolete
         self.folders += other.folders
         self.renamed |= other.renamed
         self.numbers |= other.numbers
@@ -253,26 +264,22 @@ async def plan_return_to(client: Client, folder: str, at: datetime, *, delete: b
         if not (await client.page_names(prefix, limit=1, at=at)).names:
             raise empty_at_time_error(prefix)
         found = await compare_with_past(client, prefix, at, delete=delete)
+        repositories = await plan_repositories(client, prefix, found, delete=delete)
         plan = RestorePlan(entries=found.entries, newer=found.newer, delete=delete, renamed=found.renamed)
+        plan.state, plan.obsolete, plan.warnings = repositories.state, repositories.obsolete, repositories.warnings
         for entry in found.entries:
             replaces = found.current.get(entry.key, 0)
-            plan.keys[entry.key] = KeyRestore(entry.version, replaces, NORMAL if replaces else _stage(entry.key))
+            stage = LAST if entry.key in plan.state else NORMAL if replaces else _stage(entry.key)
+            plan.keys[entry.key] = KeyRestore(entry.version, replaces, stage)
             if now := found.moves.get(entry.key):
                 plan.moves[entry.key] = MoveBack(now.key, now.version, is_same(entry, now))
         plan.numbers = await numbers_of_copies(client) if found.renamed else {}
         quotas = await quotas_by_folder(client) if found.moves else {}
         plan.folders = await folders_moving_back(client, found, {*plan.numbers, *quotas})
-        plan.warnings += [] if delete else await _newer_file_warnings(client, found)
+    if not delete:
+        plan.warnings += map(NewerJournal, journals_of([*plan.keys], found.newer))
     plan.warnings += [FutureDate(entry.key, entry.stored_ms) for entry in found.misdated]
     plan.warnings += plan.copies_warnings(numbers_after(found, plan.numbers, plan.folders), None)
     for moved, inward in ((found.moved_in, True), (found.moved_out, False)):
         plan.warnings += [OutsideMoves(moved, inward)] * bool(moved)
     return plan
-
-
-async def _newer_file_warnings(client: Client, found: FolderRestore) -> list[OperationWarning]:
-    """Return the warnings about newer keys that stay: journals of restored files, and files in their repositories."""
-    restored = [entry.key for entry in found.entries]
-    folders = await repository_folders(client, [key for key in found.newer if not is_folder_key(key)])
-    mixed = (folder for folder in sorted({*folders.values()}) if any(key.startswith(f"{folder}/") for key in restored))
-    return [*map(NewerJournal, journals_of(restored, found.newer)), *map(MixedRepository, mixed)]

@@ -109,14 +109,25 @@ class FutureDate(NamedTuple):
         return f"{self.key} is kept: it is dated {format_wall(self.stored_ms)}, so a clock is or was wrong"
 
 
-class MixedRepository(NamedTuple):
-    """A repository that gets old files back, and keeps newer ones."""
+class UndoneWork(NamedTuple):
+    """A git repository that returns to an earlier state. `summary` names the later branches, tags and commits."""
+
+    folder: str
+    summary: str
+
+    @property
+    def text(self) -> str:
+        return f"the earlier state of {self.folder} lacks {self.summary}; the history has the later state"
+
+
+class RepositoryKept(NamedTuple):
+    """A git repository that a restore does not change, because the history has no whole state of that time."""
 
     folder: str
 
     @property
     def text(self) -> str:
-        return f"the repository {self.folder} keeps newer files that may not fit the restored ones"
+        return f"the repository {self.folder} stays as it is, because the history has no whole state of that time"
 
 
 class OutsideMoves(NamedTuple):
@@ -187,7 +198,8 @@ OperationWarning = (
     | NewerJournal
     | ForeignJournal
     | FutureDate
-    | MixedRepository
+    | UndoneWork
+    | RepositoryKept
     | OutsideMoves
     | EarlierNames
     | VersionsKept
