@@ -141,14 +141,16 @@ class UploadRunner:
                 self._bridge.note(Level.ERROR, f"{job.name}: {action.outcome}")
             return
         action.outcome = fmt.plural(job.files, "file")
+        count = sum(own_job.history.has_stored(key) and not is_folder_key(key) for key in tracker.replaced_versions)
+        replaced = f"; {fmt.plural(count, 'file')} replaced" if count else ""
         if tracker.left_alone:
             action.level = Level.WARNING
             skipped = f"{fmt.count(len(tracker.left_alone))} skipped: {CHANGED_BY_OTHERS}"
-            action.message = f"{job.name}: {action.outcome} stored, {skipped}"
+            action.message = f"{job.name}: {action.outcome} stored, {skipped}{replaced}"
             return
         files = f" ({action.outcome})" if job.files > 1 else ""
         same = f"; {fmt.count(job.files_unchanged)} already had the same content" if job.files_unchanged else ""
-        action.message = f"Stored {job.name}{files}{same}"
+        action.message = f"Stored {job.name}{files}{replaced}{same}"
 
 
 def _new_history(bridge: Bridge, keys: frozenset[str]) -> UploadHistory:

@@ -109,7 +109,11 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     (
         "`put --json`: one object per file",
         FileStored,
-        {"path": "the local path of the file", "unchanged": "true if the file was already stored, and was skipped"},
+        {
+            "path": "the local path of the file",
+            "unchanged": "true if the file was already stored, and was skipped",
+            "replaced": "with `-r`, true if the key had another version, which is now in its history",
+        },
     ),
     ("`check --json`: one object per file that differs", Mismatch, {}),
     ("`sync --json`: one object per action, also with `--dry-run`", SyncOutcome, {}),

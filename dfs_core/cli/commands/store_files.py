@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 import select
 import stat
@@ -339,6 +340,7 @@ async def _store_roots(client: Client, roots: list[Root], problems: Sequence[Pro
                 min_copies=options.min_copies,
                 keep_links=options.keep_links,
                 excluded=options.excluded,
+                looks_up_files=options.recursive,
             )
     except NotEnoughCopies:
         if report.errors:  # some files did not fit, but the run went on with the others
@@ -391,10 +393,21 @@ class StoreReport(Report):
         self._options = options
         self._target_copies = target_copies
         self._space = space
-        self._files = self._bytes = self._sent = self._unchanged = 0
+        self._files = self._bytes = self._sent = self._unchanged = self._replaced = 0
+        self._first_version = math.inf  # of this run
+        self._replacing = ""  # the key of the next `stored`, if it has replaced a file
+
+    def replaced(self, found: Found, entry: KeyEntry) -> None:
+        if entry.version < self._first_version:  # else a file has changed during the run, and is stored a second time
+            self._replacing = found.key
 
     def stored(self, found: Found, outcome: FileStored) -> None:
-        if self._options.as_json or self._options.verbose or not self._options.recursive:
+        has_replaced, self._replacing = self._replacing == found.key, ""
+        self._replaced += has_replaced
+        self._first_version = min(self._first_version, outcome.version)
+        if self._options.as_json and self._options.recursive:
+            out_json(outcome, path=found.path, unchanged=False, replaced=has_replaced)
+        elif self._options.as_json or self._options.verbose or not self._options.recursive:
             _print_stored(outcome, found.path, self._options, self._target_copies, self._space)
         self._space.add(outcome, copies_at(self._target_copies, outcome.key))
         self.job.file_done(outcome.key, outcome.size)
@@ -414,7 +427,7 @@ class StoreReport(Report):
                 sent_bytes=0,
                 copies=entry.copies,
             )
-            out_json(outcome, path=found.path, unchanged=True)
+            out_json(outcome, path=found.path, unchanged=True, replaced=False)
         self.job.file_done(entry.key, entry.size, unchanged=True)
         self._unchanged += 1
 
@@ -431,6 +444,8 @@ class StoreReport(Report):
         keys = ", ".join(printable(root.key) for root in roots)
         sizes = f"{format_size(self._bytes)}, {format_size(self._sent)} of new copies"
         parts = [f"stored {counted(self._files, 'file')}, {sizes}"]
+        if self._replaced:
+            parts.append(f"{counted(self._replaced, 'file')} replaced")
         if self._unchanged:
             parts.append(f"{counted(self._unchanged, 'file')} unchanged")
         if failed_files := len(self.errors) - self.job.folders_failed:

@@ -19,9 +19,10 @@ if TYPE_CHECKING:
 class StoreWatcher(Protocol):
     """Callbacks that receive the results of `store_roots`. They run in the event loop and must not block.
 
-    Four more methods are optional: `started(key)` reports that a file is being uploaded on its own (not in a batch),
+    Five more methods are optional: `started(key)` reports that a file is being uploaded on its own (not in a batch),
     `noted(path, text)` receives remarks such as a skipped socket, `left_out(path)` reports dfs's own data, which is
     never stored, and `stored_folder(found, outcome)` reports an uploaded folder entry (the key of a directory).
+    `replaced(found, entry)` precedes `stored` if a file of a directory has replaced the version `entry`.
     A remark that needs no attention is a `routine_notes.Routine`.
     """
 
@@ -86,6 +87,9 @@ class FullStoreWatcher(_FullTransferWatcher[StoreWatcher]):
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         self._watcher.stored(found, outcome)
+
+    def replaced(self, found: Found, entry: KeyEntry) -> None:
+        self._call_optional("replaced", found, entry)
 
     def stored_folder(self, found: Found, outcome: FileStored) -> None:
         self._call_optional("stored_folder", found, outcome)

@@ -46,6 +46,11 @@ async def test_files_with_unchanged_content_are_skipped(tmp_path, drive):
     await drive.sees("2 files exist: new versions if changed")
     await drive.press("enter")
     await drive.sees("Stored pics/ (3 files); 2 already had the same content")
+    (folder / "new.raw").write_bytes(b"from another card")
+    await drive.paste(str(folder))
+    await drive.sees("3 files exist")
+    await drive.press("enter")
+    await drive.sees("Stored pics/ (3 files); 1 file replaced; 2 already had")
 
 
 @pytest.mark.slow
