@@ -149,13 +149,18 @@ def _interruptible() -> Iterator[None]:
         signal.signal(signal.SIGINT, handler)
 
 
-@_interruptible()
 def read_answer(question: str) -> str:
-    """Prompt with `question`, and return the user's reply stripped and in lower case, or "" at the end of input."""
+    """Return the result of `read_text` in lower case."""
+    return read_text(question).lower()
+
+
+@_interruptible()
+def read_text(question: str) -> str:
+    """Prompt with `question`, and return the user's reply stripped, or "" at the end of input."""
     _discard_typed_ahead()
     sys.stderr.write(question)
     sys.stderr.flush()
-    return sys.stdin.readline().strip().lower()
+    return sys.stdin.readline().strip()
 
 
 def input_lines() -> Iterator[str]:

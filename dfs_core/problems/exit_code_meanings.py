@@ -17,7 +17,7 @@ MEANINGS: dict[int, str] = {
     13: "the selected node is not running, or did not start",
     14: "the two programs use incompatible protocol versions",
     15: "this node was removed, or its data directory was copied or restored: see `dfs-core recovery rejoin`",
-    16: "`sync` needs confirmation (`--yes`): it would remove nearly all or others' files, or a disk is not mounted",
+    16: "`sync` needs an answer: it would remove nearly all or others' files, or any in a first run, or lacks a disk",
     17: "the upload was queued and is not stored yet; `dfs-core queue` shows its status",
     18: "the node has autolock and is locked: see `dfs-core unlock`",
     130: "interrupted by Ctrl-C, or the transfer was cancelled",

@@ -30,6 +30,7 @@ from dfs_tui.widgets.text_lines import Tabs
 if TYPE_CHECKING:
     from textual.worker import Worker
 
+    from dfs_core.client.sync_service.add import CheckedFolder
     from dfs_core.client.sync_service.conflicts import ConflictChoice
     from dfs_tui.sync.view import SyncedPane
 
@@ -261,7 +262,7 @@ class SyncedFolders(Controller):
             self._ask_new_path(selected.folder)
 
     def _ask_new_path(self, folder: SyncedFolder) -> None:
-        about = "The sync continues there, with the same options. No file is moved."
+        about = "The sync continues there, with the same options. Files that are missing there are downloaded."
         self.app.terminal.ask_path(f"Where is {tilde(folder.path)} now?", about, partial(self._move, folder), "~/")
 
     def _move(self, folder: SyncedFolder, path: str) -> None:
@@ -288,22 +289,33 @@ class SyncedFolders(Controller):
         return self.app.clusters.location != DEMO
 
     def do_add_folder(self) -> None:
-        from dfs_tui.sync.add_dialog import AddFolderDialog
-
         clusters = self.app.clusters
         if not self.can_add_folder():
             self.show_message("Cannot sync with the demo cluster: it is deleted when you quit.", Level.WARNING)
             return
-        target = partial(tasks.node_target, clusters.location, clusters.operator_folder)
-        self.ask(AddFolderDialog(self.glyphs), lambda choices: self.run(self._add(choices, target), "add folder"))
+        self._ask_folder(FolderChoices("~/"), partial(tasks.node_target, clusters.location, clusters.operator_folder))
+
+    def _ask_folder(self, initial: FolderChoices, target: Callable[[], NodeTarget]) -> None:
+        from dfs_tui.sync.add_dialog import AddFolderDialog
+
+        dialog = AddFolderDialog(self.glyphs, initial)
+        self.ask(dialog, lambda choices: self.run(self._add(choices, target), "add folder"))
 
     async def _add(self, choices: FolderChoices, target: Callable[[], NodeTarget]) -> None:
-        from dfs_core.client.sync_service.add import describe_move
-
         checked = await self.bridge.result_or_error(tasks.check_folder(choices, target))
         if isinstance(checked, str):
             self.bridge.note(Level.ERROR, checked)
-            return
+        elif (merge := checked.merge) is None:
+            self._add_unless_mistaken(checked)
+        else:
+            accept = Answer("Merge", partial(self._add_unless_mistaken, checked))
+            rename = partial(self._ask_folder, choices._replace(key=merge.other_key), target)
+            text = [f"{merge.reason}.", "", f"If you merge them, {merge.effect}. Another name keeps them apart."]
+            self.confirm("Merge these folders?", text, accept, Answer("Another name", rename, harmless=True))
+
+    def _add_unless_mistaken(self, checked: CheckedFolder) -> None:
+        from dfs_core.client.sync_service.add import describe_move
+
         add = Answer("Add", lambda: self._run_and_poll(tasks.add(self.bridge, checked)))
         new_folder = checked.folder
         moved = checked.moved  # a synced folder that the user may have moved to the new path

@@ -7,6 +7,7 @@ from typing import ClassVar
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 
+from dfs_core.util.format import shell_line
 from dfs_tui.cluster.local_fs import list_directory
 from dfs_tui.sync.state import FolderChoices
 from dfs_tui.widgets import format as fmt
@@ -29,19 +30,33 @@ class AddFolderDialog(PathDialog[FolderChoices]):
         Binding("up", "app.focus_previous", show=False),
     ]
 
-    def __init__(self, glyphs: Glyphs) -> None:
+    def __init__(self, glyphs: Glyphs, initial: FolderChoices) -> None:
         buttons = self.buttons([("enter", "Add"), ("tab", "complete"), ("down", "next field"), ("esc", "Cancel")])
         super().__init__(
-            "Sync a folder", "folder", "~/", list_directory, self._chosen, self._effect, lambda: [(), buttons], glyphs
+            "Sync a folder",
+            "folder",
+            initial.path,
+            list_directory,
+            self._chosen,
+            self._effect,
+            lambda: [(), buttons],
+            glyphs,
         )
-        self._key = Field(placeholder="the same name", compact=True, select_on_focus=False)
+        self._key = Field(initial.key, placeholder="the same name", compact=True, select_on_focus=False)
         self._patterns = Field(
-            placeholder="nothing; for example *.tmp node_modules/", compact=True, select_on_focus=False
+            shell_line(initial.excludes),
+            placeholder="nothing; for example *.tmp node_modules/",
+            compact=True,
+            select_on_focus=False,
         )
 
     def compose(self) -> ComposeResult:
         optional = self.field("as", self._key), self.field("exclude", self._patterns)
         yield self.frame(self.heading, self._row, *optional, self._below)
+
+    def on_mount(self) -> None:
+        if self._key.value:  # the user has come back to choose another name
+            self.call_after_refresh(self._key.focus)
 
     def _chosen(self, path: str) -> FolderChoices:
         return FolderChoices(path, self._key.value.strip().strip("/"), tuple(split(self._patterns.value)))

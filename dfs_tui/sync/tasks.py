@@ -106,7 +106,7 @@ async def add(bridge: Bridge, found: CheckedFolder) -> None:
     from dfs_core.client.sync_service.add import add as add_to_list
 
     folder = found.folder
-    options = shell_line(Excluded(folder.excludes).arguments())
+    options = shell_line([*Excluded(folder.excludes).arguments(), *(["--yes"] if found.merge else [])])
     line = f"dfs-core folder add {operands(folder.path, folder.key, options=options)}"
     with bridge.track_action(line, folder.path) as action:
         await _run_blocking(lambda: add_to_list(folder))
@@ -136,7 +136,7 @@ async def move(bridge: Bridge, folder: SyncedFolder, path: str) -> None:
 
     def save() -> None:
         with edit_folders() as known:
-            move_in_list(known, find(known, folder.path), Path(path), is_certain=True)
+            move_in_list(known, find(known, folder.path), Path(path))
 
     with bridge.track_action(f"dfs-core folder move {operands(folder.key, path)}", folder.path) as action:
         await _run_blocking(save, SERVICE_S)  # it looks for every file of the folder

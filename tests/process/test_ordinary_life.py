@@ -212,6 +212,7 @@ async def test_a_home_directory_is_backed_up_synced_and_restored(new_home):
     successor.run("echo '# of a new account' > .bashrc")
     successor.run(documented(GUIDE, "run to restore"))
     assert successor.contents() == expected
+    successor.run(documented(GUIDE, "run to back up"))
     successor.run(HABITS + "rotate" + GO_ON_WORKING)
     async with chromium(successor.path / PROFILE) as browser:
         reply = await browser.call("Network.getCookies", urls=["http://localhost"])

@@ -7,12 +7,14 @@ import os
 import signal
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import click
 import msgspec
 
 from dfs_core.cli.copy_arguments import refuse_marked_folder
+from dfs_core.cli.merge_question import ask_about_merge
 from dfs_core.cli.options import (
     KEY,
     NODE,
@@ -30,8 +32,8 @@ from dfs_core.cli.run import EXIT_CODES, OK, PARTIAL, NodeSelector, run_async, w
 from dfs_core.cli.terminal import confirmed, line_width, out, printable, say
 from dfs_core.client import Client, RememberedFolder
 from dfs_core.client.exclusions.excludes import Excluded
+from dfs_core.client.sync_service.add import CheckedFolder, examine, new_synced_folder
 from dfs_core.client.sync_service.add import add as add_to_list
-from dfs_core.client.sync_service.add import examine, new_synced_folder
 from dfs_core.client.sync_service.config import (
     WAKE_SIGNAL,
     NodeTarget,
@@ -97,9 +99,10 @@ def add(
 ) -> int:
     """Start syncing the local FOLDER with the folder KEY in the cluster.
 
-    KEY defaults to the name of FOLDER. Run the same command on each of your machines. The first sync merges the files
-    of all machines. If a file differs between them, both versions are kept, one of them as NAME.conflict-…, unless dfs
-    has stored or retrieved this directory before and only one side has changed since. Local files that were
+    KEY defaults to the name of FOLDER. Run the same command on each of your machines. If FOLDER and KEY both have
+    files, and neither is a copy of the other by dfs, you are asked whether to merge them or to take another KEY;
+    without a terminal, --yes merges them. If a file differs, both versions are kept, one of them as NAME.conflict-…,
+    unless dfs has stored or retrieved this directory before and only one side has changed since. Local files that were
     deleted or renamed in the cluster, as after a restore, wait for your answer in 'dfs-core folder list'.
 
     To exclude more files from a synced folder, add it again with --exclude. To give it the address of another node, add
@@ -122,18 +125,20 @@ def add(
         reach=_node_target(where),
     )
 
-    async def validate(client: Client) -> SyncedFolder:
+    async def check(client: Client, key: str) -> CheckedFolder:
         await refuse_marked_folder(client, key)
-        examined = await examine(client, requested)
-        if examined.warning and not yes:
-            say(examined.warning)
-            if not await asyncio.to_thread(confirmed, "Add it anyway?"):
-                raise InvalidInput("nothing was changed")
-        if examined.note:
-            say(examined.note)
-        return examined.folder
+        return await examine(client, msgspec.structs.replace(requested, key=key or requested.key))
 
-    added = with_client(where, validate)
+    checked = with_client(where, partial(check, key=key))
+    while checked.merge and not yes and (other_key := ask_about_merge(checked.folder, checked.merge, where)):
+        checked = with_client(where, partial(check, key=other_key))
+    if checked.warning and not yes:
+        say(checked.warning)
+        if not confirmed("Add it anyway?"):
+            raise InvalidInput("nothing was changed")
+    if checked.note:
+        say(checked.note)
+    added = checked.folder
     add_to_list(added)
     if as_json:
         _out_json(added)
@@ -349,13 +354,14 @@ def _effect_of_answer(questions: Sequence[Question], *, accept: bool) -> str:
 def move(name: str, path: Path) -> int:
     """Continue syncing FOLDER at NEW_PATH, after you have moved or renamed its directory.
 
-    The folder keeps its options. Files that were changed or deleted on any machine in the meantime are synced as usual.
+    The folder keeps its options, and the changes of all machines since its last sync are synced as usual. But a file
+    that NEW_PATH lacks does not count as deleted: it is downloaded again (with --up, it just stays in the cluster).
 
     Example: dfs-core folder move Documents ~/Papers
     """
     with edit_folders() as folders:
         index = find(folders, name)
-        move_in_list(folders, index, path, is_certain=True)
+        move_in_list(folders, index, path)
     out(f"{printable(tilde(folders[index].path))} is now synced with {printable(folders[index].key)}/")
     return _keep_running()
 

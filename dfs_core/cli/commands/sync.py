@@ -59,8 +59,13 @@ _REPEAT_PROBLEM_S = 3600.0  # with --watch, the same problem is reported at most
 @click.option("--dry-run", is_flag=True, help="Only list what would be done.")
 @click.option("--watch", is_flag=True, help="Keep running and sync each change, until Ctrl-C.")
 @click.option("--checksum", is_flag=True, help="Read all files, even those that seem unchanged.")
-@click.option("--max-delete", metavar="N", type=WholeNumber(0), help="Stop if the sync would remove more than N files.")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option(
+    "--max-delete",
+    metavar="N",
+    type=WholeNumber(0),
+    help="Stop if the sync would remove more than N files. A first sync removes up to N without asking.",
+)
+@click.option("--yes", is_flag=True, help="Confirm every question of this run. Not for scheduled runs.")
 @click.option(
     "--delete-returned", is_flag=True, help="With --both: delete the local files that a first sync holds back."
 )
@@ -101,10 +106,11 @@ def sync(
     is kept, and renamed to NAME.conflict-… if another version takes its name. If a file was changed on both sides, one
     version is renamed in the same way. If many files have gone back to older versions, sync asks before it stores them.
 
-    If a run would remove nearly everything, it makes all other changes first and asks before it removes anything. From
-    its second run on, an upload also asks before it removes a file that did not come from FOLDER. If a disk that was
-    mounted during the last run is missing, it asks before it changes anything. Without a terminal, it exits with code
-    16 instead of asking; add --yes to proceed.
+    The first sync of FOLDER asks before it removes anything, unless you set a limit with --max-delete. A later run asks
+    if it would remove nearly everything, or a stored file that did not come from FOLDER. It makes all other changes
+    first. If a disk that was mounted during the last run is missing, it asks before it changes anything. Without a
+    terminal, it exits with code 16 instead of asking. Use --yes only for a single run that you have checked: it
+    confirms everything, even a missing disk.
 
     The first run with --both holds back local files that were deleted or renamed in KEY, as after a restore from a
     backup, and asks about them. --yes uploads them again, and --delete-returned deletes them in FOLDER.

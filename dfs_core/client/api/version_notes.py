@@ -84,8 +84,6 @@ class VersionNotes:
 
 # A user has confirmed their removal, so the other machines do not ask again. Note them before they are removed.
 CONFIRMED_DELETIONS = VersionNotes("confirmed-deletion")
-# A backup has asked whether it may remove them, so a first sync asks too.
-QUESTIONED_REMOVALS = VersionNotes("questioned-removal")
 
 
 def _names_of_version(key: str, content_hash: str) -> list[str]:

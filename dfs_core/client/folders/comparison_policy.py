@@ -53,6 +53,11 @@ class FolderPolicy(NamedTuple):
     vanished: VanishedPolicy = VanishedPolicy.IGNORE
     outside_links: bool = False
 
+    @property
+    def mirrors(self) -> bool:
+        """Whether a sync removes whatever its source lacks, even without a sync base."""
+        return self.removes and not self.shared_only
+
 
 STORE = FolderPolicy()
 CHECK = FolderPolicy(reads=ReadPolicy.ALL, links=SymlinkPolicy.AS_STORED, vanished=VanishedPolicy.REPORT)

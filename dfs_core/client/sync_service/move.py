@@ -1,6 +1,7 @@
 """Point a synced folder at the new path of its directory, keeping its settings and its sync base.
 
-Without the sync base, every file that was deleted or renamed on another machine in the meantime would come back. All
+Without the sync base, every file that was deleted or renamed on another machine in the meantime would come back. But
+the new directory may be an unfinished copy, so the sync base forgets what that lacks, which is then downloaded. All
 functions do blocking I/O.
 """
 
@@ -8,8 +9,11 @@ from __future__ import annotations
 
 import contextlib
 import os
+import stat
 from collections.abc import Sequence
+from itertools import chain
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -18,6 +22,7 @@ from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, check_new
+from dfs_core.client.tree import has_files
 from dfs_core.disk import presence
 from dfs_core.disk.mounts import mounts_of
 from dfs_core.errors import FileUnusable, InvalidInput
@@ -25,35 +30,51 @@ from dfs_core.problems.advice import Explanation
 from dfs_core.util.format import shell_word
 
 
-def _compare(folder: SyncedFolder, path: Path) -> tuple[int, dict[str, SyncBaseEntry]]:
-    """Return how many files of the folder's last sync are in the directory `path`, and the entries that are not."""
-    present, missing = 0, {}
+class _Comparison(NamedTuple):
+    """What a directory has of the files of a folder's last sync. The lists have keys."""
+
+    present: int
+    missing: list[str]  # with the folder entries
+    cut_short: list[str]  # copies that are smaller than the synced file; as edits, they would replace it everywhere
+
+    @property
+    def missing_files(self) -> int:
+        return sum(not is_folder_key(key) for key in self.missing)
+
+
+def _compare(folder: SyncedFolder, path: Path) -> _Comparison:
+    present, missing, cut_short = 0, [], []
     sync_base = SyncBase(folder.cluster, Path(folder.path), folder.key)
     with contextlib.closing(sync_base), disk.confined_to(path), disk.batch():
-        for key, row in sync_base.below(folder.key):
+        for key, row in chain(sync_base.pending_uploads(folder.key).items(), sync_base.below(folder.key)):
             parts = key.removeprefix(f"{folder.key}/").split("/")
-            if not disk.lexists(path.joinpath(*map(file_name, parts[:-1] if is_folder_key(key) else parts))):
-                missing[key] = row
-            elif not is_folder_key(key):
+            try:
+                facts = disk.lstat(path.joinpath(*map(file_name, parts[:-1] if is_folder_key(key) else parts)))
+            except (OSError, ValueError):
+                missing.append(key)
+                continue
+            if not is_folder_key(key):
                 present += 1
-    return present, missing
+                now = SyncBaseEntry.of(key, 0, facts)
+                if stat.S_ISREG(now.mode) and now.size < row.size and now.inode != row.inode:
+                    cut_short.append(key)
+    return _Comparison(present, missing, cut_short)
 
 
 def moved_to(folders: Sequence[SyncedFolder], path: Path) -> SyncedFolder | None:
     """Return a synced folder whose directory is missing and most of whose files are in `path`, or None."""
     for folder in folders:
         if not presence.is_dir(Path(folder.path)):
-            present, missing = _compare(folder, path)
-            if present > sum(not is_folder_key(key) for key in missing):
+            found = _compare(folder, path)
+            if found.present > found.missing_files:
                 return folder
     return None
 
 
-def move(folders: list[SyncedFolder], index: int, path: Path, *, is_certain: bool) -> None:
+def move(folders: list[SyncedFolder], index: int, path: Path) -> None:
     """Give the folder at `index` the directory `path`. The caller must hold the lock of `edit_folders`.
 
-    Unless the user has said that it is the same directory (`is_certain`), the files that it lacks are downloaded again
-    instead of counting as deleted. Raises FileUnusable or InvalidInput if `path` cannot be the folder's directory.
+    Raises FileUnusable or InvalidInput if `path` cannot be the folder's directory.
     """
     old, path = folders[index], Path(os.path.abspath(path))  # noqa: PTH100 - without following symlinks
     if not presence.is_dir(path):
@@ -61,8 +82,8 @@ def move(folders: list[SyncedFolder], index: int, path: Path, *, is_certain: boo
     check_new([one for one in folders if one is not old], str(path), old.key)
     before, after = Path(os.path.realpath(old.path)), Path(os.path.realpath(path))
     if before != after:
-        present, missing = _compare(old, path)
-        if not present and not all(map(is_folder_key, missing)):
+        found = _compare(old, path)
+        if not found.present and found.missing_files and has_files(path):
             problem = f"{path} has none of the files of {old.path}"
             advice = f"To sync it with {old.key}/ anyway, run 'dfs-core folder remove {shell_word(old.key)}' and add it"
             raise InvalidInput(Explanation(problem, advice, ". ", kind="remove_folder"))
@@ -73,5 +94,5 @@ def move(folders: list[SyncedFolder], index: int, path: Path, *, is_certain: boo
             source.copy_to(target)  # not a rename, since the sync service may still be using it
             inner = {after / one.relative_to(before) for one in source.mounts() if before in one.parents}
             target.write_mounts(inner | {one.path for one in mounts_of(after) if after.is_relative_to(one.path)})
-            target.write({}, () if is_certain else missing)
+            target.write({}, [*found.missing, *found.cut_short])
     folders[index] = msgspec.structs.replace(old, path=str(path), wish=FolderRequest())

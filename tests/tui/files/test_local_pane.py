@@ -135,6 +135,20 @@ async def test_both_folders_are_synced_after_a_preview(world, here):
         assert await world.names() == []
 
 
+async def test_a_first_sync_asks_before_it_removes_a_file(world, here):
+    write(here / "mine", "x")
+    await world.put("theirs")
+    async with beside(world) as drive:
+        await drive.press("ctrl+s", "x")
+        await drive.sees("synced for the first time")
+        await drive.press("y")
+        await drive.sees("Continue the sync?")
+        assert await world.names() == ["mine", "theirs"]
+        await drive.press("tab", "y")
+        await told(drive, "removed 1 file from the cluster")
+        assert await world.names() == ["mine"]
+
+
 @pytest.mark.parametrize(
     ("tabs", "left"), [(1, ["letter", "passport"]), (2, ["letter"])], ids=["upload", "delete here"]
 )

@@ -16,6 +16,7 @@ from dfs_core.client.sync_service.config import (
     load_folders,
     now_ms,
 )
+from dfs_core.client.sync_service.reporter import host_name
 from dfs_core.client.sync_service.state import FolderState, PendingFile, Question, write_state
 from dfs_core.local import folder_service
 from dfs_core.problems.cluster_kinds import FOLDER_WAITING
@@ -200,6 +201,29 @@ async def test_a_folder_gets_its_name_excludes_and_new_place_without_a_command(o
         await drive.paste(str(home / "papers"))
         await drive.press("enter")
         await drive.until(lambda: [(one.path, one.key) for one in load_folders()] == [(str(home / "papers"), "post")])
+
+
+@pytest.mark.parametrize("answer", ["merge", "another name"])
+async def test_a_folder_is_merged_with_other_files_only_by_an_answer(own_world, home, answer):
+    await own_world.client.store("letters/theirs", b"theirs")
+    (home / "letters").mkdir()
+    (home / "letters/mine").write_text("mine")
+    async with dashboard() as drive:
+        drive.app.clusters.known = {str(own_world.control): lambda: drive.app.bridge.source}
+        await drive.press("3", "A")
+        await drive.paste(str(home / "letters"))
+        await drive.press("down", "down", "x", "enter")
+        await drive.sees("Merge these folders?")
+        await drive.press("enter")
+        await drive.sees("Enter does not confirm this")
+        assert load_folders() == []
+        await drive.press(answer[0])
+        if answer == "another name":
+            await drive.sees("It will be synced with letters-")
+            await drive.press("2", "enter")
+        await drive.until(load_folders)
+    key = "letters" if answer == "merge" else f"letters-{host_name()}2"
+    assert [(one.path, one.key, one.excludes) for one in load_folders()] == [(str(home / "letters"), key, ("x",))]
 
 
 async def test_the_files_of_a_folder_that_only_downloads_are_restored_in_files(own_world):

@@ -154,7 +154,7 @@ async def test_a_dry_run_lists_the_same_actions_and_changes_nothing(world, folde
     before = on_disk(folder), await in_store(world)
     planned = await synchronise(world, folder, direction, delete=True, dry_run=True)
     assert (on_disk(folder), await in_store(world)) == before
-    done = await synchronise(world, folder, direction, delete=True)
+    done = await synchronise(world, folder, direction, delete=True, max_delete=1)
     conflicts = {f"store {Path(one.other).name}" for one in done.done if one.act == "conflict"}
     assert [act for act in done.acts if act not in conflicts] == planned.acts
 
@@ -828,7 +828,7 @@ async def test_only_named_parts_are_compared(world, folder):
     write(folder / ".dfsignore", "*.o\n")
     await put(world, "d/gone", b"")
     watcher = Watcher()
-    one = Synchroniser(world.client, folder, world.key("k"), sync_options(delete=True), watcher)
+    one = Synchroniser(world.client, folder, world.key("k"), sync_options(delete=True, max_delete=9), watcher)
 
     async def run(*names: str) -> set[str]:
         await one.run({world.key(f"k/{name}") for name in names})

@@ -120,13 +120,30 @@ async def moved(world, tmp_path):
     return new
 
 
-async def test_a_moved_folder_continues_with_its_base(world, moved, folder):
+async def test_a_moved_folder_continues_with_its_base_and_downloads_what_it_lacks(world, moved, folder):
+    write(folder / "other")
+    write(moved / "3", "")
     with edit_folders() as folders:
         with pytest.raises(InvalidInput, match="none of the files"):
-            move(folders, 0, folder, is_certain=True)
-        move(folders, 0, moved, is_certain=True)
+            move(folders, 0, folder)
+        move(folders, 0, moved)
     assert [one.path for one in load_folders()] == [str(moved)]
-    assert (await sync(world, moved)).acts == ["delete 2", "remove 1"]
+    assert (await sync(world, moved)).acts == ["delete 2", "retrieve 1", "store 3"]
+
+
+@pytest.mark.parametrize("copied", [{}, {"1": b"1", "2": b"2 is cut"}], ids=["empty", "unfinished"])
+async def test_a_move_to_an_unfinished_copy_takes_nothing_from_the_other_machines(world, pair, folder, copied):
+    a, b = pair
+    add((await examine(world.client, new_synced_folder(a, world.key("k")))).folder)
+    write(a / "2", "2 is cut short")
+    await sync(world, a)
+    expected = on_disk(a)
+    for name, content in copied.items():
+        write(folder / name, content)
+    with edit_folders() as folders:
+        move(folders, 0, folder)
+    await sync(world, folder, b)
+    assert expected.items() <= on_disk(b).items() and on_disk(folder) == on_disk(b)
 
 
 async def test_adding_a_moved_folder_keeps_its_options_and_removes_nothing(world, moved, folder):

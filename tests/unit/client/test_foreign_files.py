@@ -1,4 +1,4 @@
-"""A backup asks before it removes what others have stored, and the first sync of a directory is a plain mirror."""
+"""A backup asks before it removes what others have stored."""
 
 import errno
 import os
@@ -12,7 +12,6 @@ from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.state import state_file
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.routine_notes import Routine
 from dfs_core.errors import Unconfirmed
 from tests.support.lost_cluster import LostCluster
 from tests.sync_model.commands import run_command
@@ -43,7 +42,7 @@ async def test_foreign_files_wait_while_the_own_changes_go_on(world, folder, nig
     for day in range(2):
         write(folder / ".ssh/key", f"day {day}")
         (folder / f"Documents/{day}").unlink()
-        with pytest.raises(Unconfirmed, match=r"phone 0/0.*did not come from this directory.*add --yes") as asked:
+        with pytest.raises(Unconfirmed, match=r"phone 0/0.*did not come from this directory.*once with --yes") as asked:
             await night(max_delete=max_delete)
         assert await in_store(world) == on_disk(folder) | foreign
     await night(confirmed=asked.value.count)
@@ -93,10 +92,11 @@ async def test_a_new_account_replaces_nothing_while_it_waits_and_continues_after
     write(new / ".ssh/key", "fresh")
     for day in (b"monday", b"tuesday"):
         write(new / "diary", day)
-        with pytest.raises(Unconfirmed, match=r"16 files .* did not come.*upload of 1 file \(\.ssh/key\) waits"):
+        with pytest.raises(Unconfirmed, match=r"lacks 16 files .*upload of 1 file \(\.ssh/key\) waits"):
             await night(new)
         assert await in_store(world) == on_disk(folder) | {"diary": day}
     await run_command(world.client, "retrieve --replace", new, world.key("k"))
+    assert (await night(new)).acts == []
     (new / "Documents/0").unlink()
     done = await night(new)
     assert (done.acts, done.notes) == (["remove Documents/0"], [])
@@ -112,21 +112,6 @@ async def test_a_continuous_backup_replaces_no_foreign_file_while_it_waits(world
             await sync.run(only)
         write(folder / "list")
     assert (await in_store(world))["list"] == b"foreign"
-
-
-@pytest.mark.parametrize("before", ["", "store", "retrieve"])
-async def test_the_first_sync_of_a_directory_is_a_mirror(world, folder, night, before):
-    await night()
-    other = shutil.copytree(folder, folder.with_name("other"))
-    if before:
-        await run_command(world.client, before, other, world.key("k"))
-    await put(world, "stale", b"stale", mode=0o644)
-    (other / "Documents/0").unlink()
-    write(other / ".ssh/key", "changed")
-    await night(other, dry_run=True)
-    warnings = [note for note in (await night(other)).notes if not isinstance(note, Routine)]
-    assert await in_store(world) == on_disk(other)
-    assert ["removes 1 file (stale)" in note for note in warnings] == [True] * bool(before)
 
 
 @pytest.mark.parametrize("command", ["sync", "put -r", "put"])
@@ -146,28 +131,8 @@ async def test_a_file_stored_by_hand_from_this_directory_is_not_foreign(world, f
     assert "Pictures/new" not in await in_store(world)
 
 
-async def test_the_first_sync_mirrors_over_the_copy_of_another_program(world, folder, night):
-    for name in (*OWN, "stale"):
-        await put(world, name, name.encode())
-    await night()
-    assert await in_store(world) == on_disk(folder)
-
-
-@pytest.mark.parametrize("mode", [0, 0o644], ids=["from a phone", "from a directory, with an open question"])
-async def test_a_foreign_file_outlasts_the_sync_base(world, night, own_record, mode):
-    await night()
-    await put(world, "phone/1", b"photo", mode=mode)
-    if not mode:
-        shutil.rmtree(own_record.parent)
-    for _ in range(2):
-        with pytest.raises(Unconfirmed, match="phone/1"):
-            await night()
-        shutil.rmtree(own_record.parent)
-    await night(confirmed=1)
-    assert "phone/1" not in await in_store(world)
-
-
 async def test_a_restored_file_is_foreign_only_if_it_was_before(world, folder, night):
+    await night()
     await put(world, "phone/1", b"photo")
     with pytest.raises(Unconfirmed, match="did not come"):
         await night()

@@ -317,7 +317,7 @@ async def test_a_key_that_this_disk_refused_is_not_removed(world, folder, comman
     else:
         await retrieve_folder(world.client, world.key("k"), folder, Watcher(), leave_base=True)
     (folder / "a").unlink()
-    assert (await synchronise(world, folder, UP, delete=True)).acts == ["remove a"]
+    assert (await synchronise(world, folder, UP, delete=True, max_delete=9)).acts == ["remove a"]
 
 
 async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder(world, folder, tmp_path):

@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Protocol
 
-from dfs_core.client.api.version_notes import CONFIRMED_DELETIONS, QUESTIONED_REMOVALS
+from dfs_core.client.api.version_notes import CONFIRMED_DELETIONS
 from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.execute.conflict_copies import resolve_name_clashes, set_conflicts_aside
@@ -83,7 +83,6 @@ class Executor:
         if plan.judgement.confirms_removals:
             removals = (step.pair.entry for step in planned if step.action is SyncAction.REMOVE and step.pair.entry)
             await CONFIRMED_DELETIONS.add(run.client, removals)
-        await QUESTIONED_REMOVALS.add(run.client, plan.judgement.questioned)
         try:
             await asyncio.to_thread(self._make_writable, planned)
             steps = await ignore_files.prepare(plan)

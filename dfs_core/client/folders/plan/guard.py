@@ -14,6 +14,7 @@ from itertools import chain
 from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
 from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.first_removals import FirstRemovals, find_first_removals
 from dfs_core.client.folders.plan.foreign_files import ForeignSteps
 from dfs_core.client.folders.plan.guard_evidence import PassChanges
 from dfs_core.client.folders.plan.guard_rules import Evidence, decide, mass_deletion
@@ -21,8 +22,8 @@ from dfs_core.client.folders.plan.ignore_file_changes import drops_rules, exclud
 from dfs_core.client.folders.plan.losses import Loss, SpoiledFiles, in_history, is_tidied_up, replaces_synced_version
 from dfs_core.client.folders.plan.questions import (
     excluded_question,
+    first_sync_question,
     foreign_facts,
-    foreign_removal_notice,
     question_about,
 )
 from dfs_core.client.folders.plan.steps import (
@@ -37,7 +38,7 @@ from dfs_core.client.folders.plan.steps import (
 )
 from dfs_core.client.folders.state.sync_base_rows import GuardRecord
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.tree import Problem
+from dfs_core.client.tree import Problem, has_files
 
 _LOOKUPS_AT_ONCE = 100  # the search for a restored file ends with the first group that has one
 
@@ -77,10 +78,10 @@ def hold_formerly_excluded(seen: Observation, plan: Plan) -> None:
 async def judge(seen: Observation, steps: Sequence[Step], spoiled_files: SpoiledFiles) -> Verdict:
     """Judge the steps of one pass."""
     changes = PassChanges(seen, steps, await asyncio.to_thread(seen.base.guard_records))
-    foreign = await asyncio.to_thread(ForeignSteps, seen, changes.steps)
-    await foreign.recall_questions(seen)
+    first = await find_first_removals(seen, changes.steps)
+    foreign = await asyncio.to_thread(ForeignSteps, seen, changes.steps, is_first_sync=first.is_first_sync)
     evidence = await changes.evidence(spoiled_files, foreign.unconfirmed)
-    return await _Guard(changes, evidence, foreign).verdict()
+    return await _Guard(changes, evidence, foreign, first).verdict()
 
 
 async def _any_in_history(seen: Observation, uploads: Sequence[Step]) -> bool:
@@ -95,8 +96,9 @@ async def _any_in_history(seen: Observation, uploads: Sequence[Step]) -> bool:
 class _Guard:
     """Turns the findings about one pass, and the user's answer, into a verdict."""
 
-    def __init__(self, changes: PassChanges, evidence: Evidence, foreign: ForeignSteps) -> None:
+    def __init__(self, changes: PassChanges, evidence: Evidence, foreign: ForeignSteps, first: FirstRemovals) -> None:
         self._foreign = foreign
+        self._first = first
         self._changes = changes
         self._seen = changes.seen
         self._steps = changes.steps
@@ -120,11 +122,10 @@ class _Guard:
         else:
             is_mass_removal = bool(mass_deletion(self._evidence.missing_here))
             judgement.confirms_removals = is_mass_removal or options.confirmation.has_matched
-            verdict.notice = await self._foreign_notice()
             if self._changes.has_other_question and self._foreign.replaced_files:
                 verdict.held = self._held_keys(self._foreign.all)
                 verdict.notice = ". ".join(foreign_facts(self._seen, self._foreign))
-        verdict.undoing |= dict.fromkeys(self._foreign.kept_folders, SyncAction.KEEP)
+        verdict.undoing |= dict.fromkeys(self._foreign.kept_folders | self._first.folders, SyncAction.KEEP)
         records = self._records(losses | {key: damaged[key] for key in judgement.undone})
         if records != self._changes.records:
             judgement.records = records
@@ -134,6 +135,7 @@ class _Guard:
         """Return the losses that the user has neither accepted nor undone."""
         options = self._seen.options
         losses = {key: loss for key, loss in self._changes.carried.items() if loss.is_deletion}
+        losses |= self._first.files
         losses |= self._findings.deleted
         losses |= dict.fromkeys(self._foreign.unconfirmed, Loss.MISSING_HERE)
         if not options.brings_back and not options.confirmed:
@@ -147,27 +149,29 @@ class _Guard:
         judgement = verdict.judgement
         affected = [step for step in self._steps if step.pair.key in losses]
         deleted = [step for step in affected if step.pair.key in self._findings.deleted]
+        affected += (step for step in basic_steps(self._steps) if step.pair.key in self._first.files)
         if Loss.SET_BACK in losses.values():
             affected += basic_steps(await self._returned())
-        verdict.held = self._held_keys([*affected, *self._foreign.all])
+        # A first sync cannot tell its edits from foreign files. It stores them, unless another rule finds an accident.
+        holds_foreign = bool(deleted) or losses.keys() != self._first.files.keys()
+        verdict.held = self._held_keys([*affected, *self._foreign.all] if holds_foreign else affected)
         if verdict.held:
-            max_delete = self._max_delete if deleted else None
-            judgement.question = await question_about(self._seen, losses, max_delete, self._foreign)
+            if await self._is_about_first_sync(losses):
+                waiting_uploads = self._foreign.replaced_files if holds_foreign else ()
+                judgement.question = first_sync_question(self._seen, sorted(losses), waiting_uploads)
+            else:
+                max_delete = self._max_delete if deleted else None
+                judgement.question = await question_about(self._seen, losses, max_delete, self._foreign)
             # A caller confirms with the count as its limit, so it must include the rest of a held repository.
             waiting = verdict.held.intersection(self._evidence.missing_here.counted)
             judgement.question.count += len(waiting.difference(losses))
-        judgement.questioned = self._foreign.unnoted
         # Without this mark, new files could make them look like a small deletion to the next run.
         judgement.unconfirmed_entries = {step.pair.key: step.unconfirmed_entry() for step in deleted}
         judgement.may_be_wrong_disk = any(losses[step.pair.key] is Loss.MISSING_HERE for step in deleted)
 
-    async def _foreign_notice(self) -> str:
-        """Return the warning of a first sync that removes files which `put -r` or `get -r` had not copied, or ""."""
-        seen, removed = self._seen, self._foreign.removed_files
-        if not removed or seen.options.confirmed:
-            return ""
-        copied = await asyncio.to_thread(seen.base.file_count)
-        return foreign_removal_notice(seen, removed) if copied else ""
+    async def _is_about_first_sync(self, losses: Mapping[str, Loss]) -> bool:
+        """Return whether `--max-delete` answers for all `losses`. An empty directory is more likely a missing disk."""
+        return losses == self._first.files and await asyncio.to_thread(has_files, self._seen.real_folder)
 
     def _records(self, held: Mapping[str, Loss]) -> dict[str, GuardRecord]:
         changes = self._changes

@@ -6,6 +6,7 @@
 - A symlink has replaced a directory whose files still exist behind it.
 
 A backup also asks about each foreign file that it would remove (`foreign_files`). These count in none of the rules.
+A first sync asks about every removal (`first_removals`).
 
 A spoiled file that is held stays held until the user answers or repairs it.
 """

@@ -109,6 +109,8 @@ def is_git_object(step: Step) -> bool:
 
 def is_tidied_up(seen: Observation, removal: Step) -> bool:
     """Return whether git has deleted this file in a repository that stays. Packing deletes nearly all of them."""
+    if removal.never_shared and not removal.is_housekeeping:  # the repository may be half restored
+        return False
     return bool(removal.repository) and seen.overlap.has_common_files_below(removal.repository)
 
 

@@ -94,7 +94,7 @@ class MissingDisks:
         """Build the error for an unmounted disk from which no synced file is missing."""
         reason = "is not mounted, but was mounted during the last run. Nothing on that disk was synced"
         effect = f"sync {max(mount, self._folder, key=lambda path: len(path.parts))} without that disk"
-        text = f"{reason}. Mount it again, or use --yes to {effect}"
+        text = f"{reason}. Mount it again, or run sync once with --yes to {effect}"
         count = max(1, len(inside))  # callers confirm by passing the count back, and 0 confirms nothing
         error = Unconfirmed(str(mount), text, count, effect, reason, keys_digest([self._key_of(mount)]))
         error.deletes = False

@@ -3,6 +3,9 @@
 Each question is an `Unconfirmed` error. It states a *fact* (what was found) and the *effect* of confirming. A file is
 *spoiled* if it still exists but has lost its content (`losses`), and *foreign* if its stored version did not come from
 this directory (`foreign_files`).
+
+A question often arrives in a mail from cron. It therefore suggests `--yes` only for one run: in a script, that option
+would also confirm every later accident, such as a missing disk.
 """
 
 from __future__ import annotations
@@ -52,7 +55,7 @@ async def question_about(
     else:
         reason = f"more than {counted(max_delete, 'file')} would be removed in one run, so none was removed"
         option = f"--max-delete {len(actions)}"
-        if foreign.removed_files:
+        if foreign.unconfirmed:
             option += " --yes"
     # Without --since, the suggested `restore` would also bring back files that were deliberately removed earlier.
     removed_at = await _first_removal_time(seen, by_loss.get(Loss.MISSING_THERE, []))
@@ -98,11 +101,13 @@ def foreign_facts(seen: Observation, foreign: ForeignSteps) -> list[str]:
     facts = []
     if removed := sorted(foreign.removed_files):
         facts.append(f"{_named(seen, removed)} in {seen.root.key}/ did not come from this directory")
-    if replaced := sorted(foreign.replaced_files):
-        facts.append(
-            f"The upload of {_named(seen, replaced)} waits too, since it would replace what others have stored"
-        )
-    return facts
+    return [*facts, *_waiting_upload_facts(seen, foreign.replaced_files)]
+
+
+def _waiting_upload_facts(seen: Observation, keys: Collection[str]) -> list[str]:
+    if not keys:
+        return []
+    return [f"The upload of {_named(seen, sorted(keys))} waits too, since it would replace what others have stored"]
 
 
 def _foreign_question(seen: Observation, foreign: ForeignSteps, facts: list[str]) -> Unconfirmed:
@@ -113,17 +118,33 @@ def _foreign_question(seen: Observation, foreign: ForeignSteps, facts: list[str]
         effect += f" and replace {len(foreign.replaced_files):,}"
     advice = (
         "To keep what is stored, sync to a folder that nothing else uses, or exclude these files. Only if nobody needs"
-        f" them, add --yes to {effect}. To restore them on a new machine, {_run_download(seen)}"
+        f" them, run sync once with --yes to {effect}. To restore them on a new machine, {_run_download(seen)}"
     )
     text = Explanation(fact, advice, ". ")
     return Unconfirmed(str(seen.real_folder), text, len(keys), effect, fact, keys_digest(keys))
 
 
-def foreign_removal_notice(seen: Observation, keys: Collection[str]) -> str:
-    return (
-        f"{seen.real_folder}: its first sync removes {_named(seen, sorted(keys))} from {seen.root.key}/ that did not"
-        " come from this directory. 'dfs-core restore' brings them back"
-    )
+def first_sync_question(seen: Observation, keys: list[str], waiting_uploads: Collection[str]) -> Unconfirmed:
+    """Build the question about the files that the first sync of a directory would remove (`first_removals`)."""
+    folder, root = str(seen.real_folder), seen.root.key
+    sync = ("sync", folder, root, *seen.options.arguments())
+    if seen.is_backup:
+        finding = f"lacks {_named(seen, keys)} of {root}/. Nothing was removed from the cluster"
+        effect = f"remove {file_count(len(keys))} from {root}/ in the cluster"
+        if waiting_uploads:
+            effect += f" and replace {len(waiting_uploads):,}"
+        keep = (
+            "If that folder belongs to another directory, sync to a folder that nothing else uses. To download what is"
+            f" missing, {_run(seen, *sync, '--down')}"
+        )
+    else:
+        sync += ("--down",)
+        finding = f"has {_named(seen, keys)} that {root}/ lacks. Nothing was deleted"
+        effect = f"delete {file_count(len(keys))} in {folder}"
+        keep = f"To keep what is here, leave out --delete and {_run(seen, *sync)}"
+    advice = f"{keep}. To {effect}, {_run(seen, *sync, '--delete', '--max-delete', str(len(keys)))}"
+    fact = ". ".join((f"is synced for the first time, and {finding}", *_waiting_upload_facts(seen, waiting_uploads)))
+    return Unconfirmed(folder, Explanation(fact, advice, ". "), len(keys), effect, fact, keys_digest(keys))
 
 
 def _spoiled_question(seen: Observation, by_loss: Mapping[Loss, list[str]], remarks: list[str]) -> Unconfirmed:
@@ -142,7 +163,8 @@ def _spoiled_question(seen: Observation, by_loss: Mapping[Loss, list[str]], rema
     effect = " and ".join(effects)
     keys = [key for keys_of_loss in by_loss.values() for key in keys_of_loss]
     undo = shell_line(("dfs-core", "sync", folder, root, "--down", *options.arguments(), *options.node_arguments))
-    text = Explanation(fact, f"To {effect}, add --yes. To get the cluster's versions back, run: {undo}", ". ")
+    advice = f"To {effect}, run sync once with --yes. To get the cluster's versions back, run: {undo}"
+    text = Explanation(fact, advice, ". ")
     question = Unconfirmed(folder, text, len(keys), effect, fact, keys_digest(keys))
     question.went_back = True
     return question
@@ -156,7 +178,8 @@ def returned_question(seen: Observation, keys: list[str]) -> Unconfirmed:
         " Nothing else waits"
     )
     effect = f"upload {file_count(len(keys))} again, for all machines"
-    text = Explanation(fact, f"To upload {them} again, add --yes. To delete {them} here, add --delete-returned", ". ")
+    advice = f"To upload {them} again, run sync once with --yes. To delete {them} here, add --delete-returned"
+    text = Explanation(fact, advice, ". ")
     question = Unconfirmed(str(seen.real_folder), text, len(keys), effect, fact, keys_digest(keys))
     question.returned = True
     return question
@@ -180,7 +203,7 @@ def deletion_question(
     `gone` has the planned action for each key that one side lacks. `option` is the command line option that confirms.
     """
     root = seen.root.key
-    consequences: list[str] = []  # each continues "With --yes, sync …"
+    consequences: list[str] = []  # each continues "If you run it once with --yes, sync …"
     alternatives: list[str] = []
     effects: list[str] = []
     to_remove = [key for key, action in gone.items() if action is SyncAction.REMOVE]
@@ -198,7 +221,7 @@ def deletion_question(
     if to_retrieve:
         consequences.append(f"retrieves {_named(seen, to_retrieve)} again")
         effects.append(f"retrieve {file_count(len(to_retrieve))} to {path}")
-    advice = ". ".join((f"With {option}, sync {' and '.join(consequences)}", *alternatives))
+    advice = ". ".join((f"If you run it once with {option}, sync {' and '.join(consequences)}", *alternatives))
     text = Explanation(reason, advice, ". ")
     question = Unconfirmed(str(path), text, len(gone), " and ".join(effects), reason, keys_digest(gone))
     question.deletes = any(action is not SyncAction.RETRIEVE for action in gone.values())

@@ -138,12 +138,13 @@ class _Unit:
         self._base_entries = await asyncio.to_thread(lambda: self._seen.base.below(self._key).finish())
         is_on_disk = await asyncio.to_thread(is_git_directory, self._path)
         await self._drop_leftovers(removes=is_on_disk and self._direction is not Direction.DOWN)
-        if is_on_disk and HEAD in self._stored:
+        is_on_both_sides = is_on_disk and HEAD in self._stored
+        if is_on_both_sides:
             await self._take_one_state()
         elif HEAD in self._steps and self._names(REMOVALS):
             await self._delete_or_keep()
         self._hold_emptied()
-        return self._in_waves()
+        return [step._replace(is_housekeeping=is_on_both_sides) for step in self._in_waves()]
 
     def _hold_emptied(self) -> None:
         for name in self._names([SyncAction.STORE]):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum, StrEnum, auto
 from pathlib import Path
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from dfs_core.client.tree import Problem
     from dfs_core.client.units.git.removal_notes import Removal
     from dfs_core.client.units.git.rules import Survivors
-    from dfs_core.encoding.control_messages import KeyEntry
     from dfs_core.errors import Unconfirmed
 
 
@@ -123,6 +122,7 @@ class Step(NamedTuple):
     prerequisite: Prerequisite | None = None
     database: Database | None = None
     repository: str = ""  # the key of the git directory whose own file this is
+    is_housekeeping: bool = False  # both sides have that repository, so its rules have kept the commits of both
     wave: Wave = Wave.FIRST
     similar: str = ""  # the key of a synced file that has most of the content of this new one
     attributes: dict[str, str] | None = None  # of the version that an upload creates
@@ -219,7 +219,6 @@ class Judgement:
 
     question: Unconfirmed | None = None  # for the steps that are held for CONFIRMATION
     confirms_removals: bool = False  # other machines must not ask about the removals again
-    questioned: Sequence[KeyEntry] = ()  # foreign versions to note in the cluster, in case the sync base is lost
     may_be_wrong_disk: bool = False  # nearly all files are missing, as if this were another disk
     unconfirmed_entries: dict[str, SyncBaseEntry] = field(default_factory=dict)
     records: dict[str, GuardRecord] | None = None  # None if they do not change
@@ -247,3 +246,8 @@ class Plan:
     missing_disks: set[str] = field(default_factory=set)  # their key prefixes
     lacks_own_disk: bool = False  # nothing may be carried out or recorded
     is_suspect: bool = False  # a disk is missing, or the guard has found something
+
+    @property
+    def has_removals(self) -> bool:
+        """Whether a step, held or not, takes a file or a folder away from one side."""
+        return any(step.intended in (*REMOVALS, *RENAMES) for step in self.steps)

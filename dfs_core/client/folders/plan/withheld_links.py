@@ -32,7 +32,8 @@ async def withhold_links(seen: Observation, plan: Plan, unsupported: Container[s
         is_mirror = not seen.base.was_synced and not await asyncio.to_thread(
             seen.base.has, seen.root.key, or_below=True
         )
-        links = [step for step in links if not is_mirror and not (step.base and step.base.was_unconfirmed)]
+        asked_about = await asyncio.to_thread(seen.base.guard_records)
+        links = [step for step in links if not is_mirror and step.pair.key not in asked_about]
     if not links:
         return
     # The download reports a symlink that cannot be read.

@@ -47,7 +47,9 @@ class Recorder:
         """Write what a pass must not lose if it is interrupted. `save` writes the other corrections of the base."""
         seen, sync_base, self._plan = self._seen, self._sync_base, plan
         if seen.is_two_way and sync_base.is_new_to_two_way_sync():
-            sync_base.begin_first_sync()
+            sync_base.begin_first_two_way_sync()
+        if seen.options.policy.mirrors and plan.has_removals and sync_base.is_first_sync():
+            sync_base.begin_first_removals()
         if early := seen.recovered_uploads | plan.judgement.unconfirmed_entries:  # an upload may be repeated, and fail
             sync_base.write(early)
         if seen.is_backup:

@@ -62,6 +62,7 @@ CREATE TABLE IF NOT EXISTS origins (key BLOB PRIMARY KEY, origin BLOB) WITHOUT R
 CREATE TABLE IF NOT EXISTS removed (digest BLOB UNIQUE, version INTEGER, size INTEGER, mtime_ns INTEGER);
 CREATE TABLE IF NOT EXISTS returned (key BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS first_sync (is_unfinished INTEGER PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS first_removals (are_pending INTEGER PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS identity (id BLOB);
 CREATE TABLE IF NOT EXISTS mounts (path BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent (key BLOB PRIMARY KEY, size INTEGER, mtime_ns INTEGER, mode INTEGER) WITHOUT ROWID;
@@ -261,6 +262,20 @@ class SyncBase:
         rows = self._state_file.read(query, min(keys).encode(), max(keys).encode()) if keys else ()
         return {key.decode(): version for key, version in rows}
 
+    def copied_keys(self, keys: Collection[str]) -> set[str]:
+        """Return those of `keys` that have an entry, unless that only records a question about their removal."""
+        query = f"SELECT key FROM agreed WHERE key BETWEEN ? AND ? AND ctime_ns != {NEVER_SHARED_NS}"
+        rows = self._state_file.read(query, min(keys).encode(), max(keys).encode()) if keys else ()
+        return {key.decode() for (key,) in rows}.intersection(keys)
+
+    def newest_version(self) -> int:
+        """Return the highest recorded version number, or 0."""
+        return sum(version or 0 for (version,) in self._state_file.read("SELECT max(abs(version)) FROM agreed"))
+
+    def has_shared_files(self) -> bool:
+        """Return whether a two-way sync or a synced folder has recorded a file that both sides have."""
+        return self._has_rows("agreed WHERE version > 0")
+
     def base_id(self) -> bytes:
         """Return the random id under which a node keeps this base's checkpoint, or b"" if the database is unusable."""
         if not list(self._state_file.read("SELECT id FROM identity")):
@@ -287,17 +302,29 @@ class SyncBase:
         rows = ((key.encode(), *record) for key, record in records.items())
         self._state_file.write(("DELETE FROM reverted", [()]), ("INSERT INTO reverted VALUES (?, ?, ?)", rows))
 
+    def is_first_sync(self) -> bool:
+        """Return whether no sync has used this base, or the removals of the first one are still pending."""
+        return not self._has_rows("mounts") or self._has_rows("first_removals")
+
+    def begin_first_removals(self) -> None:
+        """Let `is_first_sync` hold until `end_first_removals`, whatever is recorded in between."""
+        self._state_file.write(("INSERT OR IGNORE INTO first_removals VALUES (TRUE)", [()]))
+
+    def end_first_removals(self) -> None:
+        if self._has_rows("first_removals"):
+            self._state_file.write(("DELETE FROM first_removals", [()]))
+
     def is_new_to_two_way_sync(self) -> bool:
         """Return whether no two-way sync has been finished with this base before this run."""
         if not self.was_synced or self._has_rows("first_sync"):
             return True
-        return not self._has_rows("agreed WHERE version > 0") and self._has_rows("agreed WHERE version < 0")
+        return not self.has_shared_files() and self._has_rows("agreed WHERE version < 0")
 
-    def begin_first_sync(self) -> None:
-        """Keep the base new until `end_first_sync`, since a kill would leave synced files without an entry."""
+    def begin_first_two_way_sync(self) -> None:
+        """Keep the base new until `end_first_two_way_sync`, since a kill would leave synced files without an entry."""
         self._state_file.write(("INSERT OR IGNORE INTO first_sync VALUES (TRUE)", [()]))
 
-    def end_first_sync(self) -> None:
+    def end_first_two_way_sync(self) -> None:
         if self._has_rows("first_sync"):
             self._state_file.write(("DELETE FROM first_sync", [()]))
 
