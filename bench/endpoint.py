@@ -116,7 +116,7 @@ def gateway_of(
             assert serving.stdout is not None
             url = json.loads(serving.stdout.readline())["url"]
             created = subprocess.check_output(
-                (*PROGRAM, "access", "create", "bench", "--json", *control), env=environment
+                (*PROGRAM, "access", "create", "bench", "--all-buckets", "--json", *control), env=environment
             )
             yield serving.pid, url, json.loads(created)
         finally:

@@ -162,7 +162,11 @@ def dfs_contender(work: Path, node: LocalNode, relay: Relay) -> Contender:
 
 
 def rclone_contender(work: Path, node: LocalNode, relay: Relay) -> Contender:
-    key = json.loads(subprocess.check_output((*PROGRAM, "access", "create", "b", "--json", "--control", node.control)))
+    key = json.loads(
+        subprocess.check_output(
+            (*PROGRAM, "access", "create", "b", "--all-buckets", "--json", "--control", node.control)
+        )
+    )
     command = ("rclone", "-q", "mount", "s3:bench", work / "mounted", "--cache-dir", work / "cache")
     environment = rclone_environment(f"http://127.0.0.1:{relay.port}", key)
     return Contender(command, environment, relay, lambda: relay.http_requests)

@@ -51,11 +51,15 @@ VIEW_NAMES = tuple(VIEW_TITLES)
 
 # The permission that an operator needs for the actions that ask a question, so that a refusal comes before it.
 PERMISSION_NEEDED = dict.fromkeys(
-    ("store", "store_these", "new_name", "new_folder", "paste", "remove", "rename", "duplicate", "restore"), "store"
+    (
+        *("store", "store_these", "new_name", "new_folder", "paste", "remove", "rename", "duplicate", "restore"),
+        *("share", "revoke"),
+    ),
+    "store",
 ) | dict.fromkeys(
     (
         *("copies", "drain", "remove_node", "rename_node", "disconnect", "ban", "free_space", "free_selected"),
-        *("revoke", "share", "share_folders", "add_access", "resume_link", "stolen", "new_secrets", "give_up_lost"),
+        *("share_folders", "add_access", "resume_link", "stolen", "new_secrets", "give_up_lost"),
     ),
     "manage",
 )

@@ -51,7 +51,7 @@ async def capture(directory: Path, *, everything: bool) -> None:
     async with World.running(Path.home()) as world, serving(world.client) as url, chromium() as browser:
         await world.client.change_setting("copies", 1)
         await fill(world.client)
-        key = await world.client.create_access("phone", bucket="family", objects_only=True)
+        key = await world.client.create_access("phone", bucket="family")
         page = FilePage(browser, url)
         await page.prepare()
         # Chromium would take the system's default font, which on Debian is wider than that of any phone.

@@ -36,7 +36,7 @@ OTHER_VIEWS = {
 }
 SUGGESTIONS_FOR_THIS_MACHINE = (NO_PAGE_CHECKSUMS, NO_SERVICE, SLOW_FSYNC, UNENCRYPTED_SWAP)
 ACCESS_KEYS = (
-    "anna-phone --bucket photos --objects-only",
+    "anna-phone --bucket photos",
     "ben-laptop --bucket restic --no-delete",
     "photo-frame --bucket photos/2025/ --read-only",
     "scanner --bucket scans --write-only",

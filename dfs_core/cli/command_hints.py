@@ -67,10 +67,10 @@ def retyped(*arguments: str, command: str = "", add: Sequence[str] = (), drop: C
     assert target is not None
     known = {name for param in target.params for name in param.opts}.difference(drop, add)
     options = [word for option in _typed_options(context) if option[0] in known for word in option]
-    name = command or context.info_name or ""
+    names = [command] if command else _command_names(context)
     if any(argument.startswith("-") and argument != "-" for argument in arguments):
-        return shell_line(["dfs-core", name, *add, *options, "--", *arguments])
-    return shell_line(["dfs-core", name, *arguments, *add, *options])
+        return shell_line(["dfs-core", *names, *add, *options, "--", *arguments])
+    return shell_line(["dfs-core", *names, *arguments, *add, *options])
 
 
 def typed_arguments() -> list[tuple[click.Argument, str]]:
@@ -86,13 +86,19 @@ def typed_arguments() -> list[tuple[click.Argument, str]]:
 
 
 def is_top_level_command() -> bool:
-    """Return whether a command of `dfs-core` itself is running. `retyped` does not support subcommands."""
+    """Return whether a command of `dfs-core` itself is running, and not one of a group such as `access`."""
     context = click.get_current_context(silent=True)
     return context is not None and context.parent is context.find_root() and TYPED_WORDS in context.meta
 
 
+def _command_names(context: click.Context) -> list[str]:
+    """Return the words that name the command of `context`, such as "access" and "create"."""
+    return [*_command_names(context.parent), context.info_name or ""] if context.parent else []
+
+
 def _typed_values(context: click.Context) -> dict[str, Any]:
-    return context.command.make_parser(context).parse_args(list(context.meta[TYPED_WORDS]))[0]
+    words = context.meta[TYPED_WORDS][len(_command_names(context)) - 1 :]
+    return context.command.make_parser(context).parse_args(list(words))[0]
 
 
 def _typed_options(context: click.Context) -> Iterable[tuple[str, ...]]:

@@ -6,6 +6,8 @@ import msgspec
 
 from dfs_core.encoding.message_base import LOCAL, ClientRequest, Done, Message
 
+OWN_LINKS_PROTOCOL = 20  # an older node refuses SharePath, ListLinks and EndLink to an operator with `store`
+
 
 class LinkEntry(msgspec.Struct, frozen=True):
     """A link of the drive, without its secret. The `path` of a folder ends with a slash.
@@ -55,6 +57,7 @@ class SharePath(ClientRequest, frozen=True, tag="share_path"):
     path: str
     valid_s: int
     reply = LinkFound
+    right = "store"
 
 
 class FindLink(Message, frozen=True, tag="find_link"):
@@ -94,11 +97,15 @@ class LinksListed(Message, frozen=True, tag="links_listed"):
 
 
 class ListLinks(ClientRequest, frozen=True, tag="list_links"):
-    """A request for the links that have not ended: all, or those of the access key `issuer_id`."""
+    """A request for the links that have not ended: all, or those of the access key `issuer_id`.
+
+    An operator without `manage` gets only its own links.
+    """
 
     issuer_id: str = ""
     reply = LinksListed
     idempotent = True
+    right = "store"
 
 
 class PausedLinksListed(Message, frozen=True, tag="paused_links_listed"):
@@ -116,10 +123,11 @@ class ListPausedLinks(ClientRequest, frozen=True, tag="list_paused_links"):
 
 
 class EndLink(ClientRequest, frozen=True, tag="end_link"):
-    """A request to end a link before it expires."""
+    """A request to end a link before it expires. An operator needs `manage`, unless the link is its own."""
 
     id: str
     reply = Done
+    right = "store"
 
 
 class PauseLinks(ClientRequest, frozen=True, tag="pause_links"):

@@ -1,9 +1,10 @@
-"""The owner's links to files and folders, which the drive serves (`dfs-core share` and the dashboard)."""
+"""The links of the owner and of operators, which the drive serves (`dfs-core share` and the dashboard)."""
 
 from __future__ import annotations
 
 import stat
 from collections.abc import Iterable, Sequence
+from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
@@ -59,17 +60,39 @@ def fingerprint_at(drive: RunningDrive, url: str) -> str:
     return {drive.own_url: drive.own_fingerprint, drive.url: drive.fingerprint}.get(url, "")
 
 
-def choose_drive(peers: Iterable[PeerStatus], unheld: Sequence[str] = ()) -> RunningDrive:
-    """Return the running drive that suits a link best. Raises InvalidInput if there is none."""
-    running = [avoiding(drive, unheld) for peer in running_peers(peers) for drive in peer.drives]
-    if not running:
-        raise InvalidInput(
-            "no drive is running: start one with 'dfs-core serve drive', or give its URL with --endpoint"
-        )
-    drive = min(running, key=lambda each: preference(each, unheld))
+def running_drives(peers: Iterable[PeerStatus]) -> list[RunningDrive]:
+    return [drive for peer in running_peers(peers) for drive in peer.drives]
+
+
+def choose_drive(running: Iterable[RunningDrive], unheld: Sequence[str] = ()) -> RunningDrive:
+    """Return the one of the `running` drives that suits a link best. Raises InvalidInput if its URL is not known."""
+    drive = min((avoiding(each, unheld) for each in running), key=lambda each: preference(each, unheld))
     if reach_of(address_of(drive)) is Reach.UNKNOWN:
         raise InvalidInput("the drive listens on all addresses of its machine: give its URL with --endpoint")
     return drive
+
+
+def is_s3_gateway(url: str, peers: Sequence[PeerStatus]) -> bool:
+    """Return whether `url` leads to an S3 gateway that a node has reported, where a link of the drive would not work.
+
+    A machine has many names, so a port that only S3 uses counts too.
+    """
+    drives = [drive for peer in peers for drive in peer.drives]
+    try:
+        host, port = _host_and_port(url)
+        gateways = {_host_and_port(each) for peer in peers for each in peer.gateways}
+        of_drives = {_host_and_port(each) for drive in drives for each in (drive.url, drive.own_url, drive.public_url)}
+    except ValueError:
+        return False
+    if (host, port) in gateways | of_drives:
+        return (host, port) not in of_drives
+    return port is not None and port in {each for _, each in gateways} - {each for _, each in of_drives}
+
+
+def _host_and_port(url: str) -> tuple[str | None, int | None]:
+    """Return the host of `url`, and its port unless that is a default one. Raises ValueError if `url` is invalid."""
+    parts = urlsplit(url)
+    return parts.hostname, None if parts.port in (80, 443) else parts.port
 
 
 def link_warnings(path: str, *, has_own_authority: bool) -> list[str]:

@@ -1,4 +1,4 @@
-"""Presigned URLs that let people without an access key download one file (`dfs-core share` and the dashboard)."""
+"""Presigned URLs that let people without an access key download one file (`share --s3` and the dashboard)."""
 
 from __future__ import annotations
 
@@ -18,17 +18,20 @@ from dfs_core.client import (
 )
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.gateway.http.urls import Reach, reach_of, with_host
+from dfs_core.gateway.s3 import pinned_content
 from dfs_core.gateway.s3.key_mapping import SIGNER, TOP_LEVEL, can_be_bucket, dfs_key, object_key
 from dfs_core.gateway.s3.signing import EXPIRES_MAX_S, presigned
 from dfs_core.problems.cluster_kinds import ADDRESS_UNHELD
+from dfs_core.problems.name_lists import some_names
 from dfs_core.util.host_names import is_loopback
 
 _DEFAULT_PORT = {"http": ":80", "https": ":443"}
 _NO_SHARED_ADDRESS = SharedAddress()
+_RELEASES_WITHOUT_PINS = ("0.16.", "0.17.")  # their gateways ignore the tag of `pinned_content`
 
 
 async def link_to(client: Client, key: str, for_s: float = EXPIRES_MAX_S, endpoint: str = "") -> str:
-    """Return a presigned URL with which anyone can download the file `key` for `for_s` seconds.
+    """Return a presigned URL with which anyone can download the present content of `key` for `for_s` seconds.
 
     `endpoint` is the S3 gateway's URL as recipients reach it. If it is empty, a running gateway is chosen. Raises
     NoMajority if no leader confirms that the file and the signing key still exist.
@@ -41,7 +44,9 @@ async def link_to(client: Client, key: str, for_s: float = EXPIRES_MAX_S, endpoi
     url = given or normalise_url(_best_gateway(await client.status()))
     with confirmed_reads():
         signer = await signing_key(client)
-    return presigned(url, path, signer.access_key_id, signer.secret_access_key, expires_s=int(for_s), now_s=time.time())
+    secret = signer.secret_access_key
+    pin = [(pinned_content.PARAMETER, pinned_content.content_tag(found, secret))]
+    return presigned(url, path, signer.access_key_id, secret, expires_s=int(for_s), now_s=time.time(), parameters=pin)
 
 
 def check_duration(for_s: float) -> float:
@@ -89,6 +94,14 @@ def unheld_warning(link: str, unheld: Sequence[str]) -> str:
     if urlsplit(link).hostname not in unheld:
         return ""
     return "no machine has the shared address now, so this link does not work until one has it"
+
+
+def old_gateway_warning(peers: Iterable[PeerStatus]) -> str:
+    """Return a warning if some nodes run S3 gateways that would serve a later file too, or else ""."""
+    old = [peer.name for peer in peers if peer.gateways and peer.version.startswith(_RELEASES_WITHOUT_PINS)]
+    if not old:
+        return ""
+    return f"upgrade dfs on {some_names(old)}: until then, S3 there also serves a later file under this URL"
 
 
 def advice(link: str) -> str:
@@ -139,4 +152,4 @@ async def signing_key(client: Client) -> AccessKey:
                     "taken", f"the access key {SIGNER!r} signs shared URLs but is not read-only; revoke or rename it"
                 )
             return await client.find_access(key.access_key_id)
-    return await client.create_access(SIGNER, read_only=True)
+    return await client.create_access(SIGNER, read_only=True, all_buckets=True)

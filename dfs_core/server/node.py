@@ -23,7 +23,7 @@ from dfs_core.errors import FileDamaged, IntegrityError, NotAllowed, StoreError
 from dfs_core.limits import COMMIT_TIMEOUT_S
 from dfs_core.machine.rejection_mark import mark_rejected
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
-from dfs_core.model.members.member import check_listen
+from dfs_core.model.members.member import check_listen, invited_permission
 from dfs_core.problems.node_kinds import GATEWAY_DOWN
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.text_parsers import reworded
@@ -329,11 +329,11 @@ class Node:
             raise IntegrityError(f"{key!r} is damaged: its content does not have the hash it was stored with")
         return content
 
-    async def invite(self, role: str, expires_s: float) -> str:
-        """Create an invitation for a node or an operator, and return it as `dfs-core invite` prints it."""
+    async def invite(self, role: str, expires_s: float, can: str = "") -> str:
+        """Create an invitation like `Client.invite`, and return it as `dfs-core invite` prints it."""
         admission = self.full.admission
         await admission.prepare_to_invite()
-        return await asyncio.to_thread(admission.invite, role, expires_s)
+        return await asyncio.to_thread(admission.invite, role, expires_s, can=invited_permission(role, can))
 
     @property
     def voters(self) -> tuple[NodeId, ...]:

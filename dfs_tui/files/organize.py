@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from dfs_core.client import InvalidInput
 from dfs_core.client.filename_key_mapping import FOLDER_PART, check_key, folder_key
@@ -239,13 +239,41 @@ class OrganizeActions(Controller):
             self.app.keys.pane.select_when_listed(new + "/" * row.endswith("/"))
             self.app.lists.unmark()
 
-        merged = [new for new, row in folders.items() if index.has(new) and not self._interrupted_ms(row, new[:-1])]
-        if merged and not taken:
-            title = "Merge into this folder?" if len(merged) == 1 else f"Merge into {fmt.count(len(merged))} folders?"
-            text = [*self.app.keys.key_lines(merged), "", "A folder of this name exists. No file in it is replaced."]
-            self.app.keys.confirm_change(title, text, Answer("Merge", transfer, harmless=True))
+        def confirm_target() -> None:
+            if merged and not taken:
+                count = len(merged)
+                title = "Merge into this folder?" if count == 1 else f"Merge into {fmt.count(count)} folders?"
+                text = [
+                    *self.app.keys.key_lines(merged),
+                    "",
+                    "A folder of this name exists. No file in it is replaced.",
+                ]
+                self.app.keys.confirm_change(title, text, Answer("Merge", transfer, harmless=True))
+            else:
+                self.app.keys.confirm_overwrite(taken, transfer)
+
+        begun = {new: row for new, row in folders.items() if not self._interrupted_ms(row, new[:-1])}
+        merged = [new for new in begun if index.has(new)]
+        if moves and begun:
+            self.run(self._confirm_access_left(list(begun.values()), confirm_target), "rename")
         else:
-            self.app.keys.confirm_overwrite(taken, transfer)
+            confirm_target()
+
+    async def _confirm_access_left(self, folders: Sequence[str], then: Callable[[], None]) -> None:
+        """Call `then`. If access keys name the `folders` that are about to move, first ask the user to confirm."""
+        from dfs_core.client.operations.access_left_behind import access_left_behind  # imported for a faster start
+
+        bridge = self.bridge
+        found = await bridge.result_or_error(bridge.source.call(lambda client: access_left_behind(client, folders)))
+        if bridge is not self.bridge:
+            return
+        if isinstance(found, str):
+            self.show_message(f"Nothing was moved: {found}", Level.ERROR)
+        elif found:
+            text = [fmt.sentence(fmt.printable(each)) for each in found]
+            self.app.keys.confirm_change("Move it without its access keys?", text, Answer("Move", then), danger=True)
+        else:
+            then()
 
     def _taken(self, plan: MovePlan, *, moves: bool) -> list[str]:
         """Return the files that `plan` would replace. A resumed move never replaces files that are newer than it."""

@@ -70,12 +70,17 @@ class MachineActions(Controller):
         elif not self.refuse_unless_manager("adding a machine"):
             self.ask(RoleDialog(chosen, self.glyphs, uses_sudo=self.app.terminal.is_system_node), open_invitation)
 
-    def _open_invitation(self, role: str, replaced: str) -> None:
+    def _open_invitation(self, choice: str, replaced: str) -> None:
         from dfs_tui.nodes.invitation_dialog import InvitationDialog
+        from dfs_tui.nodes.role_dialog import ROLES
 
+        role, can = ROLES[choice].role, ROLES[choice].can
         bridge = self.bridge
         terminal = self.app.terminal
-        command = CoreCommand(("invite", "--role", role), sudo=role == "full" and terminal.is_system_node)
+        command = CoreCommand(
+            ("invite", "--role", role, *(("--can", can) if can else ())),
+            sudo=role == "full" and terminal.is_system_node,
+        )
         report = bridge.view.reference
         if report is not None and report.role == "vault":
             command = command._replace(machine=full_node_besides(bridge.view, report.node))
@@ -89,11 +94,14 @@ class MachineActions(Controller):
             terminal.offer("Add a machine", text, command)
             return
         dialog = InvitationDialog(
-            role, lambda: bridge.result_or_error(self._invite(bridge, role, command, replaced)), bridge, self.glyphs
+            role,
+            lambda: bridge.result_or_error(self._invite(bridge, role, can, command, replaced)),
+            bridge,
+            self.glyphs,
         )
         self.ask(dialog, self._remove_replaced)
 
-    async def _invite(self, bridge: Bridge, role: str, command: CoreCommand, replaced: str) -> Invitation:
+    async def _invite(self, bridge: Bridge, role: str, can: str, command: CoreCommand, replaced: str) -> Invitation:
         """Make the invitation that `command` stands for. Raises SourceError if that fails."""
         from dfs_core.client.texts.invitation_text import join_command, who_can_join
         from dfs_tui.nodes.invitation import Invitation
@@ -107,7 +115,7 @@ class MachineActions(Controller):
         if command.sudo:
             invited = await self._invite_as_root(command)
         else:
-            invited = await _invite_as_client(bridge, role)
+            invited = await _invite_as_client(bridge, role, can)
         return Invitation(
             line=invited.line,
             command=await asyncio.to_thread(join_command, role, Path(status.data_dir), "-", away_s),
@@ -167,9 +175,9 @@ class MachineActions(Controller):
         self.app.terminal.offer(f"Remove {operator.name}?", [text], remove_command(operator.node, stolen=stolen))
 
 
-async def _invite_as_client(bridge: Bridge, role: str) -> Invited:
+async def _invite_as_client(bridge: Bridge, role: str, can: str) -> Invited:
     try:
-        return await bridge.source.call(lambda client: client.invite(role))
+        return await bridge.source.call(lambda client: client.invite(role, can=can))
     except SourceError as error:
         if not isinstance(error.__cause__, NotAllowed):
             raise

@@ -15,23 +15,39 @@ class Role(NamedTuple):
     label: str
     purpose: str
     note: str
+    role: str  # of the invitation
+    can: str = ""  # an operator's permission, unless it is the default
 
 
-ROLES = {  # by the role of the invitation
+ROLES = {
     "full": Role(
-        "full node", "stores and serves files", "It gets the cluster's keys, so use a machine that you trust."
+        "full node", "stores and serves files", "It gets the cluster's keys, so use a machine that you trust.", "full"
     ),
-    "vault": Role("vault", "keeps copies that it cannot read", "Put it in another place, against fire and theft."),
-    "witness": Role("witness", "only votes", "With it, a cluster of two full nodes works while one is down."),
+    "vault": Role(
+        "vault", "keeps copies that it cannot read", "Put it in another place, against fire and theft.", "vault"
+    ),
+    "witness": Role(
+        "witness", "only votes", "With it, a cluster of two full nodes works while one is down.", "witness"
+    ),
     "operator": Role(
-        "operator", "uses the cluster, and stores nothing", "It may read and delete all files, and manage the cluster."
+        "operator",
+        "uses the cluster, and stores nothing",
+        "It may read, change and share all files, but destroy no history.",
+        "operator",
+    ),
+    "manage": Role(
+        "operator",
+        "may also manage the cluster",
+        "It may also delete files permanently, and so may its thief.",
+        "operator",
+        can="manage",
     ),
 }
 _LABEL_WIDTH = 12
 
 
 class RoleDialog(Dialog[str]):
-    """A list of the roles, whose result is the chosen one. With `uses_sudo`, only root can invite a full node."""
+    """A list of the roles, whose result is a key of `ROLES`. With `uses_sudo`, only root can invite full nodes."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("down,j,tab", "choose(1)", show=False),

@@ -11,7 +11,7 @@ from textual.app import ComposeResult
 from dfs_core.gateway.s3.key_mapping import SIGNER
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.sharing.render import unbroken
-from dfs_tui.sharing.state import CreatedKey, NewAccessKey, Permission
+from dfs_tui.sharing.state import ALL_FOLDERS, CreatedKey, NewAccessKey, Permission
 from dfs_tui.widgets.cells import Glyphs, cell
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.form_dialog import FormDialog
@@ -35,8 +35,9 @@ class AccessKeyDialog(FormDialog[Permission, CreatedKey]):
         self._create = create
         self._endpoint = printable(endpoints[0]) if endpoints else f"none yet: {KEY_OF['s3']} in Sharing turns S3 on"
         self._key_name = Field(id="name", compact=True, placeholder="the program or machine that will use it")
-        self._bucket = Field(id="bucket", compact=True, placeholder="all, or top-level folders with commas")
-        self._rows = self.field("name", self._key_name), self.field("bucket", self._bucket)
+        hint = f"with commas, such as restic, home/anna; {ALL_FOLDERS} for all"
+        self._folders = Field(id="folders", compact=True, placeholder=hint)
+        self._rows = self.field("name", self._key_name), self.field("folders", self._folders)
         self._text = Lines("access-key-text")
         self._hidden, self._copied = False, ""
 
@@ -51,10 +52,16 @@ class AccessKeyDialog(FormDialog[Permission, CreatedKey]):
         self.draw()
 
     def submit(self) -> Coroutine[Any, Any, CreatedKey | str] | None:
-        name = self._key_name.value.strip()
-        if name and name != SIGNER:
-            return self._create(NewAccessKey(name, self.choice, self._bucket.value.strip()))
-        self.error = f"The name {SIGNER} is reserved for the access key that signs links." if name else "Type a name."
+        new = NewAccessKey(self._key_name.value.strip(), self.choice, self._folders.value.strip())
+        if not new.name:
+            self.error = "Type a name."
+        elif new.name == SIGNER:
+            self.error = f"The name {SIGNER} is reserved for the access key that signs links."
+        elif not new.rights.names_folders:
+            self.error = f"Type the folders that the key may use, or {ALL_FOLDERS} for all, even private ones."
+            self.set_focus(self._folders)
+        else:
+            return self._create(new)
         return None
 
     def on_key(self, event: events.Key) -> None:

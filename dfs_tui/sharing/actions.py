@@ -7,7 +7,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus
-from dfs_core.client.texts.change_preview_text import wide_prefix_warning
 from dfs_core.client.texts.key_replacement import limits_of
 from dfs_core.client.texts.link_preview import resume_preview
 from dfs_core.util.format import shell_line
@@ -18,7 +17,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.nodes.actions import list_operators
 from dfs_tui.sharing.detail import client_endpoints
 from dfs_tui.sharing.s3_actions import STARTED_BY_HAND
-from dfs_tui.sharing.state import CreatedKey, Gateway, NewAccessKey, Permission, gateways
+from dfs_tui.sharing.state import CreatedKey, Gateway, NewAccessKey, gateways
 from dfs_tui.sharing.view import GatewaysPane
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import ask_name
@@ -128,6 +127,8 @@ class AccessActions(Controller):
         row = self.app.main_widget(GatewaysPane, "#gateways").selected()
         if isinstance(row, AccessEntry | LinkEntry) and self.refuse_without_majority("end this access"):
             return
+        if isinstance(row, AccessEntry | Gateway) and self.refuse_unless_manager("ending anything but your own links"):
+            return
         match row:
             case AccessEntry():
                 effect = _effect_of_revoking(row, self.bridge.view.shared_links)
@@ -215,40 +216,28 @@ async def create_access(bridge: Bridge, new: NewAccessKey) -> CreatedKey | str:
     """Create an access key, and return it or an error message. No event carries the secret: events can be recorded."""
     from dfs_core.gateway.s3.standing_grants import inherited_grants  # imported on first use, for a faster start
 
-    read_only, deletes = new.permission is Permission.READ, new.permission is not Permission.ADD
-    write_only, objects_only = new.permission is Permission.WRITE_ONLY, new.permission is Permission.OBJECTS
-    options = ["--read-only"] * read_only + ["--no-delete"] * (not deletes) + ["--write-only"] * write_only
-    options += ["--objects-only"] * objects_only
-    options += [word for bucket in new.buckets for word in ("--bucket", bucket)]
-    line, failure = f"dfs-core access create {operands(new.name, options=shell_line(options))}", ""
+    rights = new.rights
+    line, failure = f"dfs-core access create {operands(new.name, options=shell_line(rights.options()))}", ""
     with bridge.track_action(line, f"The access key {new.name} was not created") as action:
         try:
             key = await bridge.source.call(
                 lambda client: client.create_access(
                     new.name,
-                    read_only,
-                    deletes=deletes,
+                    rights.read_only,
+                    deletes=not rights.no_delete,
                     buckets=new.buckets,
-                    write_only=write_only,
-                    objects_only=objects_only,
+                    write_only=rights.write_only,
+                    admin=rights.admin,
+                    all_buckets=rights.all_buckets,
                 )
             )
         except SourceError as error:
             failure = str(error)
             raise
         grants = await _grants(bridge, lambda client: inherited_grants(client, new.name))
-        warnings = (*_wide_prefix_warnings(new), *grants)
-        _report(action, f"Created the access key {new.name}", warnings)
-        return CreatedKey(key, warnings)
+        _report(action, f"Created the access key {new.name}", grants)
+        return CreatedKey(key, grants)
     return failure
-
-
-def _wide_prefix_warnings(new: NewAccessKey) -> list[str]:
-    warnings = []
-    for bucket in new.buckets:
-        if warning := wide_prefix_warning(bucket, f"{bucket}/"):
-            warnings.append(printable(warning))
-    return warnings
 
 
 async def revoke_access(bridge: Bridge, key: AccessEntry) -> None:

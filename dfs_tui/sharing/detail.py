@@ -20,7 +20,7 @@ def selected_section(row: Gateway | Grant | None, width: int) -> Section:
     """Return the details of the selected row."""
     match row:
         case None:
-            text = "An S3 client, such as rclone or restic, needs an access key, which can be limited to one bucket."
+            text = "An S3 client, such as rclone or restic, needs an access key for its folders."
             return Section("Access keys", paragraph(text, width))
         case Gateway():
             return _section("Selected Gateway", _gateway_fields(row), width)

@@ -140,7 +140,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     def submit(self) -> Coroutine[Any, Any, DeviceLogin | str] | None:
         """Check the form, and return the work to do. Returns None if a field is wrong, or the route has a problem."""
         name = self._key_name.value.strip()
-        folders = _folder_prefixes(self._folders.value)
+        folders = _only_folders(self._folders.value)
         route = self._shown_route
         is_new_key = not self._key_named(name)
         try:
@@ -324,8 +324,8 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         ]
 
 
-def _folder_prefixes(typed: str) -> str:
-    """Return the folders in `typed`, each with one trailing slash, without which home/an would cover home/anna."""
+def _only_folders(typed: str) -> str:
+    """Return the names in `typed`, each with a final slash, so that '*' is a folder's name and no wildcard."""
     names = (name.strip().strip("/") for name in typed.split(","))
     return ",".join(f"{name}/" for name in names if name)
 

@@ -46,16 +46,16 @@ def terms(route: Route, expires_s: float, width: int) -> list[Cell]:
         works = f"{until}, but the link ends permanently when this dashboard quits or switches to another cluster"
     else:
         works = f"{until}, whenever the gateway at {route.endpoint} runs; it is not listed, and cannot be ended alone"
-    return _reach(route, width) + _labelled("works", works, "", width) + _address_note(route, width)
+    return _reach(route, width) + _labelled("works", works, "", width) + _notes(route, width)
 
 
-def _address_note(route: Route, width: int) -> list[Cell]:
+def _notes(route: Route, width: int) -> list[Cell]:
     from dfs_core.gateway.drive_links import address_note  # imported here: few sessions share files
 
     url = link_address(route.drive) if route.drive else route.endpoint
     running = route.drive.running if route.drive else None
     note = address_note(url, running or RunningDrive(), route.unheld) if url else ""
-    return _labelled("note", note, "warn", width) if note else []
+    return [line for each in (note, route.warning) if each for line in _labelled("note", each, "warn", width)]
 
 
 def _reach(route: Route, width: int) -> list[Cell]:

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 _NO_ENDPOINT = (
     "Type the URL under which others reach an S3 gateway of this cluster. {s3} in Sharing ({view_gateways}) starts one."
 )
+_NO_DRIVE = "No drive runs for them, and this operator may not start one. Do that in the dashboard of a full node."
 
 
 class ShareActions(Controller):
@@ -81,7 +82,8 @@ async def make_link(bridge: Bridge, own: OwnGateways, key: str, route: Route, fo
         if isinstance(drive, str):
             return drive
         route = replace(route, endpoint=link_address(drive), drive=drive)
-        options.append("--drive")
+    else:
+        options.append("--s3")
     if route.endpoint:
         options += ["--endpoint", route.endpoint]
     line = f"dfs-core share {operands(key, options=shell_line(options))}"
@@ -108,9 +110,12 @@ async def make_link(bridge: Bridge, own: OwnGateways, key: str, route: Route, fo
 
 async def _ready_drive(bridge: Bridge, key: str, route: DriveRoute, unheld: tuple[str, ...]) -> DriveRoute | str:
     """Start and configure the drive as far as needed, but only if `key` can be shared. Returns a message on failure."""
-    from dfs_core.gateway.drive_links import avoiding, shareable_path
+    from dfs_core.gateway.drive_links import avoiding, is_s3_gateway, shareable_path
     from dfs_core.gateway.http.urls import Reach, reach_of
 
+    report = bridge.view.reference
+    if route.address and report is not None and is_s3_gateway(route.address, report.peers):
+        return "This URL leads to an S3 gateway. Type that of the drive, or choose a direct download."
     try:
         await bridge.source.call(lambda client: shareable_path(client, key))
     except SourceError as error:
@@ -129,17 +134,22 @@ async def _ready_drive(bridge: Bridge, key: str, route: DriveRoute, unheld: tupl
 
 
 def _route(bridge: Bridge, audience: Audience, endpoint: str, *, is_remote: bool) -> Route:
-    from dfs_core.gateway.share_links import unheld_hosts
+    from dfs_core.gateway.share_links import old_gateway_warning, unheld_hosts
 
-    unheld = tuple(unheld_hosts(bridge.view.reference)) if bridge.view.reference else ()
+    report = bridge.view.reference
+    unheld = tuple(unheld_hosts(report)) if report else ()
     if audience in (Audience.PRESIGNED, Audience.TEMPORARY) and is_remote:
         return Route(problem="Only a dashboard on a full node's machine can sign such a URL. Choose a link above.")
     if audience is Audience.PRESIGNED:
-        return replace(_route_through(endpoint), unheld=unheld)
+        return replace(
+            _route_through(endpoint), unheld=unheld, warning=old_gateway_warning(report.peers if report else ())
+        )
     if audience is Audience.TEMPORARY:
         hosts = [each for each in machine_addresses(socket.AF_INET) if each != shared_address(bridge.view).address]
         return Route(host=hosts[0]) if hosts else Route(problem="This machine is not connected to a network.")
     drive = route_to_drive(bridge.view, DriveAudience[audience.name], unheld)
+    if bridge.source.permission != "manage":  # it can neither start a drive nor save its address
+        drive = replace(drive, link="") if drive.running else DriveRoute(problem=_NO_DRIVE)
     return Route(drive=drive, problem=drive.problem, unheld=unheld)
 
 

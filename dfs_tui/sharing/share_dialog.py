@@ -94,10 +94,10 @@ class ShareDialog(FormDialog[Audience, SharedLink]):
         self._draw_link(self.outcome)
 
     def _warnings(self, route: Route, width: int) -> list[Cell]:
-        drive = route.drive or DriveRoute()
-        running = drive.running or RunningDrive()
-        has_own_authority = bool(fingerprint_at(running, link_address(drive)))
-        warnings = link_warnings(self._shared, has_own_authority=has_own_authority)
+        warnings = ["the link stops working if the file is changed or removed"]
+        if drive := route.drive:
+            has_own_authority = bool(fingerprint_at(drive.running or RunningDrive(), link_address(drive)))
+            warnings = link_warnings(self._shared, has_own_authority=has_own_authority)
         return self.paragraphs([cell(f"{text.capitalize()}.", "dim") for text in warnings], width)
 
     # -- the form

@@ -7,11 +7,13 @@ from enum import StrEnum
 import msgspec
 
 from dfs_core.client import AccessEntry, AccessKey, LinkEntry, OperatorStatus, RunningDrive, SharedAddress
+from dfs_core.client.texts.key_rights import KeyRights, parse_bucket
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.nodes.state import node_rows
 
 LOOPBACK = "127.0.0.1"
 ALL_ADDRESSES = "0.0.0.0"
+ALL_FOLDERS = "*"  # in the form for an access key
 Grant = AccessEntry | LinkEntry | OperatorStatus  # a row of the list "Who has access"
 
 
@@ -85,7 +87,7 @@ class Audience(StrEnum):
 class Route(msgspec.Struct, frozen=True):
     """How a link reaches its audience: through a `drive`, through the S3 gateway at `endpoint`, or through the
     dashboard's own gateway on the address `host`. `problem` is the reason why it cannot, or "". `unheld` has the
-    shared address and its name while no machine has them.
+    shared address and its name while no machine has them. `warning` names the gateways that need an upgrade.
     """
 
     endpoint: str = ""
@@ -93,6 +95,7 @@ class Route(msgspec.Struct, frozen=True):
     drive: DriveRoute | None = None
     problem: str = ""
     unheld: tuple[str, ...] = ()
+    warning: str = ""
 
 
 class SharedLink(msgspec.Struct, frozen=True):
@@ -110,7 +113,7 @@ class Permission(StrEnum):
     ADD = "read, add (for backups: nothing can be deleted)"
     READ = "read"
     WRITE_ONLY = "write only (uploads, but reads and lists nothing)"
-    WRITE = "everything (also bucket settings, public access, history)"
+    ADMIN = "admin (also bucket settings, public access, history)"
 
 
 class CreatedKey(msgspec.Struct, frozen=True):
@@ -121,19 +124,28 @@ class CreatedKey(msgspec.Struct, frozen=True):
 
 
 class NewAccessKey(msgspec.Struct, frozen=True):
-    """An access key to create. `bucket` has BUCKET or BUCKET/PREFIX, several with commas, or nothing for all."""
+    """An access key to create. `folders` has the values of `--bucket` with commas between them, or ALL_FOLDERS."""
 
     name: str
     permission: Permission
-    bucket: str
+    folders: str
     quota_bytes: int | None = None  # for the first folder of a login
 
     @property
     def buckets(self) -> list[str]:
-        """The entries of `bucket`. An empty one stays, so that a lone comma is refused and does not mean all."""
-        entries = [each.strip().lstrip("/") for each in self.bucket.split(",")] if self.bucket else []
-        entries = [each.rstrip("/") if each.find("/") == len(each) - 1 else each for each in entries]
-        return [each for each in entries if each] or entries
+        entries = (each.strip().lstrip("/") for each in self.folders.split(","))
+        return [] if self.folders == ALL_FOLDERS else [each for each in entries if each]
+
+    @property
+    def rights(self) -> KeyRights:
+        return KeyRights(
+            buckets=tuple(map(parse_bucket, self.buckets)),
+            all_buckets=self.folders == ALL_FOLDERS,
+            admin=self.permission is Permission.ADMIN,
+            read_only=self.permission is Permission.READ,
+            no_delete=self.permission is Permission.ADD,
+            write_only=self.permission is Permission.WRITE_ONLY,
+        )
 
 
 class DriveAudience(StrEnum):

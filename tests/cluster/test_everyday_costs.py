@@ -59,7 +59,7 @@ class Household:
             home = cls(world)
             await world.join("full")
             home.vault = await world.join("vault")
-            home.key = await world.client.create_access("home")
+            home.key = await world.client.create_access("home", all_buckets=True, admin=True)
             home.s3 = S3Gateway(world.client, [])
             http = await stack.enter_async_context(aiohttp.ClientSession())
             home.drive = Visitor(http, await stack.enter_async_context(serving(world.client)), home.key)

@@ -39,7 +39,7 @@ class Household:
         self._rounds = 0
         laptop.environment |= {"RESTIC_PASSWORD": "secret", "RESTIC_CACHE_DIR": str(laptop.home / "cache")}
         laptop.environment |= {"AWS_EC2_METADATA_DISABLED": "true", "AWS_DEFAULT_REGION": "us-east-1"}
-        laptop.run(f"dfs-core join {invitation_in(server.run('dfs-core invite --role operator --can store'))}")
+        laptop.run(f"dfs-core join {invitation_in(server.run('dfs-core invite --role operator'))}")
         laptop.run("mkdir Documents && dfs-core folder add Documents")
         self.give_access_key(server)
         self.give_addresses(gateways)
@@ -48,7 +48,7 @@ class Household:
         laptop.run(f"{_RESTIC} init")
 
     def give_access_key(self, server: Machine) -> None:
-        key = json.loads(server.run("dfs-core access create laptop --objects-only --json 2> /dev/null"))
+        key = json.loads(server.run("dfs-core access create laptop --all-buckets --json 2> /dev/null"))
         self.laptop.environment |= {
             "AWS_ACCESS_KEY_ID": key["access_key_id"],
             "AWS_SECRET_ACCESS_KEY": key["secret_access_key"],
@@ -67,7 +67,7 @@ class Household:
             eventually_sync(lambda download=download: self.laptop.attempt(download)[0] == 0)
 
     def share_link(self, server: Machine) -> None:
-        self._link = re.search(r"https://\S+#\S+", server.await_output(f"dfs-core share --drive {FILM}", "#"))[0]
+        self._link = re.search(r"https://\S+#\S+", server.await_output(f"dfs-core share {FILM}", "#"))[0]
 
     def sync_service_pid(self) -> int:
         (pid_file,) = self.laptop.home.glob("pid.dfs-folders*")

@@ -9,7 +9,7 @@ from tests.support.waiting import eventually_sync
 
 THEFT = "If a machine is stolen or taken over"
 LOCKED_OUT = "If the thief has locked you out of a vault"
-PHONE = "--objects-only --bucket home/one/ --bucket family"
+PHONE = "--bucket home/one --bucket family"
 BACKUP = "--no-delete --bucket restic/laptop/"
 
 
@@ -57,7 +57,7 @@ def test_the_files_that_a_thief_has_purged_are_recovered(site):
     desk, attic, _, vault = site.cluster("vault")
     desk.run(f"dfs-core access create phone {PHONE}")
     desk.run(f"dfs-core access create backup {BACKUP}")
-    attic.run("dfs-core access create backdoor")
+    attic.run("dfs-core access create backdoor --all-buckets --admin")
     before = purge_after_a_snapshot(desk, attic, vault)
     unused = invitation_in(desk.run("dfs-core invite"))
     assert "backdoor" in desk.follow_block(THEFT, 0, STOLEN="attic")

@@ -116,7 +116,7 @@ async def test_no_damaged_request_is_a_server_error(own_world):
         return "".join(char for char in damaged(random, text) if char.isascii() and char.isprintable()).strip()
 
     async with visiting(own_world) as visitor:
-        dav = visitor(await own_world.client.create_access("fuzz"))
+        dav = visitor(await own_world.client.create_access("fuzz", all_buckets=True))
         for _ in range(1500):
             await own_world.client.store("box/a", b"1")
             method, body = random.choice(bodies)

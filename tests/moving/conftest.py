@@ -44,7 +44,18 @@ class Here:
     def take_key(self, store: Store) -> Any:
         """Import the access key of `store` into dfs, and return a client that uses it with the S3 gateway."""
         given = store.secret.encode()
-        self.cli.ok("access", "create", "program", "--key-id", store.key, "--secret-file", "-", given=given)
+        self.cli.ok(
+            "access",
+            "create",
+            "program",
+            "--all-buckets",
+            "--admin",
+            "--key-id",
+            store.key,
+            "--secret-file",
+            "-",
+            given=given,
+        )
         return client(self.url, store)
 
     def import_from(self, store: Store, *words: str) -> tuple[int, str]:

@@ -132,7 +132,7 @@ def test_a_deny_and_a_public_acl_mean_what_they_meant_in_minio(minio, here):
     for option in ("--yes", "--verify"):
         code, output = here.import_from(minio, "s3://", option)
         assert code == 0, output
-    limited = ("limited", "--bucket", "docs", "--key-id", "limited", "--secret-file", "-")
+    limited = ("limited", "--bucket", "docs", "--objects-only", "--key-id", "limited", "--secret-file", "-")
     here.cli.ok("access", "create", *limited, given=b"secret of limited")
     with pytest.raises(ClientError, match="AccessDenied"):
         client(here.url, Store(here.url, "limited", "secret of limited")).get_object(Bucket="site", Key="internal/plan")

@@ -42,7 +42,7 @@ def started(cli):
 def access_to_box(cluster):
     with SyncClient.connect(cluster.nodes()[0].control) as client:
         client.store("box/first", b"old")
-        return client.create_access("anna", bucket="box", objects_only=True)
+        return client.create_access("anna", bucket="box")
 
 
 @pytest.fixture(scope="module")

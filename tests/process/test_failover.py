@@ -21,7 +21,7 @@ async def test_clients_fail_over_when_their_node_is_killed(make_cluster, tmp_pat
     folder.mkdir()
     line = await asyncio.to_thread(cli.ok, "invite", "--role", "operator")
     await asyncio.to_thread(cli.ok, "join", line.split()[-1].decode(), "--data-dir", tmp_path / "operator")
-    access = json.loads(await asyncio.to_thread(cli.ok, "access", "create", "test", "--json"))
+    access = json.loads(await asyncio.to_thread(cli.ok, "access", "create", "test", "--all-buckets", "--json"))
     here = await asyncio.to_thread(cli.ok, "status", "--json")
     peers = sorted(json.loads(here)["peers"], key=lambda peer: peer["name"])
     addresses = [peer["addresses"][0] for peer in peers]

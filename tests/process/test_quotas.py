@@ -45,7 +45,7 @@ def test_a_phone_at_its_quota_disturbs_nobody_and_continues(make_cluster, tmp_pa
             logins = {}
             for member in ("one", "two"):
                 client.store(f"home/{member}/film", b"old")
-                key = client.create_access(member, bucket="home", prefix=f"{member}/", objects_only=True)
+                key = client.create_access(member, bucket="home", prefix=f"{member}/")
                 logins[member] = environment_of(url, key, tmp_path)
 
             def errors_of_copy(folder, member):

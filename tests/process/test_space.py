@@ -95,7 +95,7 @@ async def sync_of_small_files(client: Client, free_bytes: int, folder: Path) -> 
 
 async def multipart_upload(client: Client, free_bytes: int, _: Path) -> None:
     """Send a multipart upload that is too large. The client aborts it when a part is refused."""
-    key, ready = await client.create_access("key"), asyncio.get_running_loop().create_future()
+    key, ready = await client.create_access("key", all_buckets=True), asyncio.get_running_loop().create_future()
     serving = asyncio.create_task(serve_s3(client, Listen("127.0.0.1", 0), ready.set_result))
     s3 = Endpoint((await ready).bound_url, key.access_key_id, key.secret_access_key).client()
     parts = TransferConfig(multipart_threshold=16 * MIB, multipart_chunksize=16 * MIB, max_concurrency=2)

@@ -124,7 +124,7 @@ class Victim:
             await eventually(lambda: client.store("bucket/first", b""))
             assert "installed a catalog snapshot" in self.log.read_text()
             self.access_key = await client.create_access(
-                marked("access-name"), key_id="IMPORTED", secret=marked("access-secret")
+                marked("access-name"), key_id="IMPORTED", secret=marked("access-secret"), all_buckets=True, admin=True
             )
             await client.add_alert("webhook", f"{hook}/{marked('alert-token')}")
             await client.add_alert("mail", f"true {marked('mail-command')}")

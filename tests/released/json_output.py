@@ -54,7 +54,7 @@ layout groups
 layout set {node} --zone attic
 settings
 settings copies
-access create somebody
+access create somebody --bucket tree
 access list
 alerts add mail cat
 alerts test

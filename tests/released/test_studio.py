@@ -1,6 +1,7 @@
 """The current version carries on with the nodes, vault, rights and laptop that 0.17.0 left (`make_studio.py`)."""
 
 import json
+import shlex
 import sqlite3
 import tarfile
 from contextlib import closing
@@ -8,6 +9,7 @@ from datetime import datetime
 
 import aiohttp
 import pytest
+from msgspec.structs import replace
 
 from dfs_core.client import Client, SyncClient
 from dfs_core.disk.mounts import mounts_of
@@ -178,6 +180,17 @@ def test_the_access_keys_keep_their_rights(cli, client, facts):
         assert refusal(prefix.get_object, Bucket="work", Key="edited") == "AccessDenied"
     finally:
         stop_endpoint(process)
+
+
+def test_the_printed_commands_replace_the_access_keys_with_the_same_rights(cli, client, facts):
+    def rights():
+        return [replace(key, access_key_id="", created_ms=0) for key in client.list_access()]
+
+    before = rights()
+    for name in facts["access keys"]:
+        command = cli.run("access", "revoke", name).stderr.decode().partition("replace it with: dfs-core ")[2]
+        cli.ok(*shlex.split(command))
+    assert rights() == before
 
 
 def test_the_operator_keeps_its_rights(client, laptop):

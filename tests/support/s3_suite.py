@@ -40,12 +40,12 @@ LEFT_OUT += ("sse_s3", "storage_class", "target_by_bucket")
 # For each section of the suite's configuration, the name and permissions of an access key. Everything belongs to `dfs`.
 # The second user cannot see the first user's buckets.
 USERS = {
-    "s3 main": ("dfs",),
-    "s3 alt": ("alt", "--bucket", "of-another-user"),
-    "s3 tenant": ("tenant",),
-    "iam": ("iam", "--read-only"),
-    "iam root": ("root", "--read-only"),
-    "iam alt root": ("alt-root", "--read-only"),
+    "s3 main": ("dfs", "--all-buckets", "--admin"),
+    "s3 alt": ("alt", "--bucket", "of-another-user", "--admin"),
+    "s3 tenant": ("tenant", "--all-buckets", "--admin"),
+    "iam": ("iam", "--all-buckets", "--read-only"),
+    "iam root": ("root", "--all-buckets", "--read-only"),
+    "iam alt root": ("alt-root", "--all-buckets", "--read-only"),
 }
 PROGRAM = (sys.executable, "-m", "dfs_core")
 

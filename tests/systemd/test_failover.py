@@ -140,7 +140,7 @@ def device(installation: Home) -> Device:
     home.dfs("mkdir family")
     home.dfs("mkdir restic")
     home.machines[0].run("echo hello >letter.txt; dfs-core put letter.txt family/letter.txt")
-    key = json.loads(home.dfs("access create anna --objects-only --bucket family --bucket restic --json"))
+    key = json.loads(home.dfs("access create anna --bucket family --bucket restic --json"))
     home.laptop.login("sudo DEBIAN_FRONTEND=noninteractive apt install curl ca-certificates restic davfs2")
     fingerprint = home.laptop.login(here(manual.TRUST_AUTHORITY)).partition("Fingerprint=")[2].split()[0]
     assert fingerprint in home.dfs("shared-address")

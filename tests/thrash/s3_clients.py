@@ -66,7 +66,7 @@ class S3Workload:
                 await client.gather()
                 server = await stack.enter_async_context(RawTestServer(S3Gateway(client).handle, host="127.0.0.1"))
                 self._ports[node.name] = server.port
-            self._key: AccessKey = await client.create_access("thrash")
+            self._key: AccessKey = await client.create_access("thrash", all_buckets=True, admin=True)
             self._http = await stack.enter_async_context(aiohttp.ClientSession(timeout=_TIMEOUT))
             self._http._retry_connection = False  # aiohttp would repeat a PUT or DELETE that may have taken effect
             async with asyncio.timeout(60):

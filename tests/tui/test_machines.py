@@ -148,7 +148,7 @@ async def test_a_removal_that_would_be_refused_offers_the_remedy_or_force(own_wo
         await drive.sees("Removed pi permanently")
 
 
-@pytest.mark.parametrize(("steps", "role"), [(1, "vault"), (2, "witness"), (3, "operator")])
+@pytest.mark.parametrize(("steps", "role"), [(1, "vault"), (2, "witness"), (3, "operator"), (4, "operator")])
 async def test_the_other_roles_join(own_world, steps, role):
     async with dashboard_of(own_world.node) as drive:
         await drive.press("A", *["down"] * steps, "enter")
@@ -161,7 +161,7 @@ async def test_the_other_roles_join(own_world, steps, role):
         if role == "operator":
             await drive.until(lambda: drive.app.bridge.view.operators)
             await drive.act("Operators")
-            await drive.sees("can manage")
+            await drive.sees("can store" if steps == 3 else "can manage")
             await drive.press("enter")
             await drive.sees("May somebody else have attic?")
             await drive.choose("Somebody may have it")
@@ -203,7 +203,7 @@ async def test_the_system_node_invites_with_sudo_also_after_a_failure_or_the_exp
 async def operator_dashboard(world, node):
     """Yield the dashboard of the operator "laptop", which is connected through `node`."""
     folder = world.place / "laptop"
-    await asyncio.to_thread(join, await world.node.invite("operator", 600.0), folder, name="laptop")
+    await asyncio.to_thread(join, await world.node.invite("operator", 600.0, "manage"), folder, name="laptop")
     await advance(2)
     source = connected(SystemClock(), str(node.ready_line["listen"]), str(folder), JOINED_LABEL)
     async with dashboard(source=source, clock=SystemClock(), size=(80, 24)) as drive:

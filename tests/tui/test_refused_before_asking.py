@@ -95,7 +95,7 @@ async def test_the_dashboard_of_an_operator_asks_nothing_that_it_may_not_do(own_
         for action in ("share_folders", "add_access", "resume_link"):
             await is_action_refused(drive, action, f"{drive.app.label_of(action)} needs permission to manage")
         await drive.press("4")
-        await is_action_refused(drive, "share", "Share needs permission to manage")
+        await is_action_refused(drive, "share", "Share needs permission to store")
         drive.app.folders.open("photos/")
         await drive.press("m")
         await drive.until(lambda: drive.app.local_pane.folder.path)
@@ -109,7 +109,7 @@ async def test_the_dashboard_of_an_operator_asks_nothing_that_it_may_not_do(own_
 
 async def test_an_operator_is_not_offered_what_only_a_node_may_do(own_world, tmp_path):
     await own_world.client.store("photos/a", b"x")
-    line = (await own_world.client.invite("operator", 600)).line
+    line = (await own_world.client.invite("operator", 600, can="manage")).line
     await asyncio.to_thread(join, line, tmp_path / "manager", name="manager")
     source = connected(SystemClock(), str(own_world.node.ready_line["listen"]), str(tmp_path / "manager"))
     async with dashboard(source=source, clock=SystemClock(), size=(160, 36)) as drive:

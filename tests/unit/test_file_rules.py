@@ -53,8 +53,7 @@ CHANGE_NO_VERSION = {
     *("SettleStore", "FindBases", "SignVersions", "MendFile", "LockKeyVersion", "GiveUpVersions", "DeleteAccess"),
     *("PrepareFolderCopy", "AnnounceFolderMove", "EndFolderMove", "ExpectBackup", "RemoveExpectedBackup"),
     "CheckQuota",
-    "ListPausedLinks",
-    "PauseLinks",
+    *("SharePath", "ListLinks", "EndLink", "ListPausedLinks", "PauseLinks"),
     "ReportFolder",
 }
 
@@ -96,7 +95,7 @@ class Case:
     @asynccontextmanager
     async def visit(self):
         async with visiting(self.world) as visitor:
-            yield visitor(await self.client.create_access(self.box, objects_only=True))
+            yield visitor(await self.client.create_access(self.box, all_buckets=True))
 
     async def drive(self, *request, **more):
         async with self.visit() as dav:

@@ -139,7 +139,7 @@ async def test_no_client_refuses_beforehand_what_the_node_admits(world, tmp_path
     assert (await world.run("mv", "-r", world.key("in/d"), world.key("moved")))[0] == 0
     assert (await world.run("mv", "-r", world.key("moved"), world.key("in/d")))[0] == 0
     async with visiting(world) as visitor:
-        dav = visitor(await world.client.create_access(world.folder.replace(" ", "-"), objects_only=True))
+        dav = visitor(await world.client.create_access(world.folder.replace(" ", "-"), all_buckets=True))
         assert await dav.status("MOVE", world.key("out"), to=world.key("in/d")) == 204
     for name in "0123456789b":
         (tmp_path / name).write_bytes(bytes(100))

@@ -24,9 +24,9 @@ Use this page to check what an S3 client may do with its [access key](#access-ke
 
 ## Access keys
 
-An access key without restrictions may do everything that no [bucket policy](../buckets.md#policies) denies. The
-options `--objects-only`, `--read-only`, `--prefix`, `--no-delete` and `--write-only` of `dfs-core access create`
-restrict an access key.
+With `--admin`, an access key may do everything in its buckets that no [bucket policy](../buckets.md#policies) denies.
+Any other key of `dfs-core access create` is *objects-only*, or has `--read-only`, `--no-delete` or `--write-only`.
+A key for a folder within a bucket has a *prefix*, which restricts it in addition.
 If an access key has several buckets, it has the same permissions in each of them. An access key from `access import`
 may do only what [its own policies](../migrating.md#users-of-minio) allow, and only in
 [the folders that are open to it](../migrating.md#folders-that-imported-keys-can-use).
@@ -39,19 +39,20 @@ version has another action, even with `versionId=null`: to deny both, write `s3:
 
 A ✓ means that an access key with that restriction may use the operation. These rules also apply:
 
-- An access key with `--objects-only` may create a bucket, but without a public ACL, object lock, tags or ownership.
-- An access key with `--objects-only`, `--prefix` or `--no-delete` cannot give an object a public ACL.
-- An access key with `--objects-only` or `--no-delete` can neither bypass a lock nor end a legal hold.
-- An access key with `--objects-only` cannot give a new version a shorter or weaker lock than the bucket's default
-  retention. It may lock for any longer time, as backup programs do. A key with `--no-delete` may name any lock.
-- An access key with `--prefix` may use only the objects and listings within its prefix.
+- An objects-only key may create a bucket, but without a public ACL, object lock, tags or ownership.
+- Only a key with `--admin` and without a prefix can give an object a public ACL.
+- Only a key with `--admin` can bypass a lock or end a legal hold.
+- An objects-only key cannot give a new version a shorter or weaker lock than the bucket's default retention. It may
+  lock for any longer time, as backup programs do. A key with `--no-delete` may name any lock.
+- An access key with a prefix may use only the objects and listings within it. For the name of its folder, `HEAD`
+  responds with 404, because rclone first tests whether that is an object.
 - To copy an object, a client also needs permission for the action `s3:GetObject` on the source object, or
   `s3:GetObjectVersion` if it names a version.
 - A header that sets an ACL, tags or a lock also needs the action of the operation that sets them. Bypassing a lock
   needs `s3:BypassGovernanceRetention`.
 - The gateway authorizes each object separately in a request that deletes several objects (`?delete`), like
   `DELETE /BUCKET/KEY`. An access key with `--no-delete` can delete only the lock files of the backup program restic.
-- An access key with `--prefix`, `--no-delete` or `--write-only` may send the request that creates a bucket
+- An access key with a prefix, `--no-delete` or `--write-only` may send the request that creates a bucket
   (`PUT /BUCKET`), but only for its own bucket and only if that bucket already exists. The request then changes nothing.
 - An access key with `--write-only` cannot copy objects. Uploads with such an access key cannot have `If-Match`,
   `If-None-Match`, a public ACL or their own object lock.
@@ -77,7 +78,7 @@ kinds of sender, and then the requests that only these senders may make. The kin
 
 An operator needs `manage` to delete anything permanently. It also needs `manage` to change the
 [settings of an S3 bucket](s3-compatibility.md#settings-of-a-bucket), and to rename, remove or restore a bucket that
-has settings.
+has settings. With `store`, it lists and ends only the [links](drive.md#links) that it has made.
 
 On the [system node](../services.md#who-may-use-the-node), root and the users in the group `dfs` count as
 `local` too. Such a user can therefore read, change and purge every file of the cluster, manage the nodes and

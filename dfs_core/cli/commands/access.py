@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
+from dfs_core.cli.command_hints import retyped, with_commands
 from dfs_core.cli.key_lookup import is_folder
 from dfs_core.cli.options import json_option, node_options, not_empty, warn_if_empty, with_node, yes_option
 from dfs_core.cli.output import out_fields, out_json, out_table
@@ -20,12 +21,14 @@ from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.secret_input import read_secret
 from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client.connections.read_scope import confirmed_reads
-from dfs_core.client.texts.change_preview_text import describe_access, wide_prefix_warning
+from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.client.texts.key_replacement import replacement_advice
+from dfs_core.client.texts.key_rights import LIST_OR_PATTERN, KeyRights, option_of, parse_bucket
 from dfs_core.client.texts.link_preview import resume_preview
 from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound, Refused
+from dfs_core.model.members.member import require_permission
 from dfs_core.model.s3.access_key_names import key_to_revoke
-from dfs_core.model.s3.access_rules import BucketScope, parse_bucket
+from dfs_core.model.s3.access_rules import BucketScope
 from dfs_core.model.s3.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys
 from dfs_core.model.shared_links import is_link_id
 from dfs_core.util.format import command_line, format_wall, shell_word, suggest
@@ -46,42 +49,60 @@ def _parse_bucket(text: str, prefix: str) -> BucketScope:
     return parse_bucket(text, prefix)
 
 
-async def _refuse_lists_and_patterns(client: Client, scope: BucketScope, *, as_option: bool) -> None:
-    """Raise InvalidInput for names like 'a,b' or 'doc*', unless files have them. A new bucket cannot be named so."""
-    bucket, prefix = scope.bucket, scope.prefix
-    if set(bucket) & set(",*?") and not await is_folder(client, bucket):
+async def _refuse_lists_and_patterns(client: Client, text: str, prefix: str) -> None:
+    """Raise InvalidInput for a --bucket like 'a,b' or 'doc*', or a prefix with a wildcard, unless files are so named.
+
+    A path that ends with '/' or '*' is taken as it is, so that a key of any form can be replaced.
+    """
+    bucket, _, path = text.partition("/")
+    if not prefix and (text.endswith("/") or path.endswith("*")):
+        return
+    if not LIST_OR_PATTERN.isdisjoint(bucket) and not await is_folder(client, bucket):
         if bucket == "*":
-            advice = "for all buckets, leave out --bucket"
+            advice = "for all buckets, use --all-buckets"
         elif set(bucket) & set("*?"):
             advice = "--bucket takes no wildcards, so name each bucket: --bucket A --bucket B"
         else:
-            names = filter(None, map(str.strip, bucket.split(",")))
+            names = filter(None, map(str.strip, text.split(",")))
             options = " ".join(f"--bucket {shell_word(name)}" for name in names) or "--bucket A --bucket B"
             advice = f"for several buckets, repeat the option: {options}"
         raise InvalidInput(f"there is no bucket {bucket!r}; {advice}")
-    if "*" in prefix and not (await client.page_names(f"{bucket}/{prefix}", limit=1)).names:
+    if "*" in path + prefix and not (await client.page_names(f"{bucket}/{path}{prefix}", limit=1)).names:
+        if path:
+            raise InvalidInput("--bucket takes the path of a folder, without wildcards")
         start = prefix.rstrip("*")
-        advice = "" if "*" in start else f": write {_scope_option(bucket, start, as_option=as_option)}"
+        advice = f": write --prefix {shell_word(start)}" if start and "*" not in start else ""
         raise InvalidInput(f"a prefix takes no wildcards, and covers every name that begins with it{advice}")
 
 
-def _scope_option(bucket: str, prefix: str, *, as_option: bool) -> str:
-    """Return the option that selects `prefix`, which is --prefix if the user has used that option."""
-    if not prefix:
-        return f"--bucket {shell_word(bucket)}{' without --prefix' * as_option}"
-    return f"--prefix {shell_word(prefix)}" if as_option else f"--bucket {shell_word(f'{bucket}/{prefix}')}"
+def _check_rights(name: str, rights: KeyRights, *, is_imported: bool) -> None:
+    """Raise InvalidInput unless `rights` are complete. Its commands add the least that is missing, or everything."""
+    try:
+        rights.check(option_of, is_imported=is_imported)
+    except InvalidInput as error:
+        narrow, wide = [], []
+        if not rights.names_folders:
+            narrow += ["--bucket", re.sub("[^a-z0-9]+", "-", name.lower()).strip("-") or "files"]
+            wide.append("--all-buckets")
+        if not rights.names_permission:
+            narrow += ["--objects-only"] * is_imported
+            wide.append("--admin")
+        if not narrow:
+            raise
+        folders = "" if rights.names_folders else " in every folder, even a private one"
+        commands = {
+            "allow only objects" if rights.names_folders else "give it one folder": retyped(name, add=narrow),
+            f"allow {'the same' if rights.names_permission else 'everything'}{folders}": retyped(name, add=wide),
+        }
+        raise with_commands(error, commands) from None
 
 
-async def _warn_about(client: Client, scope: BucketScope, *, restricted: bool, as_option: bool) -> None:
-    """Warn if a new access key cannot create its bucket, or if its prefix covers more than one folder."""
-    bucket, prefix = scope.bucket, scope.prefix
+async def _warn_if_missing(client: Client, scope: BucketScope, *, restricted: bool) -> None:
+    """Warn if the bucket of a new access key does not exist, and the key cannot create it."""
     with suppress(DfsError):  # the secret must be printed even if this lookup fails
-        if (restricted or prefix) and not await is_folder(client, bucket):
-            advice = suggest(command_line(["mkdir"], bucket), "creates it")
-            say(f"the bucket {bucket} does not exist, and this access key cannot create it; {advice}")
-    one_folder = _scope_option(bucket, f"{prefix}/", as_option=as_option)
-    if warning := wide_prefix_warning(f"{bucket}/{prefix}", one_folder):
-        say(warning)
+        if (restricted or scope.prefix) and not await is_folder(client, scope.bucket):
+            advice = suggest(command_line(["mkdir"], scope.bucket), "creates it")
+            say(f"the bucket {scope.bucket} does not exist, and this access key cannot create it; {advice}")
 
 
 @click.group()
@@ -95,28 +116,28 @@ def access() -> None:
 @access.command()
 @click.argument("name")
 @click.option(
-    "--objects-only",
-    is_flag=True,
-    help="Allow reading, writing and deleting objects, but no changes of settings and no deletion of history.",
-)
-@click.option("--read-only", is_flag=True, help="Do not allow changes.")
-@click.option("--no-delete", is_flag=True, help="Allow new objects and versions, but no deletions (for backups).")
-@click.option("--write-only", is_flag=True, help="Allow uploads, but no reading, listing or deleting.")
-@click.option(
     "--bucket",
     "buckets",
     multiple=True,
-    metavar="BUCKET[/PREFIX]",
+    metavar="FOLDER",
     callback=not_empty,
-    help="Restrict access to this bucket (a top-level folder), or to a prefix in it. Can be repeated.",
+    help="Allow this bucket (a top-level folder), or a folder in it, such as home/anna. Can be repeated.",
 )
+@click.option("--all-buckets", is_flag=True, help="Allow every folder, also those that are created later.")
 @click.option(
     "--prefix",
     default="",
     callback=not_empty,
-    help="Restrict access to the names in each --bucket that begin with this text. 'laptop/' is one folder;"
-    " 'laptop' also covers 'laptop-old/'.",
+    help="Allow only the names in each --bucket that begin with this text: 'laptop' also covers 'laptop-old/'."
+    " For one of several buckets, write --bucket 'restic/laptop*'.",
 )
+@click.option(
+    "--admin", is_flag=True, help="Also allow changing the settings of buckets, publishing, and deleting history."
+)
+@click.option("--objects-only", is_flag=True, help="Allow reading, writing and deleting objects. This is the default.")
+@click.option("--read-only", is_flag=True, help="Do not allow changes.")
+@click.option("--no-delete", is_flag=True, help="Allow new objects and versions, but no deletions (for backups).")
+@click.option("--write-only", is_flag=True, help="Allow uploads, but no reading, listing or deleting.")
 @click.option(
     "--key-id", default="", callback=warn_if_empty, help="Import the access key with this id from another S3 service."
 )
@@ -125,12 +146,14 @@ def access() -> None:
 @node_options
 def create(
     name: str,
+    buckets: tuple[str, ...],
+    all_buckets: bool,
+    prefix: str,
+    admin: bool,
     objects_only: bool,
     read_only: bool,
     no_delete: bool,
     write_only: bool,
-    buckets: tuple[str, ...],
-    prefix: str,
     key_id: str,
     secret_file: BinaryIO | None,
     as_json: bool,
@@ -138,26 +161,34 @@ def create(
 ) -> int:
     """Create an access key called NAME, and print its id and secret.
 
-    Most programs need only --objects-only. A key without any restriction can also make its buckets public, give them
-    expiry rules, and delete versions permanently. If a bucket policy already names NAME, the command says so.
+    Name its folders with --bucket, or give --all-buckets. The key may read, write and delete objects there. With
+    --admin, it can also make its buckets public, give them expiry rules, and delete versions permanently. If a bucket
+    policy already names NAME, the command says so.
 
-    To migrate from another S3 service, import its access key with --key-id and --secret-file. Clients then keep their
-    access keys and only need the new address.
+    To migrate from another S3 service, import its access key with --key-id and --secret-file, and with --objects-only
+    or --admin. Clients then keep their access keys and only need the new address.
     """
     if prefix and not buckets:
         raise click.UsageError("--prefix needs --bucket")
-    if read_only and write_only:
-        raise click.UsageError("--read-only and --write-only cannot be used together")
     if bool(key_id) != bool(secret_file):
         raise click.UsageError("--key-id and --secret-file must be used together")
-    scopes = [_parse_bucket(each, prefix) for each in buckets]
+    rights = KeyRights(
+        buckets=tuple(_parse_bucket(each, prefix) for each in buckets),
+        all_buckets=all_buckets,
+        admin=admin,
+        objects_only=objects_only,
+        read_only=read_only,
+        no_delete=no_delete,
+        write_only=write_only,
+    )
+    _check_rights(name, rights, is_imported=bool(key_id))
     secret = read_secret(secret_file) if secret_file else ""
 
     async def run(client: Client) -> int:
         from dfs_core.gateway.s3.standing_grants import inherited_grants  # imported here for a faster start
 
-        for scope in scopes:
-            await _refuse_lists_and_patterns(client, scope, as_option=bool(prefix))
+        for text in buckets:
+            await _refuse_lists_and_patterns(client, text, prefix)
         request = client.create_access(
             name,
             read_only,
@@ -168,10 +199,18 @@ def create(
             buckets=buckets,
             write_only=write_only,
             objects_only=objects_only,
+            admin=admin,
+            all_buckets=all_buckets,
         )
         created = await with_wait_notice(client, request)
-        for scope in scopes:
-            await _warn_about(client, scope, restricted=read_only or no_delete or write_only, as_option=bool(prefix))
+        for scope in rights.buckets:
+            await _warn_if_missing(client, scope, restricted=read_only or no_delete or write_only)
+            if scope.prefix and not scope.prefix.endswith("/"):
+                folder = f"{scope.bucket}/{scope.prefix}"
+                say(
+                    f"this access key covers every name that begins with {scope.prefix!r}, such as '{folder}-private';"
+                    f" to allow only one folder, revoke it and use --bucket {shell_word(folder)}"
+                )
         for grant in await inherited_grants(client, name):
             say(str(grant))
         if as_json:
@@ -359,6 +398,7 @@ async def resume(client: Client, link_id: str, yes: bool) -> int:
     ID is from 'access list --links'. The command names the files that the link would show, and asks first. A link
     resumes by itself if the shared file or folder returns.
     """
+    require_permission(client.permission, "manage")
     with confirmed_reads():
         links = await with_wait_notice(client, client.list_links())
     link = next((each for each in links if each.id == link_id), None)
@@ -386,8 +426,8 @@ async def resume(client: Client, link_id: str, yes: bool) -> int:
     type=click.Choice(["name", "id"]),
     help="Whether KEY is a name or an id. Needed only if it matches two access keys.",
 )
-@with_node
-async def revoke(client: Client, key: str, by: str | None) -> None:
+@node_options
+def revoke(key: str, by: str | None, where: NodeSelector) -> None:
     """Revoke an access key, given by its name or id. All nodes reject it within a second.
 
     The command prints the key's permissions and folders, and the command for a new key with the same ones.
@@ -396,6 +436,10 @@ async def revoke(client: Client, key: str, by: str | None) -> None:
     expiry rules of the buckets in which the key could set them. The links that the key has shared in the drive end with
     it. To end only one link, give its id from 'access list --links'.
     """
+    with_client(where, lambda client: _revoke(client, key, by, where))
+
+
+async def _revoke(client: Client, key: str, by: str | None, where: NodeSelector) -> None:
     from dfs_core.gateway.s3.standing_grants import remaining_grants  # imported here for a faster start
 
     if is_link_id(key) and by != "name":
@@ -406,7 +450,7 @@ async def revoke(client: Client, key: str, by: str | None) -> None:
         found = key_to_revoke(await with_wait_notice(client, client.list_access()), key, by or "")
     await with_wait_notice(client, client.revoke_access(found.access_key_id, by="id"))
     out(f"{key} is revoked")
-    for line in replacement_advice(found):
+    for line in replacement_advice(found, where.arguments()):
         say(line)
     for grant in await remaining_grants(client, found):
         say(str(grant))

@@ -61,8 +61,8 @@ _REJECTED = "all nodes now reject it"
     "--can",
     type=click.Choice(["read", "store", "manage"]),
     help=(
-        "Permissions of an operator: read; store (add versions, but delete nothing permanently); or manage "
-        "(everything, the default)."
+        "Permissions of an operator: read; store (the default: add versions and share links, but delete nothing "
+        "permanently); or manage (everything)."
     ),
 )
 @click.option("--expires", type=DURATION, default="1h", show_default=True, help="How long the invitation is valid.")
@@ -86,6 +86,7 @@ def invite(
     starting, this command waits for it.
     """
     from dfs_core.client.texts.invitation_text import join_command, who_can_join  # only this command needs it
+    from dfs_core.model.members.member import invited_permission
 
     if can and role != "operator":
         raise click.UsageError("--can only applies to operators: add --role operator")
@@ -104,7 +105,8 @@ def invite(
                 out(invited.line)
         if not as_json:
             valid = "valid" if count == 1 else "each valid"
-            who = f"operator with the permission '{can or 'manage'}'" if role == "operator" else f"{role} node"
+            permission = invited_permission(role, can or "")
+            who = f"operator with the permission '{permission}'" if role == "operator" else f"{role} node"
             data_dir = None
             if role != "operator" and not where.is_remote and not where.control:
                 data_dir = meant_node(where.data_dir).folder

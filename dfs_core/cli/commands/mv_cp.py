@@ -11,14 +11,15 @@ from dfs_core.cli.command_hints import is_marked_remote, retyped, with_commands
 from dfs_core.cli.copy_arguments import check_arguments
 from dfs_core.cli.key_lookup import has_existed, is_folder
 from dfs_core.cli.missing_key_hints import refuse_folders
-from dfs_core.cli.options import KEY, WholeNumber, ignored_flag, node_options, recursive_option
+from dfs_core.cli.options import KEY, WholeNumber, ignored_flag, node_options, recursive_option, yes_option
 from dfs_core.cli.plan_execution import caller_of, say_failure
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, say_error, with_client
-from dfs_core.cli.terminal import out, printable, say
+from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client import Client, DfsError, InvalidInput, NotFound, Refused
 from dfs_core.client.connections.connection import is_node_unreachable
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.operations.access_left_behind import access_left_behind
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.folder_transfer import unfinished_move
 from dfs_core.client.operations.transfer import Pair, PairTransfer, TransferPlan, plan_transfer
@@ -46,8 +47,11 @@ ignored_verbose = ignored_flag("-v", "--verbose", text="No effect: the result is
 @literal_option
 @ignored_verbose
 @click.option("--give-up", is_flag=True, help="With -r: forget an interrupted move; the files stay where they are.")
+@yes_option
 @node_options
-def mv(olds: tuple[str, ...], new: str, recursive: bool, literal: bool, give_up: bool, where: NodeSelector) -> int:
+def mv(
+    olds: tuple[str, ...], new: str, recursive: bool, literal: bool, give_up: bool, yes: bool, where: NodeSelector
+) -> int:
     """Rename the key OLD to NEW atomically: readers never see both keys or neither.
 
     If NEW ends with '/', or follows several OLD, they are moved into that folder under their own names. With -r, each
@@ -55,7 +59,7 @@ def mv(olds: tuple[str, ...], new: str, recursive: bool, literal: bool, give_up:
     the command. The repeated command does not overwrite files that were stored below NEW/ after the move began.
 
     A number of copies that is set for OLD, or for anything in it, moves too. A folder that already has files keeps its
-    number.
+    number. An access key for OLD does not move, so the command asks first if there is one.
     """
     if give_up and not recursive:
         raise click.UsageError("--give-up needs -r")
@@ -64,7 +68,7 @@ def mv(olds: tuple[str, ...], new: str, recursive: bool, literal: bool, give_up:
     if give_up:
         return with_client(where, lambda client: _give_up(client, *_names(olds[0], new)))
     return with_client(
-        where, lambda client: _transfer(client, olds, new, move=True, recursive=recursive, literal=literal)
+        where, lambda client: _transfer(client, olds, new, move=True, recursive=recursive, literal=literal, yes=yes)
     )
 
 
@@ -103,7 +107,15 @@ def _names(old: str, new: str) -> tuple[str, str]:
 
 
 async def _transfer(
-    client: Client, olds: Sequence[str], new: str, *, move: bool, recursive: bool, literal: bool, version: int = 0
+    client: Client,
+    olds: Sequence[str],
+    new: str,
+    *,
+    move: bool,
+    recursive: bool,
+    literal: bool,
+    version: int = 0,
+    yes: bool = False,
 ) -> int:
     """Copy or move keys and folders, and return the exit code."""
     if len(olds) > 1:
@@ -114,6 +126,9 @@ async def _transfer(
         refuse_folders(*olds)
     pairs = [Pair(*_names(old, new), recursive) for old in dict.fromkeys(olds)]
     plan = await with_wait_notice(client, plan_transfer(client, pairs, move=move, version=version))
+    if move and not await _may_leave_access(client, plan, [*olds, new], yes=yes):
+        out("not confirmed: nothing was changed")
+        return 1
     is_one_file = len(plan.transfers) == 1 and not plan.transfers[0].is_folder
     outcome = Outcome() if is_one_file else Outcome(on_failure=say_failure)
     await plan.execute(caller_of(client), outcome)
@@ -123,6 +138,20 @@ async def _transfer(
     else:
         _report_several(plan, outcome)
     return exit_code_of_all(outcome.errors)
+
+
+async def _may_leave_access(client: Client, plan: TransferPlan, arguments: Sequence[str], *, yes: bool) -> bool:
+    """Return whether the move may begin, which needs a confirmation if access keys name its folders."""
+    folders = [each.source for each in plan.transfers if each.is_folder and not each.is_resumed]
+    sentences = await with_wait_notice(client, access_left_behind(client, folders))
+    for sentence in sentences:
+        say(sentence)
+    if not sentences or yes:
+        return True
+    try:
+        return confirmed("Move anyway?")
+    except InvalidInput as error:
+        raise with_commands(error, {"move anyway": retyped(*arguments, add=["--yes"])}) from None
 
 
 async def _destination_folder(client: Client, olds: Sequence[str], new: str, *, literal: bool) -> str:

@@ -33,6 +33,7 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.message_base import Message
 from dfs_core.errors import Cancelled, Refused
 from dfs_core.limits import INVITATION_EXPIRES_S_DEFAULT, REQUEST_TIMEOUT_S
+from dfs_core.model.members.member import invited_permission
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
@@ -67,9 +68,10 @@ class ClusterCalls(RequestSender):
         """Create an invitation that lets one node join within `expires_s` seconds. Keep it secret until it is used.
 
         With `addresses=False` the invitation is shorter, but works only on the same local network. For an operator,
-        `can` sets the permissions: "read", "store" (add versions, but not delete old ones) or "manage" (the default).
+        `can` sets the permissions: "read", "store" (the default: add versions, but not delete old ones) or "manage".
         """
-        return await self._call(Invite(role, expires_s, addresses, can), timeout_s=REQUEST_TIMEOUT_S)
+        request = Invite(role, expires_s, addresses, invited_permission(role, can))
+        return await self._call(request, timeout_s=REQUEST_TIMEOUT_S)
 
     async def remove_member(
         self, node: str, force: bool = False, *, on_progress: Callable[[str], None] | None = None

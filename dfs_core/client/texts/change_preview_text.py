@@ -16,7 +16,6 @@ from dfs_core.model.s3.access_rules import (
     BucketScope,
     KeyPolicy,
     has_expired,
-    parse_bucket,
 )
 from dfs_core.problems.advice import FREE_SPACE, explained, with_advice
 from dfs_core.problems.name_lists import some_names
@@ -159,21 +158,6 @@ def describe_access(key: AccessEntry) -> tuple[str, str]:
         return "read", scope
     limited_rights = {OBJECTS: "objects only", ADD: "read, add", WRITE_ONLY: "write only"}
     return limited_rights.get(key.can, "read, write"), scope
-
-
-def wide_prefix_warning(path: str, one_folder: str) -> str:
-    """Return a warning if a new access key's `path`, BUCKET or BUCKET/PREFIX, covers several folders, or else "".
-
-    `one_folder` is what the user would have typed to allow only the folder of that name.
-    """
-    scope = parse_bucket(path)
-    if not scope.prefix or scope.prefix.endswith("/"):
-        return ""
-    example = f"{scope.bucket}/{scope.prefix}-private"
-    return (
-        f"this access key covers every name that begins with {scope.prefix!r}, such as '{example}';"
-        f" to allow only one folder, revoke it and use {one_folder}"
-    )
 
 
 def _scope(policies: Sequence[KeyPolicy]) -> str:

@@ -81,7 +81,7 @@ class Authorizer:
         if policy is not None:
             allowed = await self._apply_policy(request, subresource, policy, key_allows=key_allows)
         else:
-            allowed = request if key_allows else await self._public_access.authorize_anonymous(request)
+            allowed = request if key_allows else await self._as_anyone(request)
         if source := request.source:  # a copy reads only the source, so the version restriction is the source's
             allowed = dataclasses.replace(allowed, allowed_versions=await self._check_source(request, source))
         return allowed
@@ -165,7 +165,18 @@ class Authorizer:
             return dataclasses.replace(
                 request, access=GrantedAccess(request.access.name), public_kinds=None, allowed_versions=versions
             )
-        return await self._public_access.authorize_anonymous(request)
+        return await self._as_anyone(request)
+
+    async def _as_anyone(self, request: S3Request) -> S3Request:
+        """Authorize a request that its access key does not allow by the bucket's public access."""
+        try:
+            return await self._public_access.authorize_anonymous(request)
+        except S3Error as error:
+            if error.code != "AccessDenied":
+                raise
+            if request.method == "HEAD" and request.names_own_folder:  # rclone tests this first, and ends at a 403
+                raise S3Error("NoSuchKey", "The specified key does not exist") from None
+            raise request.denial(request.key) from None
 
     async def _evaluate(
         self,

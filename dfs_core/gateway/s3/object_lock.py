@@ -11,10 +11,10 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC, datetime, timedelta
 
-from dfs_core.client import Client, KeyEntry, VersionLock
+from dfs_core.client import Client, KeyEntry, Refused, VersionLock
 from dfs_core.gateway.s3.buckets import Bucket, Buckets
 from dfs_core.gateway.s3.errors import S3Error
-from dfs_core.gateway.s3.request import S3Request, S3Response, access_denied
+from dfs_core.gateway.s3.request import ADMIN_ADVICE, S3Request, S3Response, admin_needed
 from dfs_core.gateway.s3.s3_xml import Element, Value, read, to_xml
 from dfs_core.gateway.s3.signing import SKEW_MAX_S
 from dfs_core.model.s3.access_rules import OBJECTS
@@ -83,7 +83,8 @@ def permitted_lock(request: S3Request, bucket: Bucket) -> VersionLock | None:
         is_shorter = lock.until_ms < default.until_ms - 1000 * SKEW_MAX_S  # the client has used its own clock
         if is_shorter or (lock.mode, default.mode) == ("governance", "compliance"):
             least = f"{default.mode.upper()} mode until {_format_date(default.until_ms)}"
-            raise S3Error("AccessDenied", f"This access key may not ask for less than the default retention: {least}")
+            problem = f"This access key may not ask for less than the default retention: {least}"
+            raise S3Error("AccessDenied", f"{problem}. {ADMIN_ADVICE}")
     return lock
 
 
@@ -132,7 +133,11 @@ def may_bypass(request: S3Request) -> bool:
 
     An add-only access key is not allowed to.
     """
-    return request.headers.get(_BYPASS, "").lower() == "true" and not request.access.can
+    return _asks_to_bypass(request) and not request.access.can
+
+
+def _asks_to_bypass(request: S3Request) -> bool:
+    return request.headers.get(_BYPASS, "").lower() == "true"
 
 
 def enables_locks(request: S3Request) -> bool:
@@ -200,7 +205,12 @@ class ObjectLocks:
             mode, until = "", None
         else:
             mode, until = _parse_mode(document.get("Mode")), _parse_date(text)
-        await self._client.lock(entry.key, entry.version, mode, until, bypass=may_bypass(request))
+        try:
+            await self._client.lock(entry.key, entry.version, mode, until, bypass=may_bypass(request))
+        except Refused as error:
+            if error.reason == "locked" and _asks_to_bypass(request) and request.access.can == OBJECTS:
+                raise admin_needed() from None
+            raise
         return S3Response()
 
     async def get_hold(self, request: S3Request) -> S3Response:
@@ -215,7 +225,7 @@ class ObjectLocks:
         if status not in ("ON", "OFF"):
             raise S3Error("MalformedXML", "The status of a legal hold must be ON or OFF")
         if status == "OFF" and request.access.can:  # an add-only access key must not make a version deletable
-            raise access_denied()
+            raise request.denial(request.key)
         _, entry = await self._find_target(request)
         await self._client.lock(entry.key, entry.version, hold=int(status == "ON"))
         return S3Response()

@@ -32,6 +32,7 @@ from dfs_core.gateway.s3.key_mapping import IMPORTED, SOURCE_VERSION_ID, dfs_key
 from dfs_core.gateway.s3.listing import Listings
 from dfs_core.gateway.s3.null_markers import NullMarkers
 from dfs_core.gateway.s3.object_lock import ObjectLocks, may_bypass, permitted_lock
+from dfs_core.gateway.s3.pinned_content import check_pinned_content
 from dfs_core.gateway.s3.public_access import PublicAccess
 from dfs_core.gateway.s3.quotas import EarlyQuotaCheck
 from dfs_core.gateway.s3.rclone_md5 import MD5_HEADER, Content, RcloneMd5s, is_rclone, without_md5
@@ -177,6 +178,7 @@ class Objects:
         takes over the resources in `opened`.
         """
         request.check_version(entry.version)
+        check_pinned_content(request, entry)
         if request.public_kinds is not None:
             request.check_object_acl(await self._public_access.object_acl(bucket, entry))
         headers = metadata.headers_of(
@@ -657,7 +659,12 @@ class Objects:
         extend_scope(dfs_key(bucket.name, key) for key, version, _ in wanted if may_delete(key, version))
         deleted: list[Value] = []
         errors: list[Value] = [
-            {"Key": key, "VersionId": version, "Code": "AccessDenied", "Message": "Access Denied"}
+            {
+                "Key": key,
+                "VersionId": version,
+                "Code": "AccessDenied",
+                "Message": _refusal_to_delete(request, key, version),
+            }
             for key, version, _ in wanted
             if not may_delete(key, version)
         ]
@@ -705,6 +712,10 @@ def conditions() -> Iterator[None]:
         yield
     except VersionChanged:
         raise precondition_failed() from None
+
+
+def _refusal_to_delete(request: S3Request, key: str, version_id: str) -> str:
+    return (request.denial(key) if version_id else access_denied()).text
 
 
 def precondition_failed() -> S3Error:

@@ -255,7 +255,7 @@ class PublicAccess:
         Raises S3Error if the access key is restricted within the bucket, or if the bucket blocks public ACLs.
         """
         if request.is_restricted:
-            raise access_denied()
+            raise request.denial(request.key)
         bucket = request.bucket
         await self._check_block(bucket, "BlockPublicAcls")
         await self._all_permissions(refresh=True)  # a cached permission may have been revoked

@@ -29,6 +29,7 @@ from dfs_core.client import (
     StoreFull,
 )
 from dfs_core.client.connections.connection import repeated_requests
+from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.s3.body import Body
 from dfs_core.gateway.s3.errors import FULL_HEADER, S3Error, slow_down
 from dfs_core.gateway.s3.key_mapping import CopySource, copy_source, has_prefix
@@ -38,6 +39,7 @@ from dfs_core.model.space.working_files import is_restic_lock
 
 _MAKE_ROOM = "Ask for a larger quota, or delete files (a backup only with its own program)."
 _FREE_HISTORY = "Deleting files does not help; ask the person who runs dfs to free that history."
+ADMIN_ADVICE = "This request needs a key that was created with 'dfs-core access create --admin' for the whole bucket"
 _OPERATION = re.compile(r"(?!x-|content-|versionId)[a-z-]+", re.IGNORECASE)
 _WRITE_ONLY_OBJECT = {
     ("PUT", ""),
@@ -226,6 +228,11 @@ class S3Request:
         """Whether the access key lacks some rights in this bucket, and so may neither configure nor publish it."""
         return bool(self.access.can) or "" not in prefixes_in(self.access, self.bucket)
 
+    @property
+    def names_own_folder(self) -> bool:
+        """Whether `key` is the name of one of the access key's folders. An object of that name is not within it."""
+        return to_nfc(f"{self.key}/") in map(to_nfc, prefixes_in(self.access, self.bucket))
+
     def number(self, name: str, default: int, maximum: int) -> int:
         """Return the query parameter `name` as an integer capped at `maximum`, or `default` if it is missing.
 
@@ -252,6 +259,12 @@ class S3Request:
         except S3Error:
             return False
         return True
+
+    def denial(self, key: str) -> S3Error:
+        """Return the error for a forbidden change of the object `key`, or of the bucket if that is empty."""
+        is_own = self._covers(key) if key else bool(prefixes_in(self.access, self.bucket))
+        is_change = self.method not in ("GET", "HEAD")
+        return admin_needed() if self.access.can == OBJECTS and is_own and is_change else access_denied()
 
     def check_bucket(self, bucket: str, *, write: bool) -> None:
         """Raise S3Error if the access key is limited to another bucket, or is read-only and `write` is set."""
@@ -281,7 +294,9 @@ class S3Request:
 
         A key for objects may create one without settings, since a folder without an entry ends with its last object.
         """
-        if has_settings or self.access.can != OBJECTS or "" not in prefixes_in(self.access, self.bucket):
+        if has_settings and self.is_restricted:
+            raise self.denial("")
+        if self.access.can != OBJECTS or "" not in prefixes_in(self.access, self.bucket):
             self.check_operation("")
 
     def _only_uploads(self, subresource: str) -> bool:
@@ -334,6 +349,11 @@ def allows_reading(kinds: frozenset[str], acl: str) -> bool:
 
 def access_denied() -> S3Error:
     return S3Error("AccessDenied", "Access Denied")
+
+
+def admin_needed() -> S3Error:
+    """Return the error for an access key that may work with objects only, and has asked for more in its own folders."""
+    return S3Error("AccessDenied", f"This access key may work with objects only. {ADMIN_ADVICE}")
 
 
 @dataclass

@@ -306,8 +306,12 @@ def presigned(
     *,
     expires_s: int,
     now_s: float,
+    parameters: Iterable[tuple[str, str]] = (),
 ) -> str:
-    """Return a presigned URL with which anyone can GET the object at `path` (BUCKET/KEY) for `expires_s` seconds."""
+    """Return a presigned URL with which anyone can GET the object at `path` (BUCKET/KEY) for `expires_s` seconds.
+
+    `parameters` are added to the query, and signed with it.
+    """
     url = f"{endpoint}/{quote(path, safe='/~')}"
     parts = urlsplit(url)
     time = datetime.fromtimestamp(now_s, UTC).strftime(_TIME)
@@ -318,6 +322,7 @@ def presigned(
         ("X-Amz-Date", time),
         ("X-Amz-Expires", str(expires_s)),
         ("X-Amz-SignedHeaders", "host"),
+        *parameters,
     ]
     claim = Claim(access_key_id, 4, True, "", ("host",), time, scope, str(expires_s))
     signature = _v4_signature(

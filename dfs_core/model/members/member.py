@@ -127,6 +127,14 @@ def check_permission(text: str) -> OperatorPermission:
     raise InvalidInput(f"the permission granted to an operator must be one of {', '.join(PERMISSIONS)}; not {text!r}")
 
 
+def invited_permission(role: str, can: str) -> str:
+    """Return the permission of a new invitation for `role`, which is `store` for an operator unless `can` names one.
+
+    An empty permission means `manage` in requests, in stored invitations and in the log, so none may be passed on.
+    """
+    return can or ("store" if role == "operator" else "")
+
+
 def require_permission(can: str, needed: str, action: str = "this") -> None:
     """Raise NotAllowed unless an operator's permission `can` includes the one that is `needed` for `action`."""
     if PERMISSIONS.index(can) < PERMISSIONS.index(needed):

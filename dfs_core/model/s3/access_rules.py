@@ -108,13 +108,3 @@ def stored_rules(can: str, bucket: str, prefix: str) -> AccessRules:
         return msgspec.json.decode(prefix, type=AccessRules)
     except msgspec.DecodeError:
         raise NotAllowed("this node cannot read the permissions of an access key: upgrade dfs") from None
-
-
-def parse_bucket(text: str, prefix: str = "") -> BucketScope:
-    """Parse BUCKET or BUCKET/PREFIX. Raises InvalidInput if the latter is combined with another `prefix`."""
-    bucket, _, own = text.partition("/")
-    if not bucket:
-        raise InvalidInput(f"{text!r} does not begin with the name of a bucket")
-    if own and prefix:
-        raise InvalidInput(f"{text!r} already has a prefix, so --prefix cannot be used with it")
-    return BucketScope(bucket, own or prefix)

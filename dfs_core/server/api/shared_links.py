@@ -30,6 +30,7 @@ from dfs_core.encoding.link_messages import (
     SharePath,
 )
 from dfs_core.errors import KeyNotFound, Refused
+from dfs_core.model.members.member import require_permission
 from dfs_core.model.shared_links import LINK, check_validity, issuer_name, link_id
 from dfs_core.replication.files.link_reader import LinkReader
 from dfs_core.replication.files.writer import FileWriter
@@ -132,7 +133,18 @@ class LinksApi:
     async def _list(self, exchange: Exchange, request: ListLinks) -> None:
         stale = not await self._context.consensus.catch_up()
         found = await asyncio.to_thread(self._reader.valid, request.issuer_id)
-        await exchange.respond(LinksListed([each.link for each in found], stale))
+        is_permitted = await self._permitted_issuers(exchange)
+        await exchange.respond(LinksListed([each.link for each in found if is_permitted(each.link.issuer_id)], stale))
+
+    async def _permitted_issuers(self, exchange: Exchange) -> Callable[[str], bool]:
+        """Return the test for the ids of the access keys whose links the sender may list and end."""
+        operator = exchange.link.peer if exchange.link.role == "operator" else None
+        member = self._context.members.member(operator) if operator else None
+        if operator is None or (member is not None and member.can == "manage"):
+            return lambda _: True
+        keys = await asyncio.to_thread(self._context.catalog.access_keys)
+        own = (issuer_name(operator.digest.hex()), operator.digest)
+        return {key.access_key_id for key in keys if (key.name, key.made_by) == own}.__contains__
 
     @answers(ListPausedLinks)
     async def _list_paused(self, exchange: Exchange, _: ListPausedLinks) -> None:
@@ -158,8 +170,12 @@ class LinksApi:
     @answers(EndLink)
     async def _end(self, exchange: Exchange, request: EndLink) -> None:
         await catch_up_or_fail(self._context.consensus)
-        if not await asyncio.to_thread(self._context.catalog.link, request.id):
+        link = await asyncio.to_thread(self._context.catalog.link, request.id)
+        if link is None:
             raise KeyNotFound(request.id, _ADVICE, noun="link")
+        is_permitted = await self._permitted_issuers(exchange)
+        if not is_permitted(link.issuer_id):
+            require_permission("store", "manage", "ending somebody else's link")
         await self._writer.propose(RevokeAccess(self._writer.command_id(), request.id))
         self._context.events.record("info", f"{request.id} of the drive was ended")
 

@@ -37,7 +37,7 @@ async def reviewed_theft(world, monkeypatch):
 
 @row("theft_access_key", advice.REVOKE_KEY)
 async def key_from_before_a_theft(world, monkeypatch):
-    await world.client.create_access("phone")
+    await world.client.create_access("phone", all_buckets=True)
     yield Caused(seen_on=await steal_and_rotate(world))
 
 
@@ -55,7 +55,7 @@ async def machine_named_as_destroyed(world, monkeypatch):
 
 @row("lost_changes", advice.REPEAT_CHANGES, advice.RESTART_GATEWAYS, advice.END_STEP)
 async def forced_recovery(world, monkeypatch):
-    await world.client.create_access("phone")
+    await world.client.create_access("phone", all_buckets=True)
     await lose_voter_and_force(world)
     yield Caused(seen_on=await world.join("full"))
 

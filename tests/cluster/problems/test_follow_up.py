@@ -31,11 +31,11 @@ async def until_steps(node, *kinds):
 
 async def test_a_theft_ends_only_when_nothing_from_before_the_new_secret_is_left(own_world):
     world = own_world
-    await world.client.create_access("phone")
+    await world.client.create_access("phone", all_buckets=True)
     await world.client.set_shared_address(ADDRESS)
     await succeed(world, "rotate")  # the stolen node gets this secret too
     other = await steal_full_node(world)
-    await world.client.create_access("too-early")
+    await world.client.create_access("too-early", all_buckets=True)
     await world.client.replace_shared_authority()
     await world.stop(other)
     other = await start_again(world, other)
@@ -45,7 +45,7 @@ async def test_a_theft_ends_only_when_nothing_from_before_the_new_secret_is_left
     await succeed(world, "dismiss", "theft_review", node=other)
     await until_steps(world.node, "theft_secret")
     await succeed(world, "rotate")
-    await world.client.create_access("new")
+    await world.client.create_access("new", all_buckets=True)
     sheet, *keys, _ = await until_steps(other, "sheet_unconfirmed", *["theft_access_key"] * 2, "theft_authority")
     assert "destroy the old one" in sheet.details
     for key in keys:
@@ -106,7 +106,7 @@ async def restore(world):
 
 async def test_lift_at_a_terminal_ends_the_steps_that_need_the_owners_word(own_world):
     world = own_world
-    await world.client.create_access("phone")
+    await world.client.create_access("phone", all_buckets=True)
     await asyncio.to_thread(join, (await world.client.invite("operator", 600)).line, world.place / "pad", name="pad")
     await restore(world)
     staying = ("operators_unaware", "alerts_lost")
@@ -119,7 +119,7 @@ async def test_lift_at_a_terminal_ends_the_steps_that_need_the_owners_word(own_w
         await until_steps(world.node, "lost_machines", *unreviewed)
 
     _, output = await world.run("recovery", "lift", answers=["no", ""])
-    for shown in (changes.text, newer.text, "  phone: read, write", ": can manage", ": vault node at", "missing"):
+    for shown in (changes.text, newer.text, "  phone: objects only", ": can store", ": vault node at", "missing"):
         assert shown in output
     await until_steps(world.node, *unreviewed)
 
@@ -163,7 +163,9 @@ async def test_lift_leaves_the_steps_of_a_theft(own_world):
 
 
 @pytest.mark.parametrize("recover", [restore, lose_voter_and_force])
-@pytest.mark.parametrize("access", [(), ("access", "create", "phone")], ids=["no access key", "an access key"])
+@pytest.mark.parametrize(
+    "access", [(), ("access", "create", "phone", "--bucket", "family")], ids=["no access key", "an access key"]
+)
 async def test_a_recovery_names_s3_and_the_drive_if_somebody_may_use_them(own_world, recover, access):
     world = own_world
     if access:

@@ -19,7 +19,7 @@ from tests.support.emergencies import invitation_in
 @row("If a machine is stolen or taken over")
 def a_stolen_full_node(site, dashboard):
     desk, attic, cellar = cluster(site, "full", "full", copies=2)
-    desk.run("dfs-core access create phone --objects-only --bucket home/one/ --bucket family")
+    desk.run("dfs-core access create phone --bucket home/one --bucket family")
     desk.run("dfs-core access create restic --no-delete --bucket restic")
     desk.run("dfs-core shared-address set 192.0.2.100 && dfs-core shared-address unset")  # its authority stays
     attic.crash()
@@ -35,7 +35,7 @@ def a_stolen_full_node(site, dashboard):
     listed = "Nodes .* cellar: full .* 1 open from desk, role vault .* phone: .* Alerts go to none"
     review(screen, "Theft, step 1 of 5", "somebody else may have attic", shows=listed)
     replace_secret_and_sheet(screen)
-    desk.run("dfs-core access create tablet")
+    desk.run("dfs-core access create tablet --bucket family")
     screen.step("Theft, step 4 of 5", "Revoke the older")
     screen.choose("Revoke all 2", "locks out the programs and devices that use phone, restic,")
     screen.sees("phone .permissions: objects only; folders: home/one/, family. .*restic .permissions: read, add;")

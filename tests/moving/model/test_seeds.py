@@ -32,7 +32,7 @@ ROUNDS = 3
 @pytest.fixture
 def other_cluster(tmp_path: Path) -> Iterator[Store]:
     with running_cluster(tmp_path / "source") as cluster:
-        yield Store(cluster.url, *create_access(cluster.cli, "source"))
+        yield Store(cluster.url, *create_access(cluster.cli, "source", "--all-buckets", "--admin"))
 
 
 @pytest.mark.parametrize("seed", [seed for seed in ALL_SEEDS if seed % 3])
@@ -48,7 +48,7 @@ def test_imports_from_dfs_obey_the_laws(seed, other_cluster, here):
 
 def play(seed: int, source: Store, here: Here) -> None:
     cli = Cli(here.cli.home, {"AWS_ACCESS_KEY_ID": source.key, "AWS_SECRET_ACCESS_KEY": source.secret})
-    target = Store(here.url, *create_access(here.cli, "reader"))
+    target = Store(here.url, *create_access(here.cli, "reader", "--all-buckets", "--admin"))
     with proxy_to(source.url) as proxy:
         scenario = Scenario(seed, *(Reader(client(side.url, side)) for side in (source, target)), cli, proxy)
         try:

@@ -82,7 +82,7 @@ def endpoint(cluster: LocalCluster, cli: Cli) -> Iterator[Endpoint]:
     """The S3 gateway of the module's cluster. Teardown fails if the gateway has logged a traceback."""
     process, url = start_endpoint(cli)
     try:
-        yield Endpoint(url, *create_access(cli, "tests"))
+        yield Endpoint(url, *create_access(cli, "tests", "--all-buckets", "--admin"))
     finally:
         stderr = stop_endpoint(process)
     assert "Traceback" not in stderr, stderr

@@ -105,7 +105,7 @@ async def test_the_setting_and_the_option_switch_thumbnails_off(make_cluster, tm
     try:
         async with await Client.connect(cluster.nodes()[0].control) as client, aiohttp.ClientSession() as http:
             await client.store("family/a.jpg", photo())
-            key = await client.create_access("phone")
+            key = await client.create_access("phone", all_buckets=True)
             by_node = await client.set_drive(f"127.0.0.1:{draw_base_port()}")
             by_hand = json.loads(await asyncio.to_thread(process.stdout.readline))
             for url in (by_node.url, by_hand["url"]):

@@ -93,7 +93,7 @@ class Household:
 
 @pytest.fixture
 def household(cluster, cli, bucket, tmp_path):
-    _, secret = create_access(cli, "laptop", "--objects-only", "--bucket", bucket, "--bucket", "last-run")
+    _, secret = create_access(cli, "laptop", "--bucket", bucket, "--bucket", "last-run")
     home = tmp_path / "anna smith"
     home.mkdir()
     with serving(cli, "drive", home / "authority.crt") as url:

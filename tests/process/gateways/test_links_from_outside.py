@@ -25,7 +25,7 @@ def session(trust: ssl.SSLContext | bool) -> aiohttp.ClientSession:
 async def test_a_link_works_through_the_proxy_and_a_phone_without_it(cluster, cli, tmp_path, program):
     folder = f"photos-{program}"
     cli.ok("mkdir", folder)
-    key = AccessKey(program, *create_access(cli, program, "--objects-only", "--bucket", folder), False, folder)
+    key = AccessKey(program, *create_access(cli, program, "--bucket", folder), False, folder)
     with serving(cli, "drive", tmp_path / "authority.crt", "--url", PUBLIC_URL) as drive_url:
         async with (
             proxy(program, printed(program, drive_url), tmp_path) as proxy_url,

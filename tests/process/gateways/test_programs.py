@@ -137,8 +137,29 @@ def shell(endpoint: Endpoint, here: Path, script: str, *programs: str) -> str:
     return run(endpoint, "sh", "-ec", f"cd '{here}'\n{script}", HOME=str(here), PATH=path)
 
 
-def test_the_documented_commands_for_rclone_work(endpoint, rclone, here):
-    assert "0 differences" in shell(endpoint, here, documented("rclone", endpoint), rclone)
+def with_key_for(folder: str, endpoint: Endpoint, cli) -> Endpoint:
+    """Return `endpoint` with a new access key from the shortest command."""
+    return Endpoint(endpoint.url, *create_access(cli, os.urandom(4).hex(), "--bucket", folder))
+
+
+@pytest.fixture(scope="module")
+def of_photos(endpoint: Endpoint, cli) -> Endpoint:
+    return with_key_for("photos", endpoint, cli)
+
+
+@pytest.mark.parametrize("folder", ["photos", "photos/of-rclone"])
+def test_the_documented_commands_for_rclone_work(endpoint, rclone, cli, here, folder):
+    script = documented("rclone", endpoint).replace("dfs:photos", f"dfs:{folder}")
+    assert "0 differences" in shell(with_key_for(folder, endpoint, cli), here, script, rclone)
+
+
+@pytest.mark.parametrize("folder", ["photos", "photos/of-aws"])
+def test_the_documented_aws_command_works(endpoint, aws, cli, here, folder):
+    (command,) = re.findall("`(aws --endpoint-url [^`]+)`", DOCUMENT)
+    script = command.replace("http://127.0.0.1:7480", endpoint.url).replace("s3://photos", f"s3://{folder}")
+    (here / "photos" / "large").write_bytes(os.urandom(9 << 20))  # needs a multipart upload
+    shell(with_key_for(folder, endpoint, cli), here, script, aws)
+    assert cli.ok("cat", f"{folder}/large") == (here / "photos" / "large").read_bytes()
 
 
 def test_rclone_uploads_into_a_folder_with_a_write_only_key_and_the_documented_options(endpoint, rclone, cli, here):
@@ -149,9 +170,9 @@ def test_rclone_uploads_into_a_folder_with_a_write_only_key_and_the_documented_o
     assert cli.ok("cat", "photos/dropped/a.jpg") == (here / "photos" / "a.jpg").read_bytes()
 
 
-def test_the_documented_commands_for_a_mount_work(endpoint, rclone, fusermount3, here):
+def test_the_documented_commands_for_a_mount_work(endpoint, of_photos, rclone, fusermount3, here):
     try:
-        output = shell(endpoint, here, documented("rclone", endpoint) + documented("rclone mount", endpoint), rclone)
+        output = shell(of_photos, here, documented("rclone", endpoint) + documented("rclone mount", endpoint), rclone)
     finally:
         subprocess.run([fusermount3, "-uzq", here / "mounted"], check=False)
     assert {"a.jpg", "copy.jpg"} <= set(output.split())
@@ -168,9 +189,11 @@ restic check --read-data
 """
 
 
-def test_the_documented_commands_for_restic_work_also_when_there_is_something_to_prune(endpoint, restic, here):
+def test_the_documented_commands_for_restic_work_also_when_there_is_something_to_prune(endpoint, restic, cli, here):
+    """The key is only for the repository's folder. `test_whole_manual.py` uses the guide's key for the whole bucket."""
+    cli.ok("mkdir", "restic")
     (here / "photos" / "large").write_bytes(os.urandom(11 << 20))  # needs a multipart upload
-    output = shell(endpoint, here, documented("restic", endpoint) + PRUNING, restic)
+    output = shell(with_key_for("restic/server", endpoint, cli), here, documented("restic", endpoint) + PRUNING, restic)
     assert output.count("no errors were found") == 2
 
 
@@ -261,11 +284,11 @@ def test_traefik_forwards_requests_if_it_does_not_sanitize_paths(endpoint, traef
     check_proxy(port, traefik, *quiet, *entry, f"--providers.file.filename={tmp_path}/routes.yml")
 
 
-def test_the_documented_python_for_boto3_works(endpoint, here):
+def test_the_documented_python_for_boto3_works(endpoint, of_photos, here):
     (here / "example.py").write_text(documented("boto3", endpoint))
-    assert "2024/a.jpg" in shell(endpoint, here, shlex.join([sys.executable, "example.py"]))
+    assert "2024/a.jpg" in shell(of_photos, here, shlex.join([sys.executable, "example.py"]))
 
 
-def test_the_documented_python_for_s3fs_works(endpoint, s3fs, here):
+def test_the_documented_python_for_s3fs_works(endpoint, of_photos, s3fs, here):
     (here / "example.py").write_text(documented("s3fs", endpoint))
-    assert "photos/b.jpg" in shell(endpoint, here, shlex.join([s3fs, "example.py"]))
+    assert "photos/b.jpg" in shell(of_photos, here, shlex.join([s3fs, "example.py"]))

@@ -28,7 +28,7 @@ BOTH_VERSIONS = pytest.mark.parametrize("program", [needing("rclone"), needing("
 @pytest.fixture(scope="module")
 def drive(cluster, cli):
     """The drive, with the access key of the manual."""
-    _, secret = create_access(cli, "phone")
+    _, secret = create_access(cli, "phone", "--all-buckets")
     with started(cli) as (_, url):
         yield Endpoint(url.rstrip("/"), "phone", secret)
 

@@ -230,12 +230,12 @@ def test_clients_may_sign_with_version_2(endpoint, s3, bucket):
 
 def test_a_shared_link_needs_no_access_key(s3, endpoint, bucket, cli):
     s3.put_object(Bucket=bucket, Key="a b/ä+&%.txt", Body=b"shared")
-    link = cli.ok("share", f"{bucket}/a b/ä+&%.txt", "--for", "2h", "--endpoint", endpoint.url).decode().strip()
+    link = cli.ok("share", f"{bucket}/a b/ä+&%.txt", "--s3", "--for", "2h", "--endpoint", endpoint.url).decode().strip()
     with urllib.request.urlopen(link) as answer:
         assert answer.read() == b"shared"
     assert "X-Amz-Expires=7200" in link
     for wrong, why in ((["none/x"], b"none/x"), (["x"], b"no such key"), ([f"{bucket}/k", "--for", "8d"], b"7 days")):
-        assert why in cli.run("share", *wrong).stderr
+        assert why in cli.run("share", "--s3", *wrong).stderr
 
 
 def test_tags_classes_and_encryption_are_kept(s3, bucket):

@@ -71,7 +71,7 @@ async def test_a_node_keeps_plain_http_beside_https(make_cluster):
 def test_a_gateway_fails_over_and_reports_whether_the_cluster_is_writable(make_cluster, tmp_path):
     cluster, cli = make_cluster(), Cli(tmp_path)
     process, url = start_endpoint(cli)
-    endpoint = Endpoint(url, *create_access(cli, "tests"))
+    endpoint = Endpoint(url, *create_access(cli, "tests", "--all-buckets"))
     s3, health = endpoint.client(), "minio/health/ready"
     k = {"Bucket": "bucket", "Key": "k"}
     try:

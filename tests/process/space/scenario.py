@@ -100,7 +100,7 @@ class Scenario:
         return self.node.client
 
     async def run(self, steps: Collection[Step]) -> None:
-        self.access = await self.client.create_access("key")
+        self.access = await self.client.create_access("key", all_buckets=True)
         async with self.gateway() as s3:
             await s3("create_bucket", Bucket=BUCKET)
         for folder, copies in FOLDERS.items():

@@ -56,7 +56,9 @@ class Cluster:
             await add_disk(machine, "b")
         await self.desk.dfs("recovery", "export", self.sheet)
         await self.desk.dfs("recovery", "confirm")
-        self._access_key.write_text(await self.desk.dfs("access", "create", "programs", "--json"))
+        self._access_key.write_text(
+            await self.desk.dfs("access", "create", "programs", "--all-buckets", "--admin", "--json")
+        )
         await self.add_webhook(self.desk)
         await until_healthy(self.desk)
 

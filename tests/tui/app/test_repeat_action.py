@@ -71,7 +71,7 @@ async def test_an_action_with_a_key_is_repeated_by_its_command(act, verb, words)
         (lambda bridge: bridge.files.remove([KEY, "other"]), "mark the files"),
         (lambda bridge: bridge.files.restore(KEY, 3), "H on a file"),
         (
-            lambda bridge: create_access(bridge, NewAccessKey("laptop", Permission.READ, "")),
+            lambda bridge: create_access(bridge, NewAccessKey("laptop", Permission.READ, "*")),
             "cannot repeat this action",
         ),
     ],

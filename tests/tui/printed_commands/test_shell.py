@@ -126,7 +126,7 @@ class User:
 
 async def _clipboard(user):
     (entry,) = [entry async for entry in user.client.keys(KEY)]
-    await user.client.create_access("phone")
+    await user.client.create_access("phone", all_buckets=True)
     rows = (entry, replace(entry, key=f"{FOLDER}/"), *await user.client.list_access())
     for item in (item for row in rows for item in items_of(row) if item.id.startswith("dfs-core")):
         await user.run(item.id)

@@ -17,15 +17,16 @@ from dfs_core.gateway.http.listener import running
 from dfs_core.gateway.s3.key_mapping import SIGNER
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import POLICY
+from dfs_core.server.creation.cluster_join import join
 from dfs_tui.app.terminal_commands import TerminalCommands
-from dfs_tui.cluster.connect import attached
+from dfs_tui.cluster.connect import attached, connected
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.local_pane.tasks import FolderPair, SyncRequest, synchronise
 from dfs_tui.sharing import device_actions, drive_setup, shared_address_actions
 from dfs_tui.sharing.address_fields import BAD_PORT
 from dfs_tui.sharing.device_dialog import DeviceDialog
 from dfs_tui.sharing.render import terms
-from dfs_tui.sharing.state import LOOPBACK, CreatedKey, DeviceLogin, DriveRoute, Gateway, Route
+from dfs_tui.sharing.state import LOOPBACK, CreatedKey, DeviceLogin, DriveRoute, Gateway, Route, drives, gateways
 from dfs_tui.widgets.cells import UNICODE, text_of
 from tests.support.shared_address import ADDRESS, OWN_URL, SHARED_URL, give_address
 from tests.support.virtual_time import advance
@@ -265,7 +266,7 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
         await drive.sees("There are no access keys")
         await client.store("photos/a", b"sun")
         await drive.app.shares.gateways.link(drive.app.bridge.source, LOOPBACK, "photos/a", 60)  # a gateway and its key
-        await client.create_access("nas")
+        await client.create_access("nas", all_buckets=True)
         grant = {"Principal": {"AWS": "arn:aws:iam:::user/nas"}, "Resource": "arn:aws:s3:::photos/*"}
         await LocalBucket(client, "photos", managed=True).set(POLICY, policy(grant).decode(), final=True)
         await client.revoke_access("nas")
@@ -291,7 +292,7 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
         await drive.enter("nas")
         await drive.sees("1 access key")
         assert [key.name for key in await client.list_access()] == ["links"]
-        assert "access create nas --objects-only --bucket backups" in repr(events)
+        assert "access create nas --bucket backups" in repr(events)
         assert "the policy of photos still names" in repr(events)
         assert secret not in repr(events)
 
@@ -306,18 +307,72 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
         assert (listed.can, list(map(str, listed.buckets))) == ("write-only", ["scans", "backups/new/"])
 
 
-async def test_a_new_access_key_warns_if_its_folder_lacks_the_slash(own_world):
+async def test_a_new_access_key_has_only_the_folders_that_are_typed(own_world):
     async with on(own_world, (80, 24)) as (drive, events):
         await drive.press("7")
         await drive.sees("There are no access keys")
         await drive.press("A")
-        await drive.type("phone")
-        await drive.press("tab")
-        await drive.enter("family/, home/one")
+        await drive.enter("phone")
+        await drive.sees("Type the folders")
+        assert not await own_world.client.list_access()
+        await drive.enter("family, home/one")
         await drive.sees("it will not be shown again")
-        assert "covers every name that begins with 'one'" in drive.text
-        assert "Copy the secret" in drive.text
-        assert "revoke it and use home/one/" in repr(events)
+        await drive.press("escape", "A")
+        await drive.type("tool")
+        await drive.press("up", "tab")
+        await drive.enter("*")
+        await drive.sees("it will not be shown again")
+    phone, tool = await own_world.client.list_access()
+    assert (phone.can, list(map(str, phone.buckets))) == ("objects", ["family", "home/one/"])
+    assert (tool.can, tool.bucket, tool.read_only) == ("", "", False)
+    assert "access create tool --admin --all-buckets" in repr(events)
+
+
+async def test_a_folder_that_a_key_names_is_renamed_only_after_a_question(own_world):
+    client = own_world.client
+    await client.store("family/a", b"sun")
+    await client.create_access("phone", bucket="family")
+    async with on(own_world, (80, 24)) as (drive, _):
+        await drive.press("4")
+        await drive.sees("family")
+        for answer in ("escape", "y"):
+            assert await client.retrieve("family/a") == b"sun"
+            await drive.command("mv family/ to clan")
+            await drive.sees("The access key phone does not follow")
+            await drive.press(answer)
+        await drive.sees("Moved")
+    assert await client.retrieve("clan/a") == b"sun"
+
+
+async def test_an_operator_with_store_shares_through_a_running_drive_and_ends_its_own_link(own_world, tmp_path):
+    client = own_world.client
+    await client.store("letter", b"sun")
+    owners = await client.share_path("letter", 3600)
+    await asyncio.to_thread(join, (await client.invite("operator")).line, tmp_path / "laptop", name="laptop")
+    source = connected(SystemClock(), str(own_world.node.ready_line["listen"]), str(tmp_path / "laptop"))
+    async with dashboard(source=source, clock=SystemClock(), size=(100, 40)) as drive:
+        await drive.press("4")
+        await drive.sees("letter")
+        await drive.press("L")
+        await drive.sees("No drive runs")
+        await drive.press("escape")
+        served = RunningDrive("https://nas:7443", by_node=True)
+        async with running(client.announce_drive(served), client.announce_gateway("https://nas:7480")):
+            await drive.until(lambda: drives(drive.app.bridge.view) and gateways(drive.app.bridge.view))
+            await drive.press("L", "tab")
+            await drive.enter("https://nas:7480")
+            await drive.sees("leads to an S3 gateway")
+            await drive.enter("https://proxy.example.org", instead=True)
+            await drive.sees("The link was copied")
+        assert drive.app.clipboard.startswith("https://proxy.example.org/.link/")
+        await drive.press("escape", "7")
+        await drive.sees("1 link, 2 access keys")
+        await drive.sees("No drive or S3 gateway")
+        await drive.press("tab", "down", "delete")
+        await drive.sees("can only read and store files")
+        await drive.press("up", "delete", "y")
+        await drive.sees("Ended the link")
+    assert await client.list_links() == [owners.link]
 
 
 @pytest.mark.parametrize(
@@ -416,7 +471,7 @@ async def test_a_link_has_the_drives_own_address_while_no_machine_has_the_shared
 
 
 async def test_the_form_does_not_propose_a_key_to_all_files(own_world):
-    await own_world.client.create_access("rclone")
+    await own_world.client.create_access("rclone", all_buckets=True)
     async with on(own_world, (80, 24)) as (drive, _):
         await drive.press("7")
         await drive.sees("rclone")

@@ -1,6 +1,7 @@
 """Helpers that run `dfs-core` commands in the test process and capture their output."""
 
 import io
+import shlex
 import sys
 import tempfile
 from typing import NamedTuple
@@ -65,3 +66,9 @@ def session(*words: str, typed: str | None = None) -> tuple[int, str]:
             code = main(words)
         shown.seek(0)
         return code, shown.read().decode()
+
+
+def printed_commands(ended) -> list[list[str]]:
+    """Return the arguments of each command that ends a line of the messages, as a shell would split them."""
+    lines = (line.partition(": dfs-core ")[2] for line in ended.err.splitlines())
+    return [shlex.split(line) for line in lines if line]

@@ -1,55 +1,79 @@
-"""`dfs-core share`: presigned URLs for people without an access key."""
+"""`dfs-core access`: the rights of new access keys, and what revoking one prints."""
 
 import shlex
-import time
-from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 from msgspec.structs import replace
 
-from dfs_core.encoding.control_messages import GetStatus
-from dfs_core.gateway.s3.signing import SignedRequest, read_claim
+from dfs_core.client import BucketScope, InvalidInput
+from dfs_core.encoding.admin_messages import CreateAccess
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.model.s3.access_rules import KeyStatement, expiry
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import ACL, LIFECYCLE, POLICY
 from tests.unit.gateway.conftest import policy
 
+from .command import printed_commands
 
-@pytest.fixture
-def share(own_at, own_world):
-    """`dfs-core share KEY …` while these S3 gateways run."""
-
-    async def share_it(running, key, *options):
-        status = await own_world.client.status()
-        own_world.answers[GetStatus] = replace(status, peers=[replace(status.peers[0], gateways=running)])
-        await own_world.client.store(key, b"x")
-        return await own_at("share", key, *options)
-
-    return share_it
+ODD_NAME = "-Anna's $PHONE"
 
 
-async def test_a_presigned_url_is_signed_as_browsers_request_it(share, own_world):
-    ended = await share([], "My Photos #1?/ä b.jpg", "--endpoint", "https://S3.example.org:443/")
-    parts = urlsplit(ended.out.strip())
-    assert (parts.netloc, parts.path) == ("s3.example.org", "/My%20Photos%20%231%3F/%C3%A4%20b.jpg")
-    request = SignedRequest("GET", parts.path, parse_qsl(parts.query), {"host": parts.netloc})
-    claim = read_claim(request, time.time())
-    (listed,) = await own_world.client.list_access()
-    key = await own_world.client.find_access(listed.access_key_id)
-    claim.check(request, key.secret_access_key)
-    assert key.read_only
-    assert "also serves any file that is later stored as 'My Photos #1?/ä b.jpg'" in ended.err
+async def take_rights(client):
+    """Revoke the only access key, and return its entry without what differs between keys of the same rights."""
+    (key,) = await client.list_access()
+    await client.revoke_access(key.access_key_id, by="id")
+    return replace(key, access_key_id="", created_ms=0)
 
 
-async def test_a_presigned_url_points_to_a_gateway_that_other_machines_can_reach(share):
-    here, anywhere, there = "http://127.0.0.1:1", "https://0.0.0.0:7480", "https://10.0.0.5:7480"
-    assert (await share([here, anywhere, there], "b/k")).out.startswith(f"{there}/b/k?")
-    assert "works on this machine only" in (await share([here], "b/k")).err
-    for running in ([here, anywhere], ["https://[::]:7480"]):
-        assert "--endpoint https://HOST:7480" in (await share(running, "b/k")).err
-    for wrong in ("s3.example.org", "ftp://a", "https://", "https://a:x", "https://["):
-        assert "must be a URL like https://" in (await share([], "b/k", "--endpoint", wrong)).err
+async def rights_of_request(world, **fields):
+    """Return the rights that a request with these fields gives, as earlier releases have sent it."""
+    await world.ask(CreateAccess(ODD_NAME, **fields))
+    return await take_rights(world.client)
+
+
+@pytest.mark.parametrize(
+    ("options", "narrow", "before"),
+    [
+        ("", {"bucket": "anna-s-phone", "objects_only": True}, {}),
+        ("--objects-only", {"bucket": "anna-s-phone", "objects_only": True}, {"objects_only": True}),
+        ("--read-only", {"bucket": "anna-s-phone", "read_only": True}, {"read_only": True}),
+        ("--key-id old --secret-file 'a secret'", {"bucket": "anna-s-phone", "objects_only": True}, {}),
+        ("--key-id old --secret-file 'a secret' --bucket b", {"bucket": "b", "objects_only": True}, {"bucket": "b"}),
+    ],
+)
+async def test_a_key_without_named_rights_is_refused_with_a_narrow_command_and_the_former_one(
+    at, world, tmp_path, monkeypatch, options, narrow, before
+):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "a secret").write_text("a secret that is long enough")
+    refused = await at("access", "create", *shlex.split(options), "--", ODD_NAME)
+    assert refused.code == 2 and not await world.client.list_access()
+    for command, fields in zip(printed_commands(refused), (narrow, before), strict=True):
+        assert (await at(*command)).code == 0
+        assert await take_rights(world.client) == await rights_of_request(world, **fields)
+
+
+async def test_the_command_and_python_give_a_key_the_objects_of_one_folder(at, world):
+    client = world.client
+    expected = await rights_of_request(world, bucket="home", prefix="one/", objects_only=True)
+    assert expected.can == "objects"
+    await at("access", "create", "--bucket", "home/one", "--", ODD_NAME)
+    assert await take_rights(client) == expected
+    for folder in ({"bucket": "home/one"}, {"buckets": ["home/one"]}):
+        await client.create_access(ODD_NAME, **folder)
+        assert await take_rights(client) == expected
+
+
+async def test_python_refuses_a_key_whose_rights_are_not_named(world):
+    for arguments, advice in (
+        ({}, "all_buckets=True"),
+        ({"bucket": "", "buckets": [], "admin": True}, "all_buckets=True"),
+        ({"bucket": "b", "key_id": "old", "secret": "secret"}, "objects_only=True or admin=True"),
+        ({"bucket": "b", "admin": True, "deletes": False}, "admin=True and deletes=False cannot be used together"),
+    ):
+        with pytest.raises(InvalidInput, match=advice):
+            await world.client.create_access("app", **arguments)
+    assert not await world.client.list_access()
 
 
 async def test_an_empty_bucket_is_not_reported_as_missing(own_at, own_world):
@@ -61,7 +85,11 @@ async def test_an_empty_bucket_is_not_reported_as_missing(own_at, own_world):
 
 async def test_grants_that_outlive_or_precede_a_key_are_named(own_at, own_world):
     await own_world.client.store("box/a", b"")
-    for name, *options in (("admin", "--bucket", "box"), ("app", "--objects-only"), ("guest", "--bucket", "site")):
+    for name, *options in (
+        ("admin", "--admin", "--bucket", "box"),
+        ("app", "--all-buckets"),
+        ("guest", "--bucket", "site"),
+    ):
         assert "policy" not in (await own_at("access", "create", name, *options)).err
     rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>7</Days></Expiration></Rule>"
     lifecycle = f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>"
@@ -79,43 +107,50 @@ async def test_grants_that_outlive_or_precede_a_key_are_named(own_at, own_world)
     assert "'guest'" in others and "expiry rules of box" in expires
     assert (await own_at(*public.split("'")[-2].split()[1:])).code == 0
     assert not await own_world.client.list_access()
-    created = await own_at("access", "create", "guest", "--read-only", "--json")
+    created = await own_at("access", "create", "guest", "--bucket", "site", "--json")
     assert created.code == 0 and "the policy of box already names 'guest'" in created.err
 
 
-@pytest.mark.parametrize(
-    "options",
-    [
-        "phone --objects-only --bucket home/one/ --bucket family",
-        "laptop --no-delete --bucket restic --prefix laptop/",
-        "viewer --read-only --no-delete --bucket photos/2024",
-        "scanner --write-only",
-        "admin",
-        """--objects-only --bucket "-a b/it's $HOME/" -- "-anna's phone" """,
-    ],
-)
-async def test_revoking_prints_the_command_for_a_key_with_the_same_limits(own_at, own_world, options):
-    await own_at("access", "create", *shlex.split(options))
-    (old,) = await own_world.client.list_access()
-
-    ended = await own_at("access", "revoke", old.access_key_id)
-    assert (ended.code, ended.out) == (0, f"{old.access_key_id} is revoked\n")
-    assert not await own_world.client.list_access()
-
-    await own_at(*shlex.split(ended.err.partition("replace it with: dfs-core ")[2]))
-    (new,) = await own_world.client.list_access()
-    assert new.access_key_id != old.access_key_id
-    assert replace(new, access_key_id=old.access_key_id, created_ms=old.created_ms) == old
+FORMER_FOLDERS = [
+    {},
+    {"bucket": "photos"},
+    {"bucket": "home", "prefix": "one/"},
+    {"bucket": "home", "prefix": "one"},
+    {"bucket": "-a b", "prefix": "it's $HOME/"},
+    {"bucket": "docs", "prefix": "*.pdf*"},
+    {"bucket": "a,b"},
+    {"bucket": "doc*", "prefix": "a*/"},
+    {"buckets": (BucketScope("home", "one"), BucketScope("home", "two/"), BucketScope("b", "/c"), BucketScope("d"))},
+]
+FORMER_PERMISSIONS = [
+    {"objects_only": True},
+    {"read_only": True},
+    {"can": "add"},
+    {"can": "add", "read_only": True},
+    {"write_only": True},
+]
 
 
-async def test_no_command_is_suggested_for_imported_policies_or_the_key_of_links(own_at, own_world, share):
+async def test_revoking_prints_the_command_for_a_key_with_the_same_rights_whichever_release_made_it(at, world):
+    for fields in (*FORMER_FOLDERS, *FORMER_PERMISSIONS, *(FORMER_FOLDERS[-1] | each for each in FORMER_PERMISSIONS)):
+        old = await rights_of_request(world, **fields)
+        key_id = (await world.ask(CreateAccess(ODD_NAME, **fields)))[0].access_key_id
+        ended = await at("access", "revoke", key_id)
+        assert (ended.code, ended.out) == (0, f"{key_id} is revoked\n")
+        (command,) = printed_commands(ended)
+        assert (await at(*command)).code == 0, command
+        assert await take_rights(world.client) == old
+
+
+async def test_no_command_is_suggested_for_imported_policies_or_the_key_of_links(own_at, own_world):
     reads_photos = KeyStatement(True, ("getobject",), ("photos/*",))
     await own_world.client.create_access("anna", policies=(reads_photos, expiry("2099-01-01T00:00:00Z")))
     advice = (await own_at("access", "revoke", "anna")).err
     assert "within photos/*" in advice and "cannot copy these limits" in advice and "the old secret" in advice
     assert "dfs-core access create" not in advice
 
-    await share([], "photos/a", "--endpoint", "https://s3.example.org")
+    await own_world.client.store("photos/a", b"")
+    await own_world.client.share_path("photos/a", 60)
     ended = await own_at("access", "revoke", "links")
     assert (ended.code, ended.err) == (0, "")
 
@@ -133,9 +168,27 @@ async def test_a_restriction_that_is_empty_or_would_match_nothing_is_refused(own
         (("--bucket", "docs", "--prefix", ""), "--prefix is empty"),
         (("--bucket", "s3://docs/a/"), "write --bucket docs/a/"),
         (("--bucket", "doc*"), "name each bucket"),
-        (("--bucket", "docs/2024*"), "write --bucket docs/2024\n"),
+        (("--bucket", "*"), "use --all-buckets"),
+        (("--bucket", "docs/*.pdf"), "without wildcards"),
         (("--bucket", "docs", "--prefix", "a/*"), "write --prefix a/\n"),
     ):
         ended = await own_at("access", "create", "k", *options)
         assert ended.code == 2 and advice in ended.err
     assert not await own_world.client.list_access()
+
+
+async def test_a_folder_that_a_key_names_is_moved_only_after_a_confirmation(own_at, own_world):
+    client = own_world.client
+    for key in ("home/one/a", "home/one-old/a", "home/two/a"):
+        await client.store(key, b"")
+    await client.create_access("phone", buckets=["family", "home/one"])
+    await client.create_access("laptop", bucket="home/two/inner")
+    await client.create_access("all", all_buckets=True)
+    assert (await own_at("mv", "-r", "home/one-old", "old")).code == 0
+    assert (await own_at("cp", "-r", "home/one", "copy")).code == 0
+    for folder, name in (("home/one", "phone"), ("home/two", "laptop")):
+        refused = await own_at("mv", "-r", folder, f"{folder} moved")
+        assert refused.code == 2 and refused.err.count("does not follow") == 1 and f"key {name} " in refused.err
+        await client.stat(f"{folder}/a")
+        assert (await own_at(*printed_commands(refused)[0])).code == 0
+        await client.stat(f"{folder} moved/a")

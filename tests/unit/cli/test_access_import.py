@@ -139,7 +139,7 @@ async def test_a_folder_is_allowed_and_denied_to_single_keys_or_to_all(own_at, o
     client, users = own_world.client, dict.fromkeys(("anna", "cam", "idle"), ANNA["anna"])
     mappings = {name: {"policy": "p"} for name in ("anna", "cam")}
     await own_at("access", "import", str(export(tmp_path, EVERYTHING, users=users, user_mappings=mappings)))
-    await client.create_access("plain")
+    await client.create_access("plain", all_buckets=True)
     await client.store(f"taxes/{FOLDER_PART}", b"", mode=0o700)
     for words, code, text in (
         ("allow taxes/ anna", 0, "can use taxes/: anna\n"),

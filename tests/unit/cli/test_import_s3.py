@@ -55,7 +55,7 @@ async def test_reimport_copies_source_changes_and_keeps_local_changes(import_fro
 
 
 async def test_a_folder_is_not_imported_into_itself(at, world, monkeypatch):
-    key = await world.client.create_access("own gateway")
+    key = await world.client.create_access("own gateway", all_buckets=True)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", key.access_key_id)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", key.secret_access_key)
     await world.client.store("own/sub/a", b"x")

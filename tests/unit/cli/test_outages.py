@@ -180,7 +180,7 @@ async def laptop(world_of_file):
 
 @pytest_asyncio.fixture(loop_scope="module", params=["local", "operator"])
 async def scene(request, world, at, laptop, tmp_path, monkeypatch):
-    key = await world.client.create_access(f"import {next(_cells)}")
+    key = await world.client.create_access(f"import {next(_cells)}", all_buckets=True)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", key.access_key_id)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", key.secret_access_key)
     async with RawTestServer(S3Gateway(world.client, []).handle) as source:

@@ -308,7 +308,7 @@ async def scene(world, at, tmp_path, monkeypatch):
     monkeypatch.setattr(connection, "RECONNECT_DELAYS_S", (0.0, 0.0))  # even virtual seconds cost time
     for module in (upload, batch):
         monkeypatch.setattr(module, "SETTLE_TIMEOUT_S", 0.1)
-    key = await world.client.create_access(f"import {next(_cells)}")
+    key = await world.client.create_access(f"import {next(_cells)}", all_buckets=True)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", key.access_key_id)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", key.secret_access_key)
     async with RawTestServer(S3Gateway(world.client, []).handle) as source:

@@ -20,7 +20,7 @@ async def listed(items):
 async def test_every_read_is_tracked_and_can_be_confirmed(world, tmp_path):
     key, missing = world.key("a"), world.key("missing")
     version = (await world.client.store(key, b"x")).version
-    access = await world.client.create_access("reader")
+    access = await world.client.create_access("reader", all_buckets=True)
     async with Client.connect(world.control) as batching:
         await batching.gather()
         client = world.client

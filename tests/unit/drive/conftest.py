@@ -43,4 +43,4 @@ async def box(world):
 @pytest_asyncio.fixture(loop_scope="module")
 async def dav(world, visitor, box):
     """A `Visitor` whose key may use the files of `box`."""
-    return visitor(await world.client.create_access(f"of-{box}", bucket=box, objects_only=True))
+    return visitor(await world.client.create_access(f"of-{box}", bucket=box))

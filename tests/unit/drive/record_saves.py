@@ -118,7 +118,7 @@ async def record(local):
     text = HEADING
     with patch.object(Drive, "handle", recording):
         async with World.running(local) as world, serving(world.client) as url:
-            key = await world.client.create_access("editor", objects_only=True)
+            key = await world.client.create_access("editor", all_buckets=True)
             environment = {"PATH": f"{os.environ['PATH']}:/usr/sbin", "HOME": str(local), "LOCAL": str(local)}
             environment |= {"URL": url, "NAME": key.name, "SECRET": key.secret_access_key, "MOUNT": f"{local}/mount"}
             for number, mount in enumerate(MOUNTS):

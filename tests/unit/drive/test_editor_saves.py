@@ -38,7 +38,7 @@ async def test_ten_contents_outlast_fifteen_saves_a_rename_and_expiry(own_world,
     client, synced = own_world.client, tmp_path / "synced"
     synced.mkdir()
     async with visiting(own_world) as visitor:
-        dav = visitor(await client.create_access("editor", objects_only=True))
+        dav = visitor(await client.create_access("editor", all_buckets=True))
         for style in STYLES:
             await client.store(f"box/{style}/doc", b"content 0", mode=0o600)
         code, output = await own_world.run("sync", str(synced), "box", "--both", "--delete")

@@ -52,7 +52,7 @@ class Document:
     async def set_policy(self, principal, effect, action, name):
         """Give the bucket a policy about the files `name` of the folder."""
         box = self.folder.partition("/")[0]
-        owner = await self.client.create_access(f"owner-of-{box}")
+        owner = await self.client.create_access(f"owner-of-{box}", all_buckets=True, admin=True)
         resource = f"arn:aws:s3:::{self.folder}/{name}"
         body = policy({"Principal": principal, "Effect": effect, "Action": action, "Resource": resource})
         target = f"/{box}?policy"
@@ -192,7 +192,12 @@ async def test_the_answer_is_412_whatever_becomes_of_the_copy(world, visitor, do
         await world.client.set_quota(box, 1)
     else:
         await doc.dav("UNLOCK", doc.path, lock_token=doc.token)
-        assert await visitor(await world.client.create_access(box)).status("LOCK", doc.folder, LOCK) == 200
+        assert (
+            await visitor(await world.client.create_access(box, all_buckets=True, admin=True)).status(
+                "LOCK", doc.folder, LOCK
+            )
+            == 200
+        )
     assert await doc.save() == ([MINE] if case == "name is a folder" else [])
 
 
@@ -287,7 +292,7 @@ async def test_a_policy_that_would_show_only_the_copy_prevents_it(
     if holder == "key":
         await world.client.create_access(box, policies=(KeyStatement(allows, (action,), (f"{doc.folder}/{name}",)),))
     else:
-        await world.client.create_access(box)
+        await world.client.create_access(box, all_buckets=True, admin=True)
         reader = {"AWS": f"arn:aws:iam::123456789012:user/{box}"}
         await doc.set_policy(reader, "Allow" if allows else "Deny", f"s3:{action}", name)
     assert await doc.save() == ([MINE] if is_kept else [])

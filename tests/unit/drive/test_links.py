@@ -10,9 +10,10 @@ import pytest
 from yarl import URL
 
 from dfs_core.catalog import apply_cluster
-from dfs_core.client import InvalidInput, Refused
+from dfs_core.client import InvalidInput, Refused, RunningDrive
 from dfs_core.gateway.drive.link_visits import ENDED
 from dfs_core.gateway.drive.server import Drive
+from dfs_core.gateway.http.listener import running
 from dfs_core.transport.link import Link
 from tests.support.drive import Visitor, new_link, opened, serving
 from tests.support.virtual_time import advance
@@ -72,7 +73,7 @@ async def test_one_request_to_the_node_lists_the_links_of_a_member(world, dav, b
 
 
 async def test_a_key_that_is_imported_again_does_not_get_its_links_back(world, visitor, box):
-    credentials = {"key_id": box, "secret": "a secret that is long enough"}
+    credentials = {"key_id": box, "secret": "a secret that is long enough", "bucket": box, "objects_only": True}
     await new_link(visitor(await world.client.create_access(box, **credentials)), f"{box}/first")
     await world.client.revoke_access(box)
     await world.client.create_access(box, **credentials)
@@ -144,7 +145,9 @@ async def test_the_links_that_a_change_would_pause_are_counted(world, visitor, d
 
 
 async def shared(world, dav, *arguments: str) -> Visitor:
-    code, output, *_ = await world.run("share", *arguments, "--endpoint", dav.url)
+    async with running(world.client.announce_drive(RunningDrive(dav.url))):
+        await advance(1)
+        code, output, *_ = await world.run("share", *arguments)
     assert code == 0
     return await opened({"url": output.split()[0]}, dav)
 
@@ -159,7 +162,7 @@ async def test_the_owner_shares_a_folder_with_a_listed_link(world, dav, box, sla
 async def test_another_key_that_is_named_links_does_not_issue_the_links_of_the_owner(own_world):
     client = own_world.client
     await client.store("private", b"x")
-    for permissions in ({}, {"read_only": True, "bucket": "photos"}):
+    for permissions in ({"all_buckets": True}, {"read_only": True, "bucket": "photos"}):
         await client.create_access("links", **permissions)
         with pytest.raises(Refused, match="revoke that key"):
             await client.share_path("private", 60)
@@ -174,5 +177,5 @@ async def test_only_the_owner_shares_a_file_that_is_in_no_folder(world, dav, box
     assert len((await guest("GET", "", query="list")).json["entries"]) == 1
     assert (await guest("GET", name)).body == b"top"
     assert await guest.status("GET", f"{name}.old") == 404
-    member = Visitor(dav.http, dav.url, await world.client.create_access(f"{box}-all"))
+    member = Visitor(dav.http, dav.url, await world.client.create_access(f"{box}-all", all_buckets=True))
     assert await member.status("POST", name, query="share=60") == 404

@@ -22,7 +22,7 @@ async def moved(world, dav):
 @pytest_asyncio.fixture(loop_scope="module")
 async def other(world, moved, box):
     """Another person at the drive of `moved`."""
-    return Visitor(moved.http, moved.url, await world.client.create_access(box))
+    return Visitor(moved.http, moved.url, await world.client.create_access(box, all_buckets=True))
 
 
 async def locked(dav, path):

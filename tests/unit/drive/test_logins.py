@@ -35,7 +35,7 @@ async def test_every_login_ends_within_a_second_of_the_revocation(world, visitor
 
     assert await statuses() == [200] * 5
     await world.client.revoke_access(key.name)
-    successor = visitor(await world.client.create_access(key.name))
+    successor = visitor(await world.client.create_access(key.name, all_buckets=True))
     await advance(1)
     assert await statuses() == [401] * 5
     assert await successor.status("GET", path) == 200
@@ -70,9 +70,11 @@ async def test_the_cookie_of_https_is_bound_to_the_host_and_hidden_from_scripts(
 
 
 async def test_wrong_short_and_internal_secrets_are_refused(world, visitor, dav, box):
-    short = await world.client.create_access("short", key_id="imported", secret="password123")
+    short = await world.client.create_access(
+        "short", key_id="imported", secret="password123", all_buckets=True, admin=True
+    )
     public = await world.client.create_access("everybody", bucket=box, public="READ")
-    for key in (short, public, await world.client.create_access("links")):
+    for key in (short, public, await world.client.create_access("links", all_buckets=True)):
         assert await visitor(key).status("GET", f"{box}/first") == 401
         assert await visitor().status("POST", "", query="login", authorization=bearer(key)) == 401
     wrong = await dav("GET", f"{box}/first", authorization=basic(dav.key.name, "wrong"))

@@ -40,13 +40,13 @@ def imported(box):
 
 
 KEYS = {
-    "unlimited": lambda box: {},
-    "objects of a folder": lambda box: {"bucket": box, "prefix": "own/", "objects_only": True},
-    "start of a name": lambda box: {"bucket": box, "prefix": "own"},
-    "read-only": lambda box: {"read_only": True},
+    "unlimited": lambda box: {"all_buckets": True, "admin": True},
+    "objects of a folder": lambda box: {"bucket": box, "prefix": "own/"},
+    "start of a name": lambda box: {"bucket": box, "prefix": "own", "admin": True},
+    "read-only": lambda box: {"all_buckets": True, "read_only": True},
     "add-only": lambda box: {"bucket": box, "deletes": False},
     "write-only": lambda box: {"bucket": box, "write_only": True},
-    "other bucket": lambda box: {"bucket": "elsewhere"},
+    "other bucket": lambda box: {"bucket": "elsewhere", "admin": True},
     "imported": lambda box: {"policies": imported(box)},
     "imported, not admitted": lambda box: {"policies": imported(box)},
 }
@@ -100,7 +100,7 @@ def s3(s3_answer):
 
 @pytest.mark.parametrize(("kind", "rules"), [*product(KEYS, ("denied folder", "conditions", "granted"))])
 async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, cache_ttl_s, kind, rules):
-    client, owner = world.client, await world.client.create_access(f"{box}-owner")
+    client, owner = world.client, await world.client.create_access(f"{box}-owner", all_buckets=True, admin=True)
     key = await client.create_access(box, **KEYS[kind](box))
     assert await s3(owner, "PUT", f"{box}?policy", policy(*statements(rules, box, box)))
     if kind == "imported":
@@ -231,7 +231,9 @@ async def test_s3_the_drive_and_a_link_show_a_policy_the_same_sender(world, s3, 
     guest = await opened(await new_link(dav, f"{box}/first"), dav)
     sender = {"StringEquals": {"aws:Referer": "denied"}, "IpAddress": {"aws:SourceIp": "127.0.0.1/32"}}
     rule = {"Effect": "Deny", "Principal": "*", "Resource": f"arn:aws:s3:::{box}/*", "Condition": sender}
-    assert await s3(await world.client.create_access(box), "PUT", f"{box}?policy", policy(rule))
+    assert await s3(
+        await world.client.create_access(box, all_buckets=True, admin=True), "PUT", f"{box}?policy", policy(rule)
+    )
     for referer, is_allowed in (("denied", False), ("other", True)):
         assert await s3(dav.key, "GET", f"{box}/first", b"", {"referer": referer}) == is_allowed
         assert (await dav.status("GET", f"{box}/first", referer=referer) == 200) == is_allowed
@@ -242,7 +244,7 @@ async def test_a_link_loses_what_its_issuer_loses(world, s3, dav, box):
     await world.client.store(f"{box}/own/denied/a", b"1")
     folder, file = [await opened(await new_link(dav, f"{box}/{path}"), dav) for path in ("own/", "own/denied/a")]
     assert [await folder.status("GET", "own/denied/a"), await file.status("GET", "a")] == [200, 200]
-    owner = await world.client.create_access(box)
+    owner = await world.client.create_access(box, all_buckets=True, admin=True)
     assert await s3(owner, "PUT", f"{box}?policy", policy(*statements("denied folder", box, "")))
     assert [await folder.status("GET", "own/denied/a"), await file.status("GET", "a")] == [404, 404]
     assert await folder.status("GET", "own/", query="zip") == 403
@@ -262,7 +264,7 @@ async def test_the_secret_of_a_link_is_no_access_key(world, visitor, s3_answer, 
 
 
 async def test_a_denied_file_stops_the_removal_of_its_folder_and_public_access_does_not_count(world, visitor, s3, box):
-    owner = await world.client.create_access(box)
+    owner = await world.client.create_access(box, all_buckets=True, admin=True)
     for name in ("own/a", "own/denied/b", "own/z"):
         await world.client.store(f"{box}/{name}", b"1")
     await s3(owner, "PUT", f"{box}?policy", policy(*statements("denied folder", box, "")))
@@ -302,8 +304,8 @@ async def test_a_key_sees_the_way_to_its_folders(world, visitor, box, kind, show
 
 @pytest.mark.parametrize("later", ["Enabled", "Suspended"])
 async def test_s3_has_no_versions_of_a_file_that_moved_out_of_reach(world, s3_answer, box, later):
-    owner = await world.client.create_access(f"{box}-owner")
-    member = await world.client.create_access(box, bucket=box)
+    owner = await world.client.create_access(f"{box}-owner", all_buckets=True, admin=True)
+    member = await world.client.create_access(box, bucket=box, admin=True)
     shared = f"{box}/first"
 
     async def set_versioning(status):
@@ -330,7 +332,7 @@ async def test_s3_has_no_versions_of_a_file_that_moved_out_of_reach(world, s3_an
 
 @pytest.mark.parametrize("denied", ["s3:GetObject", "s3:GetObject*"])
 async def test_a_move_between_names_with_the_same_rights_hides_no_version(world, s3_answer, box, denied):
-    send = partial(s3_answer, await world.client.create_access(box))
+    send = partial(s3_answer, await world.client.create_access(box, all_buckets=True, admin=True))
     await send("PUT", f"{box}?versioning", VERSIONING % b"Enabled")
     rule = {"Effect": "Deny", "Principal": "*", "Action": denied, "Resource": f"arn:aws:s3:::{box}/*"}
     assert (await send("PUT", f"{box}?policy", policy(rule))).status == 204

@@ -190,7 +190,7 @@ async def test_a_file_that_is_taken_back_cannot_be_read_under_its_shared_name(wo
 
 async def test_a_save_with_a_backup_in_a_shared_subfolder_keeps_the_new_content_private(world, visitor, people, box):
     (one, _), backup, document = people, f"{box}/shared/a", f"{box}/a"
-    owner = visitor(await world.client.create_access(box))
+    owner = visitor(await world.client.create_access(box, all_buckets=True))
     await owner("PUT", document, b"open")
     await owner("MOVE", document, to=backup)
     await owner("PUT", document, b"secret")
@@ -204,7 +204,7 @@ async def test_a_key_that_may_not_delete_gets_no_history(world, visitor, dav, bo
     await dav("DELETE", path)
     await dav("PUT", f"{box}/other", b"1")
     for name, limits in (("reader", {"read_only": True}), ("adder", {"deletes": False})):
-        limited = visitor(await world.client.create_access(f"{box}-{name}", **limits))
+        limited = visitor(await world.client.create_access(f"{box}-{name}", bucket=box, **limits))
         assert [await limited.status("GET", path, query=query) for query in ("versions", f"version={version}")] == [
             403
         ] * 2

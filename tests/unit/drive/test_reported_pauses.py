@@ -15,7 +15,6 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.encoding.control_messages import RemoveKeys
 from dfs_core.encoding.link_messages import ListPausedLinks
-from dfs_core.errors import NotAllowed
 from dfs_core.problems.kinds import without_names
 from tests.cluster.problems.table import listed_on
 from tests.cluster.problems.test_synced_folders import as_operator
@@ -111,7 +110,7 @@ async def test_only_a_command_that_removes_lists_the_links_and_only_twice(world,
         assert sum(isinstance(each, ListPausedLinks) for each in world.requests) == listings
 
 
-async def test_the_sync_of_an_operator_who_may_not_list_links_tells_its_watcher(own_world, tmp_path):
+async def test_the_sync_of_an_operator_who_cannot_list_the_link_tells_its_watcher(own_world, tmp_path):
     desk = tmp_path / "desk"
     (desk / "b").mkdir(parents=True)
     (desk / "b/plan").write_text("shared")
@@ -125,8 +124,7 @@ async def test_the_sync_of_an_operator_who_may_not_list_links_tells_its_watcher(
         (desk / "b").mkdir()
         (desk / "b/plan").write_text("another edition")
         await sync.run()
-        with pytest.raises(NotAllowed):
-            await laptop.list_links()
+        assert await laptop.list_links() == []
     assert sync.watcher.notes == ["paused the link to box/b/plan → the cluster's owner can resume or end a link"]
 
 

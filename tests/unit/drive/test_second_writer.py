@@ -174,7 +174,7 @@ async def test_a_visitor_who_changes_no_content_disturbs_no_save(world, dav, box
             dav = Visitor(dav.http, await stack.enter_async_context(serving(client)), dav.key)
         elif meanwhile == "expired lock":
             await advance(locks.LOCK_S + 1)
-        guest = Visitor(dav.http, dav.url, await client.create_access(box))
+        guest = Visitor(dav.http, dav.url, await client.create_access(box, all_buckets=True))
         await asyncio.gather(*(save.visit(client, guest) for save in saves))
         await asyncio.gather(*(save.finish(dav) for save in saves))
     faults = await asyncio.gather(*(save.fault(client) for save in saves))

@@ -47,7 +47,7 @@ async def stop_a_holder(world):
 async def test_the_drive_stores_a_file_whose_batch_has_one_that_is_refused(own_world, cause, refusal):
     for folder in ("good", "bad"):
         await own_world.client.store(f"{folder}/first", b"")
-    key = await own_world.client.create_access("everybody")
+    key = await own_world.client.create_access("everybody", all_buckets=True)
     await cause(own_world)
     sizes = {"good/ahead": 5 * KIB, "good/next": 5 * KIB, "bad/large": 60 * KIB, "good/small": 5 * KIB}
     async with visiting(own_world) as visitor:

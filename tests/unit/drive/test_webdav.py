@@ -97,7 +97,7 @@ async def test_a_top_level_folder_stays_when_a_key_deletes_its_own_folder(world,
 
 
 async def test_top_level_folders_cannot_be_created_renamed_or_deleted(world, visitor, box):
-    owner = visitor(await world.client.create_access(box))
+    owner = visitor(await world.client.create_access(box, all_buckets=True))
     await world.client.store("loose", b"1")
     await world.client.store(f"{box}/d/a", b"1")
     for method, path, to in (
@@ -159,7 +159,7 @@ async def test_a_lock_stops_an_upload_that_began_before_it_and_a_restore(world, 
 
 
 async def test_a_lock_belongs_to_its_key_and_ends_by_itself(world, visitor, dav, box):
-    other, path = visitor(await world.client.create_access(box)), f"{box}/first"
+    other, path = visitor(await world.client.create_access(box, all_buckets=True)), f"{box}/first"
     token = (await dav("LOCK", path, LOCK)).headers["lock-token"]
     assert await other.status("PUT", path, b"1", If=f"({token})") == 423
     assert await other.status("UNLOCK", path, lock_token=token) == 409

@@ -57,7 +57,8 @@ async def users_of(client):
     users = [Who()]
     for who in wanted:
         limits = {"bucket": who.bucket, "prefix": who.prefix, "deletes": not who.adds, "objects_only": who.objects_only}
-        made = await client.create_access(who.name, who.read_only, **limits)
+        admin = not (who.read_only or who.adds or who.objects_only)
+        made = await client.create_access(who.name, who.read_only, all_buckets=not who.bucket, admin=admin, **limits)
         users.append(who._replace(id=made.access_key_id, secret=made.secret_access_key))
     return users
 

@@ -48,7 +48,9 @@ async def drive_of(world, certificate=None):
         async with listening(
             client, endpoint, Drive(client).handle, connection_to, GatewayReporter("drive")
         ) as listener:
-            yield Visitor(http, listener.bound_url, await client.create_access(os.urandom(4).hex()))
+            yield Visitor(
+                http, listener.bound_url, await client.create_access(os.urandom(4).hex(), all_buckets=True, admin=True)
+            )
 
 
 async def paused_body(go_on: asyncio.Event):

@@ -31,7 +31,10 @@ async def store(own_world):
 
 
 async def create(client, name, **permissions):
-    await client.create_access(name, key_id=name, secret="secret", **permissions)
+    """Create a key that may do everything, apart from the limits in `permissions`."""
+    all_buckets = not permissions.keys() & {"bucket", "buckets"}
+    admin = not permissions.keys() - {"bucket", "buckets", "prefix"}
+    await client.create_access(name, key_id=name, secret="secret", all_buckets=all_buckets, admin=admin, **permissions)
 
 
 async def admit(client, bucket):
@@ -71,6 +74,16 @@ async def test_a_key_with_several_buckets_reaches_each_within_its_prefix(store, 
     assert await ask("PUT", "/two/open/b", by="app", x_amz_acl="public-read") == 403
 
 
+async def test_a_key_for_a_folder_learns_only_that_its_name_is_no_object(store, ask):
+    """rclone 1.73 does not start if this request is denied."""
+    await create(store, "app", bucket="two/open")
+    assert await ask("HEAD", "/two/open", by="app") == 404
+    await store.store("two/open", b"private")
+    assert await ask("HEAD", "/two/open", by="app") == 404
+    for method, target in (("GET", "/two/open"), ("PUT", "/two/open"), ("HEAD", "/two/closed"), ("HEAD", "/one/open")):
+        assert await ask(method, target, by="app") == 403
+
+
 async def test_a_write_only_key_uploads_and_does_nothing_else(store, ask, answer):
     await create(store, "drop", buckets=["one"], write_only=True)
     assert await ask("PUT", "/one/b", b"x", by="drop") == 200
@@ -103,7 +116,7 @@ async def test_a_write_only_key_uploads_and_does_nothing_else(store, ask, answer
 
     await create(store, "anywhere", write_only=True)
     assert [await ask(*each, by="anywhere") for each in (("GET", "/"), ("PUT", "/four"))] == [403, 403]
-    with pytest.raises(InvalidInput, match="both"):
+    with pytest.raises(InvalidInput, match="cannot be used together"):
         await create(store, "neither", read_only=True, write_only=True)
 
 
@@ -126,6 +139,10 @@ async def test_a_key_for_objects_may_lock_for_longer_than_the_default_but_not_mo
 
 
 async def test_a_key_for_objects_changes_no_setting_and_deletes_no_history(store, ask, answer):
+    async def needs_admin(*request, **headers):
+        response = await answer(*request, by="app", **headers)
+        return b"AccessDenied" in response.body and b"access create --admin" in response.body
+
     await create(store, "app", buckets=["box", "new"], objects_only=True)
     assert await ask("PUT", "/box", x_amz_bucket_object_lock_enabled="true") == 200
     lock = {"x_amz_object_lock_mode": "GOVERNANCE", "x_amz_object_lock_retain_until_date": "2099-01-01T00:00:00Z"}
@@ -140,11 +157,11 @@ async def test_a_key_for_objects_changes_no_setting_and_deletes_no_history(store
 
     for kind, method, what in ACTIONS:
         if kind == BUCKET and method in ("PUT", "DELETE") and (method, what) != ("PUT", ""):
-            assert await ask(method, f"/box{what and f'?{what}'}", by="app") == 403, (method, what)
+            assert await needs_admin(method, f"/box{what and f'?{what}'}"), (method, what)
     for version in ("null", history[0].version, history[1].version):
-        assert await ask("DELETE", f"/box/open/a?versionId={version}", by="app") == 403
+        assert await needs_admin("DELETE", f"/box/open/a?versionId={version}")
         body = DELETE.replace(b"</Key>", f"</Key><VersionId>{version}</VersionId>".encode())
-        assert b"AccessDenied" in (await answer("POST", "/box?delete", body, by="app")).body
+        assert await needs_admin("POST", "/box?delete", body)
     everyone = {"x_amz_grant_read": 'uri="http://acs.amazonaws.com/groups/global/AllUsers"'}
     tags = b"<CreateBucketConfiguration><Tags><Tag><Key>a</Key></Tag></Tags></CreateBucketConfiguration>"
     for method, target, body, headers in (
@@ -157,9 +174,10 @@ async def test_a_key_for_objects_changes_no_setting_and_deletes_no_history(store
         ("PUT", "/new", b"", {"x_amz_bucket_object_lock_enabled": "true"}),
         ("PUT", "/new", b"", {"x_amz_object_ownership": "ObjectWriter"}),
         ("PUT", "/new", tags, {}),
-        ("PUT", "/other", b"", {}),
     ):
-        assert await ask(method, target, body, by="app", **headers) == 403, (target, headers)
+        assert await needs_admin(method, target, body, **headers), (target, headers)
+    for target in ("/other", "/one/a", "/one?acl"):
+        assert await ask("PUT", target, by="app") == 403 and not await needs_admin("PUT", target)
     assert (await store.page_history("box/open/a")).entries == history
     assert await ask("PUT", "/new", by="app") == await ask("HEAD", "/new") == 200
     assert not (await buckets.Buckets(store).get("new")).imported_keys.includes("anna")

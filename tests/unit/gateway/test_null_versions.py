@@ -21,7 +21,7 @@ async def test_an_imported_null_version_keeps_its_id_until_it_is_replaced(store,
         listing = await answer("GET", f"/box?versions&prefix={key}")
         return [int(size) for size in re.findall(rb"<Size>(\d+)", listing.body)]
 
-    await store.create_access("tests", key_id="owner", secret="secret")
+    await store.create_access("tests", key_id="owner", secret="secret", all_buckets=True, admin=True)
     assert await ask("PUT", "/box") == 200
     await versioning("Enabled")
     for key in ("a", "b"):

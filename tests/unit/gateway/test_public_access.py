@@ -19,7 +19,7 @@ def store(own_world, monkeypatch):
 @pytest_asyncio.fixture(loop_scope="module")
 async def owner(store, answer):
     """Create the bucket `pub` with the public file `a`, and return a function for requests that must succeed."""
-    await store.create_access("owner", key_id="owner", secret="secret")
+    await store.create_access("owner", key_id="owner", secret="secret", all_buckets=True, admin=True)
 
     async def asked(*request, **more):
         response = await answer(*request, **more)

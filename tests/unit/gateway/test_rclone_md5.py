@@ -39,7 +39,7 @@ def content_of(size, seed=0):
 @pytest_asyncio.fixture(loop_scope="module")
 async def send(own_world):
     """Yield a function that sends a request, by default as rclone, and returns its response with `body`."""
-    await own_world.client.create_access("owner", key_id="owner", secret="secret")
+    await own_world.client.create_access("owner", key_id="owner", secret="secret", all_buckets=True, admin=True)
     async with (
         Client.connect(own_world.control) as client,
         RawTestServer(S3Gateway(client).handle) as listening,
@@ -158,7 +158,7 @@ async def test_a_request_that_may_not_read_the_content_gets_no_md5(own_world, se
     client = own_world.client
     await client.store("box/a", content := content_of(STREAMED))
     await client.create_access("drop", key_id="drop", secret="secret", buckets=["box"], write_only=True)
-    await client.create_access("guest", key_id="guest", secret="secret", buckets=["box"])
+    await client.create_access("guest", key_id="guest", secret="secret", buckets=["box"], objects_only=True)
     await send("PUT", "/box?policy", policy({"Effect": "Deny"}))
     assert (await send("HEAD", "/box/a")).headers[HEADER] == md5(content)
     for by in ("drop", "guest", ""):

@@ -1,5 +1,6 @@
 """A link gives access to one file and nothing else, on a real node and over HTTP."""
 
+import re
 import time
 from contextlib import asynccontextmanager
 
@@ -51,8 +52,57 @@ async def test_a_presigned_url_serves_a_top_level_file_and_no_other(own_world):
         signer = await client.find_access((await client.list_access())[0].access_key_id)
         for path in (f"{TOP_LEVEL}/box/a", f"{TOP_LEVEL}/"):
             assert await fetch(signed_by(signer, gateway, path)) == 403
-        unrestricted = await client.create_access("laptop")
+        unrestricted = await client.create_access("laptop", all_buckets=True, admin=True)
         assert await fetch(signed_by(unrestricted, gateway, f"{TOP_LEVEL}/other")) == 403
+
+
+async def all_reads(url):
+    """Return the status of each way to read the URL, or to learn something about its file."""
+    statuses = []
+    for method, headers in (
+        ("GET", {}),
+        ("HEAD", {}),
+        ("GET", {"range": "bytes=0-1"}),
+        ("GET", {"range": "bytes=999999-"}),
+        ("GET", {"if-none-match": "*"}),
+        ("HEAD", {"if-match": '"other"'}),
+    ):
+        async with aiohttp.request(method, URL(url, encoded=True), headers=headers) as response:
+            statuses.append(response.status)
+    return statuses
+
+
+@pytest.mark.parametrize("key", ["box/scan.pdf", "scan.pdf"])
+@pytest.mark.parametrize("size", [10, 500_000])
+async def test_a_shared_url_serves_only_the_content_that_it_was_made_for(world, key, size):
+    client, shared, works, is_gone = world.client, b"s" * size, [200, 200, 206, 416, 304, 412], [404] * 6
+    await client.store("box/stays", b"")
+    await client.store(key, shared)
+    async with running(world, serves_s3=True) as gateway:
+        urls = await link_to(client, key, 60, gateway.url), await gateway.add_link(client, key, 60)
+        for change, expected in (
+            (lambda: client.store(key, b"p" * size), is_gone),
+            (lambda: client.store(key, shared), works),
+            (lambda: client.remove(key), is_gone),
+            (lambda: client.remove(key, purge=True), is_gone),
+            (lambda: client.store(key, b"p" * size), is_gone),
+        ):
+            await change()
+            assert [await all_reads(url) for url in urls] == [expected] * 2
+
+
+async def test_the_tag_of_a_shared_url_cannot_be_changed_and_other_presigned_urls_have_none(own_world):
+    client = own_world.client
+    await client.store("box/a", b"shared")
+    async with running(own_world, serves_s3=True) as gateway:
+        url = await link_to(client, "box/a", 60, gateway.url)
+        of_client = signed_by(await client.create_access("laptop", bucket="box"), gateway, "box/a")
+        await client.store("box/a", b"private")
+        later = await link_to(client, "box/a", 60, gateway.url)
+        tag, later_tag = (re.search("&dfs-content=[^&]+", each)[0] for each in (url, later))
+        for changed in (url.replace(tag, ""), url.replace(tag, later_tag), url + later_tag, f"{url}&versionId=null"):
+            assert await fetch(changed) == 403
+        assert await fetch(later) == await fetch(of_client) == b"private"
 
 
 async def test_a_folder_entry_gets_no_link_because_it_would_list_the_bucket(own_world):
@@ -80,7 +130,10 @@ async def test_a_gateway_for_the_network_serves_only_its_links_until_they_expire
         for changed in (f"{link[:-1]}b", f"{link}?versions", f"{link}?acl"):
             assert await fetch(changed) == b"shared"
         assert await fetch(link, "PUT") == 404
-        assert await fetch(signed_by(await client.create_access("laptop"), gateway, "box/b")) == 404
+        assert (
+            await fetch(signed_by(await client.create_access("laptop", all_buckets=True, admin=True), gateway, "box/b"))
+            == 404
+        )
         now = time.time
         monkeypatch.setattr("dfs_core.gateway.s3.server.time.time", lambda: now() + 62)
         assert await fetch(link) == 403
@@ -95,4 +148,10 @@ async def test_a_link_answers_head_although_other_presigned_urls_do_not(own_worl
             async with aiohttp.request("HEAD", URL(link, encoded=True)) as response:
                 assert (response.status, response.content_length) == (200, 6)
         assert await fetch(links[1].replace("a.jpg", "b.jpg"), "HEAD") == 403
-        assert await fetch(signed_by(await client.create_access("laptop"), gateway, "box/a.jpg"), "HEAD") == 403
+        assert (
+            await fetch(
+                signed_by(await client.create_access("laptop", all_buckets=True, admin=True), gateway, "box/a.jpg"),
+                "HEAD",
+            )
+            == 403
+        )

@@ -70,7 +70,7 @@ async def install(listener, host) -> bytes:
 async def test_a_device_installs_one_authority_and_stays_signed_in_at_every_gateway(own_world):
     world, second = own_world, await own_world.join("full")
     await world.client.store("family/letter", b"hello")
-    key = await world.client.create_access("phone", bucket="family", objects_only=True)
+    key = await world.client.create_access("phone", bucket="family")
     shared = await world.client.set_shared_address(ADDRESS, NAME)
     async with (
         gateway(world, world.node) as first,
@@ -221,7 +221,7 @@ async def test_links_lead_to_the_shared_address_and_never_to_a_dead_node(own_wor
     await world.client.store("family/letter", b"hello")
 
     async def hosts():
-        outputs = [(await world.run("share", key))[1] for key in ("family/letter", "family/")]
+        outputs = [(await world.run("share", *words))[1] for words in (["family/letter", "--s3"], ["family/"])]
         return [each.partition("https://")[2].split("/")[0].partition(":")[0] for each in outputs]
 
     async with gateway(world, second, serve_s3, names=("dead.example.org",)):
@@ -235,7 +235,7 @@ async def test_links_lead_to_the_shared_address_and_never_to_a_dead_node(own_wor
         assert (await hosts())[0] == "dead.example.org"
         await world.end(second)
         assert any(peer.gateways for peer in await world.client.peers())
-        assert "no S3 gateway is running" in (await world.run("share", "family/letter"))[1]
+        assert "no S3 gateway is running" in (await world.run("share", "family/letter", "--s3"))[1]
 
 
 async def test_a_link_avoids_an_address_that_no_machine_has_or_comes_with_a_warning(own_world):
@@ -248,7 +248,7 @@ async def test_a_link_avoids_an_address_that_no_machine_has_or_comes_with_a_warn
         drives = (*others, RunningDrive(SHARED_URL, **drive))
         async with running(*map(world.client.announce_drive, drives)):
             await advance(1)
-            output = (await world.run("share", key))[1]
+            output = (await world.run("share", key, *["--s3"] * (key == "family/letter")))[1]
         return re.search("https://[^/]+", output)[0], output.partition("no machine has the shared address now")[2]
 
     async def assert_avoided():
@@ -291,7 +291,7 @@ async def test_there_is_no_authority_without_an_address_and_a_vault_gets_none(ow
 async def test_a_gateway_that_stops_ends_its_requests_at_the_shared_address_before_that_moves(own_world):
     await own_world.client.set_shared_address(ADDRESS)
     await own_world.client.store("family/a", b"")
-    key = await own_world.client.create_access("anna")
+    key = await own_world.client.create_access("anna", all_buckets=True, admin=True)
     async with gateway(own_world, own_world.node) as listener:
         device = ssl.create_default_context(cadata=(await install(listener, ADDRESS)).decode())
         reader, writer = await asyncio.open_connection(ADDRESS, int(listener.url.rpartition(":")[2]), ssl=device)

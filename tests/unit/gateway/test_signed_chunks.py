@@ -41,7 +41,7 @@ class ChunkSigner(S3SigV4Auth):
 async def put(world_of_file):
     """Yield a function that uploads `data`, after `change` has joined its chunks, and returns the error code or ""."""
     client = world_of_file.client
-    access = await client.create_access("owner")
+    access = await client.create_access("owner", all_buckets=True, admin=True)
     signer = ChunkSigner(Credentials(access.access_key_id, access.secret_access_key), "s3", "us-east-1")
     async with RawTestServer(S3Gateway(client).handle) as listening, aiohttp.ClientSession() as http:
 

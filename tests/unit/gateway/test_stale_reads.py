@@ -22,7 +22,7 @@ ORIGIN = {"origin": "https://example.org", "access-control-request-method": "GET
 @asynccontextmanager
 async def gateway(world, **options):
     """Yield a function that sends a request, and returns the status, the stale mark and the body of its response."""
-    key = await world.client.create_access("owner")
+    key = await world.client.create_access("owner", all_buckets=True, admin=True)
     async with (
         Client.connect(world.control) as client,
         RawTestServer(S3Gateway(client, **options).handle) as listening,

@@ -11,7 +11,7 @@ def store(own_world):
 
 
 async def test_delete_markers_are_listed_between_the_versions(store, answer, ask):
-    await store.create_access("tests", key_id="owner", secret="secret")
+    await store.create_access("tests", key_id="owner", secret="secret", all_buckets=True, admin=True)
     assert await ask("PUT", "/box") == 200
     enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
     assert await ask("PUT", "/box?versioning", enabled) == 200
@@ -22,7 +22,7 @@ async def test_delete_markers_are_listed_between_the_versions(store, answer, ask
 
 
 async def test_pages_of_versions_continue_within_a_key_and_include_deleted_keys(store, answer, ask):
-    await store.create_access("tests", key_id="owner", secret="secret")
+    await store.create_access("tests", key_id="owner", secret="secret", all_buckets=True, admin=True)
     assert await ask("PUT", "/box") == 200
     enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
     assert await ask("PUT", "/box?versioning", enabled) == 200

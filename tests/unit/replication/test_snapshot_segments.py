@@ -209,7 +209,7 @@ async def test_only_a_change_causes_a_snapshot(cluster):
     cluster.resume("snapshot", "collect")
     await advance(130)
     assert catalog.snapshots()[-1].number == 3
-    assert (await cluster.run("access", "create", "web"))[0] == 0
+    assert (await cluster.run("access", "create", "web", "--bucket", "web"))[0] == 0
     await advance_until(lambda: catalog.snapshots()[-1].number == 4)
 
 

@@ -88,7 +88,7 @@ class Moving:
 async def moving(own_world, monkeypatch):
     for module in (buckets, public_access, local_bucket):  # the gateway shows a change of settings at once
         monkeypatch.setattr(module, "CACHE_TTL_S", 0.0)
-    key = await own_world.client.create_access("tests", key_id="program", secret="secret")
+    key = await own_world.client.create_access("tests", key_id="program", secret="secret", all_buckets=True, admin=True)
     async with RawTestServer(S3Gateway(own_world.client, []).handle) as server, aiohttp.ClientSession() as http:
         url = str(server.make_url("")).rstrip("/")
         s3 = boto3.client(

@@ -45,7 +45,7 @@ async def test_a_node_removes_neither_itself_nor_unknown_nodes(world):
 
 async def test_an_operator_removes_its_own_node_through_another_full_node(own_world):
     folder, first = own_world.place / "laptop", own_world.node
-    await asyncio.to_thread(join, await first.invite("operator", 600.0), folder)
+    await asyncio.to_thread(join, await first.invite("operator", 600.0, "manage"), folder)
     async with Client.connect_tls(folder) as laptop:
         with pytest.raises(Refused, match="only another full node"):
             await laptop.remove_member(str(first.node_id), force=True)

@@ -60,7 +60,7 @@ async def test_each_permission_allows_its_requests_and_no_more(node, client, ent
         (storer, lambda who: who.change_setting("grace_ms", 0)),
         (storer, lambda who: who.collect()),
         (storer, lambda who: who.invite("operator")),
-        (storer, lambda who: who.create_access("more")),
+        (storer, lambda who: who.create_access("more", all_buckets=True)),
         (storer, lambda who: who.take_snapshot()),
         (storer, lambda who: who.remove_member(str(node.node_id), force=True)),
         (storer, lambda who: who.allow_unlock("attic")),
@@ -98,17 +98,40 @@ async def test_only_a_manager_starts_or_lists_a_drive(enter):
             await request
 
 
-async def test_only_a_manager_makes_links_and_they_end_with_its_removal(client, enter):
-    storer, manager = await enter("storer", "store"), await enter("manager", "manage")
+async def test_a_new_operator_gets_store_but_the_request_of_an_older_client_keeps_its_meaning(own_world, tmp_path):
+    node, client = own_world.node, own_world.client
+    lines = {
+        "of-client": (await client.invite("operator")).line,
+        "of-node": await node.invite("operator", 600),
+        "of-older-client": (await own_world.ask(Invite("operator")))[0].line,
+    }
+    for name, line in lines.items():
+        await asyncio.to_thread(join, line, tmp_path / name, name=name)
+    permissions = {each.name: each.can for each in await client.operators()}
+    assert permissions == {"of-client": "store", "of-node": "store", "of-older-client": "manage"}
+
+
+async def test_an_operator_with_store_has_only_its_own_links_and_they_end_with_its_removal(client, enter):
+    reader, storer, manager = [await enter(can, can) for can in ("read", "store", "manage")]
+    other = await enter("other", "store")
     await client.store("box/a", b"a")
     with pytest.raises(NotAllowed):
-        await storer.share_path("box/", 600)
-    await manager.share_path("box/", 600)
-    await manager.share_path("box/a", 600)
-    owners = await client.share_path("box/", 600)
-    assert len(await manager.list_links()) == 3
-    await client.remove_member("manager")
-    assert await client.list_links() == [owners.link]
+        await reader.share_path("box/", 600)
+    phone = await client.create_access("phone", bucket="box")
+    foreign = [(await who.share_path("box/", 600)).link for who in (client, other, manager)]
+    foreign.append((await client.create_link(phone.access_key_id, "box/", 600)).link)
+    assert await storer.list_links() == []
+    ended, kept = [(await storer.share_path(path, 600)).link for path in ("box/", "box/a")]
+    await storer.end_link(ended.id)
+    for link in foreign:
+        assert await storer.list_links(link.issuer_id) == []
+        for request in (storer.end_link(link.id), storer.revoke_access(link.id, by="id")):
+            with pytest.raises(NotAllowed, match="needs permission to manage"):
+                await request
+    assert await storer.list_links() == [kept]
+    assert set(await manager.list_links()) == {kept, *foreign}
+    await client.remove_member("store")
+    assert set(await client.list_links()) == set(foreign)
 
 
 async def test_only_a_manager_changes_the_rules_of_a_bucket(client, enter):
@@ -173,7 +196,7 @@ async def test_an_operator_takes_one_snapshot_a_minute(client, enter):
 
 
 async def test_an_operator_is_listed_with_its_permission_its_inviter_and_when_it_was_seen(node, client, enter):
-    boss = await enter("boss", "")
+    boss = await enter("boss", "manage")
     helper = await enter("helper", "read", by=boss)
     await helper.status()
     listed = {one.name: one for one in await client.operators()}
@@ -193,8 +216,8 @@ async def test_all_that_a_removed_operator_created_ends_with_it(node, client, en
     second = await enter("second", "manage", by=thief)
     third = await enter("third", "read", by=second)
     friend = await enter("friend", "manage")
-    await second.create_access("of the second")
-    await friend.create_access("of the friend")
+    await second.create_access("of the second", all_buckets=True)
+    await friend.create_access("of the friend", all_buckets=True)
     unused = (await thief.invite("operator")).line
     (who,) = [one.node for one in await client.operators() if one.name == "thief"]
     await client.remove_member(who)
@@ -216,7 +239,7 @@ def test_every_request_of_operators_needs_a_known_permission():
         "announce_folder_move",
         "end_folder_move",
         "check_quota",
-        *("pause_links", "list_paused_links"),
+        *("pause_links", "list_paused_links", "share_path", "list_links", "end_link"),
         *("store_file", "store_file_with", "describe_store", "store_files", "settle_store"),
         *("find_bases", "sign_versions", "store_delta", "store_files_delta"),
         *("compose_file", "copy_key", "copy_keys", "remove_keys", "mark_key_removed", "mend_file"),
@@ -230,7 +253,7 @@ async def test_an_access_key_is_valid_until_it_is_revoked(own_world):
     assert re.fullmatch("DFSK[A-Z2-7]{16}", made.access_key_id)
     assert re.fullmatch("[a-z2-7]{40}", made.secret_access_key)
     assert made.secret_access_key not in repr(made)
-    other = await client.create_access("all")
+    other = await client.create_access("all", all_buckets=True)
     assert other.secret_access_key != made.secret_access_key
     await client.rotate_secret()
     assert await client.find_access(made.access_key_id) == made
@@ -250,29 +273,31 @@ async def test_an_access_key_is_valid_until_it_is_revoked(own_world):
 
 async def test_an_access_key_of_another_service_keeps_its_id_and_its_secret(own_world):
     client = own_world.client
-    made = await client.create_access("web", bucket="photos", key_id="minioadmin", secret="minio secret")
+    made = await client.create_access("web", bucket="photos", key_id="minioadmin", secret="minio secret", admin=True)
     await client.rotate_secret()
     assert await client.find_access("minioadmin") == made
     assert (made.access_key_id, made.secret_access_key, made.bucket) == ("minioadmin", "minio secret", "photos")
     (facts,) = own_world.node.full.catalog.access_keys()
     assert b"minio secret" not in facts.sealed, "the log has it sealed"
     with pytest.raises(Refused, match="the same id"):
-        await client.create_access("other", key_id="minioadmin", secret="s")
+        await client.create_access("other", key_id="minioadmin", secret="s", all_buckets=True, admin=True)
     await client.revoke_access("web")
-    again = await client.create_access("web", key_id="minioadmin", secret="new one")
+    again = await client.create_access("web", key_id="minioadmin", secret="new one", all_buckets=True, admin=True)
     assert await client.find_access("minioadmin") == again
 
 
 async def test_an_invalid_access_key_or_one_that_no_client_could_sign_with_is_refused(world):
-    await world.client.create_access("taken")
-    wrong = {("taken", ""): "taken", ("", ""): "invalid", ("a\nb", ""): "invalid", ("x" * 65, ""): "invalid"}
-    for (name, bucket), reason in (wrong | {("name", "a/b"): "invalid", ("name", ".."): "invalid"}).items():
+    await world.client.create_access("taken", all_buckets=True)
+    for name, reason in {"taken": "taken", "": "invalid", "a\nb": "invalid", "x" * 65: "invalid"}.items():
         with pytest.raises(Refused) as refused:
-            await world.client.create_access(name, bucket=bucket)
+            await world.client.create_access(name, bucket="box")
         assert refused.value.reason == reason
+    for bucket in ("/a", ".."):
+        with pytest.raises(InvalidInput):
+            await world.client.create_access("name", bucket=bucket)
     for key_id, secret in (("a/b", "s"), ("a,b", "s"), ("PUBLIC-READ-A", "s"), ("", "s"), ("a", ""), ("a", "ä")):
         with pytest.raises(InvalidInput):
-            await world.client.create_access("other", key_id=key_id, secret=secret)
+            await world.client.create_access("other", key_id=key_id, secret=secret, all_buckets=True, admin=True)
 
 
 async def test_deleting_the_current_version_restores_the_previous_one(own_world):

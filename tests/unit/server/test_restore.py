@@ -57,7 +57,9 @@ async def restored(cluster, name="new", addresses=None, **how):
 async def test_a_restored_cluster_continues_with_a_new_node_once_the_user_confirms(cluster):
     lost = str(cluster.full.node_id)
     async with Client.connect(str(cluster.full.ready_line["control"])) as client:
-        key = await client.create_access("web", key_id="minioadmin", secret="minio secret")
+        key = await client.create_access(
+            "web", key_id="minioadmin", secret="minio secret", all_buckets=True, admin=True
+        )
     await cluster.take_snapshot()
     await cluster.lose_full_node()
     with pytest.raises(InvalidInput, match="nothing was restored"):

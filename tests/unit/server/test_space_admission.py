@@ -43,7 +43,7 @@ async def test_a_restore_is_refused(client, monkeypatch):
 
 
 async def test_an_s3_part_is_refused_and_its_upload_can_be_aborted(client, answer, monkeypatch):
-    await client.create_access("owner", key_id="owner", secret="secret")
+    await client.create_access("owner", key_id="owner", secret="secret", all_buckets=True, admin=True)
     created = await answer("PUT", "/box")
     assert created.status == 200, created.body
     (upload,) = re.findall("<UploadId>(.*)</UploadId>", (await answer("POST", "/box/k?uploads")).body.decode())
@@ -83,7 +83,7 @@ async def test_only_a_majority_of_the_voters_needs_room(own_world, monkeypatch):
 
 async def test_s3_deletes_through_a_node_that_has_fallen_behind(own_world, client, answer):
     await client.gather()  # as the process of a gateway does
-    await client.create_access("owner", key_id="owner", secret="secret")
+    await client.create_access("owner", key_id="owner", secret="secret", all_buckets=True, admin=True)
     assert (await answer("PUT", "/box")).status == 200
     other, _ = [await own_world.client_of(await own_world.join("full")) for _ in range(2)]
     await advance_until(lambda: len(own_world.node.voters) == 3)

@@ -189,7 +189,7 @@ async def served(world_of_file):
         serving(client) as drive,
     ):
         await client.gather()
-        yield await world.client.create_access("key"), {"s3": str(s3.make_url("")), "drive": drive}
+        yield await world.client.create_access("key", all_buckets=True), {"s3": str(s3.make_url("")), "drive": drive}
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module", params=kinds("stall_"))
