@@ -152,6 +152,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         DeletedPage as DeletedPage,
         PlannedRemoval as PlannedRemoval,
         RemovalPage as RemovalPage,
+        SwapFile as SwapFile,
     )
     from dfs_core.errors import (
         Cancelled as Cancelled,
@@ -239,7 +240,7 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.model.audit.health_finding": "HealthFinding findings_of",
     "dfs_core.client.texts.problem_list": "problems_of",
     "dfs_core.model.space.space_account": "SpaceAccount",
-    "dfs_core.encoding.trash_messages": "DeletedEntry DeletedPage PlannedRemoval RemovalPage",
+    "dfs_core.encoding.trash_messages": "DeletedEntry DeletedPage PlannedRemoval RemovalPage SwapFile",
     "dfs_core.errors": (
         "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere FileUnusable "
         "IntegrityError InvalidInput KeyNotFound NoMajority NodeBusy NodeLocked NodeNotRunning NotAdmitted "

@@ -58,10 +58,23 @@ class PlannedRemoval(msgspec.Struct, frozen=True):
     unlisted: int = 0
 
 
+class SwapFile(msgspec.Struct, frozen=True):
+    """An editor's swap or auto-save file with the text of the purged file `document`.
+
+    The purge takes it, unless it `is_current`. If it also has versions of other documents, only `only_versions` go.
+    """
+
+    key: str
+    document: str
+    is_current: bool = False
+    only_versions: dict[str, list[int]] = {}  # by the name under which each was stored
+
+
 class RemovalPage(Message, frozen=True, tag="removal_page"):
     """One page of the keys that a removal affects. Pass `after` to get the next page; it is "" on the last page.
 
     The first page also has `missing` and `kept`, as in `KeysRemoved`. `up_to` is the value for `RemoveKeys`.
+    The client adds the `swap_files` of a purge, and appends those that go entirely to `entries`.
     """
 
     entries: list[PlannedRemoval]
@@ -69,6 +82,7 @@ class RemovalPage(Message, frozen=True, tag="removal_page"):
     missing: list[str]
     kept: dict[str, str]
     up_to: int
+    swap_files: list[SwapFile] = []
 
 
 class PlanRemoval(ClientRequest, frozen=True, tag="plan_removal"):

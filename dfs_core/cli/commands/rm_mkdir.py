@@ -30,12 +30,13 @@ from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound
 from dfs_core.model.ids import check_key
 from dfs_core.model.members.member import require_permission
-from dfs_core.util.format import counted
+from dfs_core.util.format import command_line, counted
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client
+    from dfs_core.client import Client, SwapFile
 
 _KEYS_NAMED = 5  # in a question
+_SWAP_FILES_NAMED = 20
 
 
 class RemoveOptions(NamedTuple):
@@ -64,8 +65,8 @@ class Selection(NamedTuple):
     "--purge",
     is_flag=True,
     help=(
-        "Also delete all old versions permanently, including those from before a rename. The key may already be"
-        " removed."
+        "Also delete all old versions permanently, including those from before a rename, and editors' deleted swap"
+        " files. The key may already be removed."
     ),
 )
 @click.option("--dry-run", is_flag=True, help="Only list what would be removed; with --purge, every version.")
@@ -105,6 +106,7 @@ def rm(
                 return await _preview(client, plan, options)
             if len(keys) > 1 and is_interactive():
                 await _refuse_missing(client, plan, options)
+        _name_swap_files(plan.swap_files[:_SWAP_FILES_NAMED], len(plan.swap_files[_SWAP_FILES_NAMED:]))
         question = _question(selection, options)
         if question and not yes:
             require_permission(client.permission, "manage" if purge else "store")
@@ -161,6 +163,7 @@ async def _preview(client: Client, plan: RemovalPlan, options: RemoveOptions) ->
             say(f"this deletes {'version' if len(numbers) == 1 else 'versions'} {listed}, stored as {name}")
         if entry.unlisted:
             say(f"this also deletes {counted(entry.unlisted, 'older version')}")
+    _name_swap_files(plan.swap_files)
     for warning in plan.warnings:
         if isinstance(warning, VersionsKept | SettingsEnd):
             say(warning.text)
@@ -168,6 +171,20 @@ async def _preview(client: Client, plan: RemovalPlan, options: RemoveOptions) ->
     errors = await _report_missing(client, plan.missing, options)
     say(f"{counted(len(files), 'key')} would be {verb}d; nothing was changed")
     return exit_code_of_all(errors)
+
+
+def _name_swap_files(swap_files: Sequence[SwapFile], more: int = 0) -> None:
+    for each in swap_files:
+        key, document = printable(each.key), printable(each.document)
+        if each.is_current:
+            command = printable(command_line(["rm", "--purge"], each.key))
+            say(f"a swap file of {document} is not deleted, and stays; to purge it too: {command}")
+        elif each.only_versions:
+            say(f"this also purges the text of {document} from the deleted swap file {key}")
+        else:
+            say(f"this also purges {key}, a deleted swap file of {document}")
+    if more:
+        say(f"--dry-run names {counted(more, 'more swap file')}")
 
 
 def _question(selection: Selection, options: RemoveOptions) -> str:

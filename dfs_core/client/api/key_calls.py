@@ -204,7 +204,8 @@ class KeyCalls(RequestSender):
         With `prefix`, each key names a folder, which is removed with everything in it. With `purge`, the history is
         deleted too, including the history of keys that were removed earlier. A purge cannot be undone. If the file was
         renamed, a purge also deletes its versions under its earlier names. A purge does not affect a file that once had
-        the key and was renamed to another key.
+        the key and was renamed to another key. It does take a file's deleted swap and auto-save files of vim, Kate and
+        emacs; `page_removal` names them beforehand.
         """
         listed = as_list(keys, str)
         await self._watch_for_paused_links(listed)  # a drive's link to a removed path pauses, which commands report
@@ -214,7 +215,13 @@ class KeyCalls(RequestSender):
             if has_one_spelling:
                 existed = await self._batchers.remove(keys)
                 return KeysRemoved(listed, missing=[]) if existed else KeysRemoved([], missing=listed)
-        return await self._call(RemoveKeys(listed, prefix, purge))
+        if not purge:
+            return await self._call(RemoveKeys(listed, prefix))
+        from dfs_core.client.api.swap_files import purge_swap_files  # few commands purge
+
+        swap_files = await purge_swap_files(cast("Client", self), listed, prefix=prefix)
+        reply = await self._call(RemoveKeys(listed, prefix, purge))
+        return msgspec.structs.replace(reply, removed=[*reply.removed, *swap_files])
 
     async def _remove_batch(self, keys: Sequence[str]) -> Sequence[bool]:
         """Remove `keys` with one request, and return for each whether it existed."""

@@ -7,12 +7,13 @@ node has said so or, after a repetition, if its history shows it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence, Sized
+from collections.abc import Container, Iterable, Sequence, Sized
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, groupby
 from typing import TYPE_CHECKING
 
+from dfs_core.client.api.swap_files import delete_from_shared
 from dfs_core.client.connections.connection import naming_unanswered, with_reconnect
 from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.connections.read_scope import confirmed_reads
@@ -22,7 +23,7 @@ from dfs_core.client.operations.ending_settings import ending_settings
 from dfs_core.client.operations.execution import UNANSWERED, Caller, KeyEffect, Outcome, current_entry, gather_each
 from dfs_core.client.operations.warning_types import EarlierNames, OperationWarning, SettingsEnd, VersionsKept, of_type
 from dfs_core.encoding.control_messages import KeysRemoved
-from dfs_core.encoding.trash_messages import PlannedRemoval, RemovalPage
+from dfs_core.encoding.trash_messages import PlannedRemoval, RemovalPage, SwapFile
 from dfs_core.errors import DfsError, PeerError, VersionChanged
 from dfs_core.limits import PURGE_NAMES_MAX
 from dfs_core.model.ids import check_key
@@ -39,7 +40,8 @@ class RemovalPlan:
     """A removal of the keys in `entries`. `missing` has the names that stand for nothing.
 
     `folders` has the keys of each folder that was named. A purge spares versions with a number above `up_to`.
-    With `is_conditional`, a key that has another version by then is not removed.
+    With `is_conditional`, a key that has another version by then is not removed. Of the `swap_files` of a
+    purge, those that go entirely are in `entries` too.
     """
 
     purge: bool = False
@@ -49,6 +51,7 @@ class RemovalPlan:
     up_to: int = 0
     folders: dict[str, list[str]] = field(default_factory=dict)
     is_conditional: bool = False
+    swap_files: list[SwapFile] = field(default_factory=list)
 
     @classmethod
     def of_file(cls, key: str, version: int) -> RemovalPlan:
@@ -59,8 +62,11 @@ class RemovalPlan:
         """Remove the keys in batches. A key that another client has changed does not stop the others."""
         replies: list[KeysRemoved] = []
         try:
+            if self.swap_files:  # before their documents, without which a second purge would not find them
+                await call(lambda client: with_reconnect(partial(delete_from_shared, client, self.swap_files)))
             # Folder entries go last: a bucket keeps its settings as long as it has files.
-            for batch in _batches(sorted(self.entries, key=_removal_order)):
+            swap_keys = [each.key for each in self.swap_files if each.key in self.entries]
+            for batch in _batches(sorted(dict.fromkeys([*swap_keys, *self.entries]), key=_removal_order)):
                 replies.append(await self._remove(call, outcome, batch))
         except DfsError as error:
             outcome.stopped_by = error
@@ -200,6 +206,7 @@ async def plan_removal(
     entries = {entry.key: entry for page in all_pages for entry in page.entries}
     named_files = {name: entries[name] for name in file_names if name in entries}
     plan.entries = named_files | entries  # the named files come first, in the order of the caller
+    plan.swap_files = _swap_files_of(all_pages, plan.entries)
     plan.up_to = min((page.up_to for page in all_pages), default=0)
     earlier_keys = [name for entry in plan.entries.values() for name in entry.versions]
     plan.warnings = _rename_warnings([earlier_keys], [page.kept for page in all_pages], plan.entries)
@@ -208,6 +215,12 @@ async def plan_removal(
         for warnings in await gather_each(buckets, partial(ending_settings, client)):
             plan.warnings += warnings
     return plan
+
+
+def _swap_files_of(pages: Sequence[RemovalPage], entries: Container[str]) -> list[SwapFile]:
+    """Return the swap files of `pages`. One that a page would spare is left out if another page takes it by name."""
+    found = [swap_file for page in pages for swap_file in page.swap_files]
+    return [each for each in found if each.key not in entries or not (each.is_current or each.only_versions)]
 
 
 def _rename_warnings(
