@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import time
 from collections.abc import Sequence
@@ -17,7 +18,8 @@ from dfs_core.local.mount_service import installed_mounts, mount_service
 from dfs_core.local.service import ServiceState, SystemdUnit
 from dfs_core.local.service_plan import MountPlan
 from dfs_core.local.service_text import state_text
-from dfs_core.mount import mount_point, safe_unmount
+from dfs_core.mount import kept_cache, mount_point, safe_unmount
+from dfs_core.paths import mount_cache_dir
 from dfs_core.util.format import shell_line, shell_word, tilde
 
 _POLL_S = 0.2
@@ -103,6 +105,23 @@ def _forget_command(plan: MountPlan) -> str:
     return f"{'sudo ' if plan.system else ''}dfs-core unmount --forget {printable(shell_word(str(plan.directory)))}"
 
 
+def keeps_cache(directory: Path) -> bool:
+    """Return whether a service of this user mounts `directory` with a kept cache."""
+    return directory in _keeping_cache()
+
+
+def delete_unwanted_cache() -> None:
+    """Delete this user's kept cache, unless a service or a mount by hand still wants it."""
+    with suppress(DfsError):  # the user has no home directory
+        if not _keeping_cache():
+            kept_cache.delete_unless_wanted(mount_cache_dir())
+
+
+def _keeping_cache() -> list[Path]:
+    plans = installed_mounts().values()
+    return [plan.directory for plan in plans if plan.keeps_cache and (not plan.system or os.geteuid() == 0)]
+
+
 def _user_mounts() -> dict[Path, MountPlan]:
     return {directory: plan for directory, plan in installed_mounts().items() if not plan.system}
 
@@ -131,6 +150,7 @@ def remove_all() -> None:
         folder = ["--", plan.folder] if plan.folder else []
         command = shell_line(["dfs-core", "mount", str(directory), "--at-login", *plan.options, *folder])
         out(f"{_shown(directory)} is no longer mounted, also not at login; to undo that: {printable(command)}")
+        delete_unwanted_cache()
 
 
 def report_system_mounts() -> None:

@@ -20,6 +20,8 @@ FINAL_CODES = (2, REJECTED_CODE)  # exit codes that prevent a restart: invalid c
 
 SIGNALLED = 128
 
+KEEP_CACHE = "--keep-cache"  # the option of a mount
+
 SYSTEM_USER = "dfs"  # also the name of its group
 SYSTEM_DATA_DIR = Path("/var/lib/dfs")
 
@@ -60,6 +62,10 @@ class MountPlan:
     variables: tuple[tuple[str, str], ...]  # the environment
     system: bool = False
     required_by: tuple[str, ...] = ()  # system services, such as "minidlna.service", that run only while it is mounted
+
+    @property
+    def keeps_cache(self) -> bool:
+        return KEEP_CACHE in self.options
 
     @property
     def command(self) -> list[str]:

@@ -14,6 +14,7 @@ from dfs_core.local.environment_file import check_for_systemd
 from dfs_core.local.service_host import owner_name, user_home
 from dfs_core.local.service_plan import (
     FINAL_CODES,
+    KEEP_CACHE,
     MADE_BY,
     SYSTEM_DATA_DIR,
     SYSTEM_USER,
@@ -233,7 +234,10 @@ def mount_plan_in(text: str) -> MountPlan | None:
         return None
     system = settings.get("WantedBy") == "multi-user.target"
     required_by = tuple(settings.get("X-RequiredBy", "").split())
-    return MountPlan(Path(directory), "".join(folder), tuple(words[first:end]), variables, system, required_by)
+    options = words[first:end]
+    if "X-KeepCache" not in settings:  # up to 0.17.0, every mount kept its cache, and an upgrade must not change that
+        options.append(KEEP_CACHE)
+    return MountPlan(Path(directory), "".join(folder), tuple(options), variables, system, required_by)
 
 
 def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
@@ -358,6 +362,7 @@ def _mount_unit(plan: MountPlan) -> list[str]:
         f"Description=dfs: mounts {str(plan.directory).replace('%', '%%')} read-only",
         *_dependencies(plan.system),
         *_program_conditions(plan, system=plan.system),
+        f"X-KeepCache={'yes' if plan.keeps_cache else 'no'}",  # only dfs reads this
         *(_system_mount_dependencies(plan) if plan.system else ()),
         "",
         "[Service]",

@@ -7,7 +7,8 @@
 | `inodes` | the files and directories that the kernel currently refers to |
 | `tree`, `history` | which names each directory has |
 | `listings`, `pages`, `page_requests` | listings in pages, which the cluster's events invalidate |
-| `reader`, `disk_cache` | file contents: read-ahead, and the cache on disk |
+| `reader` | file contents, with read-ahead |
+| `disk_cache`, `private_cache`, `kept_cache` | the cache on disk, which ends with the mount or is kept |
 | `connection` | requests with deadlines, and the stream of events |
 | `registry`, `safe_unmount` | for other commands: which mounts exist, and why one is busy |
 | `session` | joins these parts for one mount |

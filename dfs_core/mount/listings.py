@@ -26,6 +26,7 @@ from dfs_core.mount.disk_cache import DiskCache
 from dfs_core.mount.page_requests import PAGE_ITEMS, fetch_level, fetch_modes, fetch_subtree, fetch_versions, mode_in
 from dfs_core.mount.pages import (
     END,
+    PRESENT,
     REMOVED,
     VERSIONS,
     Item,
@@ -197,6 +198,8 @@ class Listings:
         self._table.note_use(page)
         if page.place.view == VERSIONS and time.monotonic() - page.received_at > _VERSIONS_VALID_S:
             page.outdated = True
+        if page.place.view != PRESENT and page.received_at <= self._table.purged_at:
+            page.outdated = True  # the event of a purge does not have the file's earlier names
         return page.is_current(name) or not self._connection.online
 
     async def _page_with(self, place: Place, name: str) -> Page:

@@ -1,7 +1,8 @@
 """Pages of directory listings, of which a bounded number stays in memory.
 
-A page covers a range of the names in one directory, so a name can be looked up in a directory of any size. Events never
-edit a page, because they do not say whether a folder has vanished. They only mark names as changed.
+A page covers a range of the names in one directory, so a name can be looked up in a directory of any size. Events only
+mark names as changed, because they do not say whether a folder has vanished. A purge also takes its file out of the
+pages, or the file would return when the connection is lost.
 
 Names are key components. The name of a subfolder ends with a slash.
 """
@@ -103,6 +104,7 @@ class PageTable:
         self._views = Counter[int]()  # the number of pages of each view
         self._memory = 0
         self.dates = DirectoryDates()
+        self.purged_at = float("-inf")  # the time of the last purge
 
     def covering(self, place: Place, name: str) -> Page | None:
         """Return the page in whose range `name` lies, or None."""
@@ -161,6 +163,17 @@ class PageTable:
                     page.outdated = True
             elif view <= 0 or entry.stored_ms <= view:
                 self._note_change_of_path(entry.key, view, adds=view == PRESENT and not entry.removed)
+        if not entry.version:
+            self._take_out(entry.key)
+
+    def _take_out(self, purged_key: str) -> None:
+        self.purged_at = time.monotonic()
+        for page in [*self._pages.get(Place(purged_key, VERSIONS), ())]:
+            self._drop(page)
+        prefix, name = next(steps_up(purged_key))
+        for view in self._views:
+            if (holder := self.covering(Place(prefix, view), name)) is not None:
+                holder.items.pop(name, None)
 
     def _advance_dates(self, entry: KeyEntry) -> None:
         """Advance the date of the changed key's directory, and of those above it that may gain or lose a folder."""

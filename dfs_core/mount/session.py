@@ -30,7 +30,9 @@ from dfs_core.mount.disk_cache import DiskCache
 from dfs_core.mount.fuse import FuseServer
 from dfs_core.mount.history import PresentFolder
 from dfs_core.mount.inodes import InodeTable
+from dfs_core.mount.kept_cache import KeptCache
 from dfs_core.mount.listings import Listings
+from dfs_core.mount.private_cache import PrivateCache
 from dfs_core.mount.reader import Reader
 from dfs_core.mount.tree import Folder, SharedFolder, View
 
@@ -40,8 +42,8 @@ class MountOptions:
     """The options of a mount.
 
     `directory` is a real path, and `folder` is a key without a final slash, or "" for all. `node` is any text that
-    identifies the choice of node. A mount that starts without a connection uses it to find the cluster's entries in the
-    cache. `allow_other` opens the mount to all users, and takes away its `.history`.
+    identifies the choice of node. A mount that starts without a connection uses it to find the cluster's entries in a
+    kept cache. `allow_other` opens the mount to all users, and takes away its `.history`.
     """
 
     directory: Path
@@ -51,6 +53,7 @@ class MountOptions:
     cache_bytes: int
     node: str = ""
     allow_other: bool = False
+    keeps_cache: bool = False
 
     @property
     def source(self) -> str:
@@ -67,7 +70,8 @@ async def run_mount(
     `on_ready` is called once the mount works, with the connection's error if it works only from the cache. Raises
     DfsError if the mount cannot start.
     """
-    cache = await asyncio.to_thread(DiskCache, options.cache_directory, options.cache_bytes)
+    kind_of_cache = KeptCache if options.keeps_cache else PrivateCache
+    cache = await asyncio.to_thread(kind_of_cache, options.cache_directory, options.cache_bytes)
     connection = ReconnectingClient(connect)
     async with contextlib.AsyncExitStack() as cleanup:
         cleanup.push_async_callback(cache.close)
@@ -112,8 +116,8 @@ async def _connect_or_recall(
 ) -> tuple[str, DfsError | None]:
     """Connect, and return the prefix of the mounted keys and None.
 
-    If no node responds but the same folder was mounted before, return the prefix of that time and the error. A mount
-    for other users needs a node, because a media server would take what the cache lacks for deleted.
+    If no node responds but the same folder was mounted before with a kept cache, return the prefix of that time and the
+    error. A mount for other users needs a node, because a media server would take what the cache lacks for deleted.
     """
     record = f"mounted {options.node!r} {options.folder!r}"
     try:

@@ -213,7 +213,7 @@ def test_history_shows_points_in_time_and_versions(node, mounts):
     assert {error_of(os.listdir, history / name) for name in ("2999-01-01", "soon", "versions/no")} == {errno.ENOENT}
 
 
-def test_the_cache_is_private_survives_a_kill_and_is_verified(node, mounts):
+def test_a_kept_cache_is_private_survives_a_kill_and_is_verified(node, mounts):
     data = content("cached", 8 * MIB)
     node.store("cached/file", data)
 
@@ -227,16 +227,64 @@ def test_the_cache_is_private_survives_a_kill_and_is_verified(node, mounts):
     def blocks():
         return [path for path in mounts.cache.iterdir() if path.stat().st_size > 256 * KIB]
 
-    mounted = mounts.start("cached", *node.option)
+    mounted = mounts.start("cached", "--keep-cache", *node.option)
     assert fetched_to_read(mounted) == 256 * KIB
     eventually_sync(blocks)
     assert stat.S_IMODE(mounts.cache.stat().st_mode) == 0o700
     mounts.kill(mounted)
-    assert fetched_to_read(mounts.start("cached", *node.option)) == 0
+    assert fetched_to_read(mounts.start("cached", "--keep-cache", *node.option)) == 0
     mounts.stop(mounted)
     (block,) = blocks()
     block.write_bytes(block.read_bytes()[:40] + b"damage" + block.read_bytes()[46:])
-    assert fetched_to_read(mounts.start("cached", *node.option)) == 256 * KIB
+    assert fetched_to_read(mounts.start("cached", "--keep-cache", *node.option)) == 256 * KIB
+
+
+def readable_in_cache(mounts, text):
+    """Return whether `text` is in a file of the cache, also in one without a name."""
+    opened = [file for process in mounts.processes.values() for file in Path(f"/proc/{process.pid}/fd").iterdir()]
+    unnamed = [file for file in opened if file.readlink().parent == mounts.cache]
+    return any(text in path.read_bytes() for path in (*mounts.cache.iterdir(), *unnamed))
+
+
+def test_a_cache_ends_with_its_mount_unless_some_directory_wants_it_kept(node, mounts):
+    text = b"my PIN is 4711"
+    node.store("ends/letter", text)
+    node.store("ends/film", content("film", 40 * MIB))  # it displaces the letter in memory
+
+    def read_through(*options, name="mounted"):
+        mounted = mounts.start("ends", *options, *node.option, name=name)
+        assert (mounted / "letter").read_bytes() == text
+        return mounted
+
+    def read_again():
+        with (mounted / "letter").open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            assert file.read() == text
+
+    mounted = read_through()
+    (mounted / "film").read_bytes()
+    assert not [one for one in node.requests_during(read_again) if isinstance(one, RetrieveFile)]
+    assert not readable_in_cache(mounts, text)
+    mounts.kill(mounted)
+    assert os.listdir(mounts.cache) == ["CACHEDIR.TAG"]
+
+    mounts.stop(read_through("--keep-cache", name="kept"))
+    mounts.stop(read_through())
+    assert readable_in_cache(mounts, text)
+    read_through(name="kept")
+    assert not readable_in_cache(mounts, text)
+
+
+def test_a_purged_file_vanishes_from_the_past_also_under_an_earlier_name(node, mounts):
+    node.store("purged/draft")
+    node.store("purged/other")
+    time.sleep(1)  # --at counts whole seconds
+    mounted = mounts.start("purged", "--at", f"{datetime.now():%Y-%m-%d %H:%M:%S}", *node.option)
+    node.run(node.client.move("purged/draft", "purged/letter"))
+    time.sleep(0.5)  # until the mount has listened to events for a while, any listing is fetched again
+    assert (mounted / "draft").read_bytes() == b"x"
+    node.run(node.client.remove("purged/letter", purge=True))
+    eventually_sync(lambda: os.listdir(mounted) == ["other"])
 
 
 def test_the_command_returns_when_the_mount_works_and_refuses_bad_directories(node, mounts, tmp_path):
@@ -353,9 +401,9 @@ def test_a_directory_of_several_pages_is_listed_and_searched(node, mounts):
     assert [name[:5] for name in substitutes if (mounted / name).is_file()] == ["1999~", "2050~"]
 
 
-@pytest.mark.parametrize("seed", [1, 2])
-def test_reads_at_random_offsets_agree_with_a_model_while_files_change(node, mounts, seed):
-    """Each open file must be exactly one stored version. Two mounts share a cache that is smaller than the files."""
+@pytest.mark.parametrize(("seed", "options"), [(1, []), (2, ["--keep-cache"])])
+def test_reads_at_random_offsets_agree_with_a_model_while_files_change(node, mounts, seed, options):
+    """Each open file must be exactly one stored version. The caches of the two mounts are smaller than the files."""
     dice, folder = random.Random(seed), f"model{seed}"
     versions = {}  # by modification time
 
@@ -366,7 +414,7 @@ def test_reads_at_random_offsets_agree_with_a_model_while_files_change(node, mou
         return stamp
 
     current = {name: change(name) for name in ("a", "b", "d/c", "d/e")}
-    places = [mounts.start(folder, "--cache-size", "2M", *node.option, name=name) for name in ("one", "two")]
+    places = [mounts.start(folder, "--cache-size", "2M", *options, *node.option, name=name) for name in ("one", "two")]
     opened = []
     try:
         for _ in range(400):
@@ -397,8 +445,8 @@ def test_a_full_disk_under_the_cache_causes_no_error(node, mounts, mount):
     mounts.cache.mkdir()
     subprocess.run([mount, "-t", "tmpfs", "-o", "size=1m", "tmpfs", mounts.cache], check=True)
     try:
-        for _ in range(2):
-            mounted = mounts.start("full", *node.option)
+        for options in ([], ["--keep-cache"], ["--keep-cache"]):
+            mounted = mounts.start("full", *options, *node.option)
             assert (mounted / "file").read_bytes() == data
             mounts.stop(mounted)
     finally:

@@ -61,7 +61,7 @@ def test_without_a_connection_cached_files_are_readable_and_others_fail(make_clu
     """The mount waits twelve seconds for a node that hangs."""
     cluster = make_cluster(1)
     tree = stored_tree(mounts.cli, tmp_path)
-    mounted = mounts.start("tree")
+    mounted = mounts.start("tree", "--keep-cache")
 
     def check_offline():
         assert (mounted / "private/second").read_bytes() == (tree / "private/second").read_bytes()
@@ -75,7 +75,8 @@ def test_without_a_connection_cached_files_are_readable_and_others_fail(make_clu
         check_offline()
     mounts.stop(mounted)
     asyncio.run(cluster.kill("n1"))
-    mounts.start("tree")
+    assert mounts.cli.run("mount", mounted, "tree").returncode
+    mounts.start("tree", "--keep-cache")
     check_offline()
     asyncio.run(cluster.start("n1"))
     ended_well(["sh", "-c", f"until cmp -s {tree}/third {mounted}/third; do sleep 0.2; done"], os.environ)

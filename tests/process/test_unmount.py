@@ -42,6 +42,10 @@ def states(cli: Cli) -> list[tuple[str, bool]]:
     return [(found["state"], found["at_login"]) for found in json.loads(cli.ok("status", "--json"))["mounts"]]
 
 
+def cached_files(home: Path) -> list[Path]:
+    return [path for path in (home / "mount-cache").iterdir() if path.name != "CACHEDIR.TAG"]
+
+
 def findings(cli: Cli) -> list[dict[str, str]]:
     return [one for one in map(json.loads, cli.run("doctor", "--json").stdout.splitlines()) if one["check"] == "mounts"]
 
@@ -95,7 +99,7 @@ def test_another_file_system_is_never_unmounted(user, mount):
 
 
 @pytest.mark.needs("systemd-analyze", "root")
-def test_a_mount_comes_back_at_login_also_without_its_node_until_it_is_forgotten(user, tmp_path):
+def test_a_mount_comes_back_at_login_also_without_its_node_until_it_is_forgotten(user, home, tmp_path):
     (block,) = re.findall(r"<!-- run with systemd -->\n```console\n(.*?)```", MANUAL, re.DOTALL)
     at_login, unmount, forget = (line.split()[2:] for line in block.splitlines())
     notes = tmp_path / "cluster/work/notes.txt"
@@ -108,11 +112,18 @@ def test_a_mount_comes_back_at_login_also_without_its_node_until_it_is_forgotten
         unit.name.encode() not in subprocess.run([found("systemd-analyze"), "verify", unit], capture_output=True).stderr
     )
 
+    assert not cached_files(home)
+    unit.write_text(unit.read_text().replace("X-KeepCache=no\n", ""))  # as 0.17.0 wrote it
+    subprocess.run(["systemctl", "--user", "restart", unit.name], env=user.cli.environment, check=True)
+    eventually_sync(lambda: os.path.exists(notes))  # noqa: PTH110 - it fails during the restart
+    assert notes.read_text() == "milk"
+
     assert b"it comes back" in user.cli.ok(*unmount) and not user.mounted()
     eventually_sync(lambda: states(user.cli) == [("unmounted", True)])
-    user.stop(user.start("work", "--allow-other", name="shared"))
+    user.stop(user.start("work", "--allow-other", "--keep-cache", name="shared"))
     user.cli.ok("local", "down")
-    assert user.cli.run("mount", tmp_path / "shared", "work", "--allow-other").returncode and not user.mounted()
+    refused = user.cli.run("mount", tmp_path / "shared", "work", "--allow-other", "--keep-cache")
+    assert refused.returncode and not user.mounted()
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(f"\0dfs-test-{os.getpid()}")
         manager.settimeout(60)
@@ -123,5 +134,8 @@ def test_a_mount_comes_back_at_login_also_without_its_node_until_it_is_forgotten
     user.cli.ok("store", "-", "--key", "work/later.txt", given=b"tea")
     eventually_sync(lambda: os.path.exists(notes.with_name("later.txt")))  # noqa: PTH110 - it fails until it has reconnected
 
+    user.stop(user.start(name="shared"))
+    assert cached_files(home)
     user.cli.ok(*forget)
+    assert not cached_files(home)
     assert not user.mounted() and not unit.exists() and states(user.cli) == []

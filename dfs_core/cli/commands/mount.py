@@ -16,6 +16,7 @@ from pathlib import Path
 
 import click
 
+from dfs_core.cli import mount_services
 from dfs_core.cli.background import run_in_background
 from dfs_core.cli.command_hints import plain_key
 from dfs_core.cli.copy_arguments import refuse_remote_directory
@@ -23,8 +24,10 @@ from dfs_core.cli.options import KEY, PATH, SIZE, at_option, node_options
 from dfs_core.cli.run import OK, NodeSelector, connected, run_async
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.errors import DfsError
+from dfs_core.local.mount_service import plan_for, tied_cluster
+from dfs_core.local.service_plan import KEEP_CACHE
 from dfs_core.model.ids import check_key
-from dfs_core.mount import mount_point, registry, safe_unmount
+from dfs_core.mount import kept_cache, mount_point, registry, safe_unmount
 from dfs_core.mount.session import MountOptions, run_mount
 from dfs_core.paths import mount_cache_dir
 from dfs_core.util.format import tilde
@@ -40,6 +43,11 @@ _PATH_VARIABLES = ("DFS_HOME", "DFS_DATA_DIR", "DFS_OPERATOR_DIR")
 @click.argument("folder", metavar="[FOLDER]", default="", type=KEY)
 @at_option
 @click.option("--cache-size", type=SIZE, default="1G", help="Maximum size of the cache on the local disk. Default: 1G.")
+@click.option(
+    KEEP_CACHE,
+    is_flag=True,
+    help="Keep the cache, unencrypted, after the mount has ended, so that DIR can be mounted without a connection.",
+)
 @click.option("--foreground", is_flag=True, help="Stay in the foreground until DIR is unmounted, for use in a service.")
 @click.option("--at-login", is_flag=True, help="Mount DIR now and at each login, through a service of your user.")
 @click.option("--allow-other", is_flag=True, help="Let all users of this machine read FOLDER, such as a media server.")
@@ -56,6 +64,7 @@ def mount(
     folder: str,
     at: datetime | None,
     cache_size: int,
+    keep_cache: bool,
     foreground: bool,
     at_login: bool,
     allow_other: bool,
@@ -88,29 +97,35 @@ def mount(
     if allow_other:
         os.umask(0o022)  # for new parents of DIR, and for files that were stored without permissions
     if at_login or system:
-        from dfs_core.cli import mount_services, service_setup
-        from dfs_core.local.mount_service import plan_for
+        from dfs_core.cli import service_setup
 
         if system:
             service_setup.check_root()
-        arguments = ("--cache-size", str(cache_size), *["--allow-other"] * allow_other, *where.arguments())
+        flags = [*[KEEP_CACHE] * keep_cache, *["--allow-other"] * allow_other]
+        arguments = ("--cache-size", str(cache_size), *flags, *where.arguments())
         code = mount_services.install(plan_for(directory, folder, arguments, system=system), required_by)
         if allow_other and code == OK:
             out(_readers_text(directory))
         return code
     node = " ".join((*where.arguments(), *(os.environ.get(name, "") for name in (*_PATH_VARIABLES, "DFS_CONNECT"))))
-    options = MountOptions(directory, folder, at, mount_cache_dir(), cache_size, node, allow_other)
     with _error_to_systemd():
         mount_point.prepare(directory)
         if foreground and where.is_default:
-            from dfs_core.local.mount_service import tied_cluster
-
             where.cluster = tied_cluster(directory)
+    # Its unit is the only record that a service keeps its cache, and one of 0.17.0 does not pass the option.
+    is_keeping_service = foreground and mount_services.keeps_cache(directory)
+    options = MountOptions(
+        directory, folder, at, mount_cache_dir(), cache_size, node, allow_other, keep_cache or is_keeping_service
+    )
+
+    def settle_cache() -> None:
+        kept_cache.note_wish(options.cache_directory, directory, is_wanted=keep_cache and not is_keeping_service)
+        mount_services.delete_unwanted_cache()
 
     def run(detach: Callable[[], None]) -> int:
         end_imports()
         with _error_to_systemd(), registry.registered(directory, is_remote=where.is_remote):
-            run_async(_serve(options, where, detach), fast=True)
+            run_async(_serve(options, where, detach, settle_cache), fast=True)
         return OK
 
     return run(notify_ready) if foreground else run_in_background(run)
@@ -145,7 +160,9 @@ def _make_paths_absolute(where: NodeSelector) -> None:
             os.environ[name] = str(Path(value).absolute())
 
 
-async def _serve(options: MountOptions, where: NodeSelector, detach: Callable[[], None]) -> None:
+async def _serve(
+    options: MountOptions, where: NodeSelector, detach: Callable[[], None], settle_cache: Callable[[], None]
+) -> None:
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
@@ -155,6 +172,7 @@ async def _serve(options: MountOptions, where: NodeSelector, detach: Callable[[]
     logging.basicConfig(handlers=[logs])
 
     def on_ready(offline: DfsError | None) -> None:
+        settle_cache()  # only now: after a mount has failed without a node, --keep-cache may still show the files
         if offline is not None:
             say(f"only cached files can be read until a node responds: {offline}")
         shown = f"{printable(options.folder)}/" if options.folder else "the cluster"

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from dfs_core.cli import service_setup
-from dfs_core.cli.mount_services import comes_back_text, report_unbound
+from dfs_core.cli.mount_services import comes_back_text, delete_unwanted_cache, report_unbound
 from dfs_core.cli.options import PATH
 from dfs_core.cli.terminal import out, printable
 from dfs_core.disk.mounts import dfs_mounts
@@ -43,10 +43,12 @@ def unmount(directory: Path, lazy: bool, forget: bool) -> None:
         raise InvalidInput(f"{shown} is not mounted{_hint(directory)}")
     out(f"{shown} is unmounted" if was_mounted else f"{shown} was not mounted")
     if plan is None:
+        delete_unwanted_cache()
         return
     managed = mount_service(directory, system=plan.system)
     if forget:
         managed.remove()
+        delete_unwanted_cache()
         out(f"it no longer comes back at {'boot' if plan.system else 'login'}")
         report_unbound(plan.required_by)
         return

@@ -11,6 +11,7 @@ from contextlib import closing
 
 from dfs_core.autolock.encrypted_file import EncryptedFile
 from dfs_core.gateway.s3 import spool as gateway_spool
+from dfs_core.mount.private_cache import PrivateCache
 from dfs_core.replication.files import spool as node_spool
 
 ZEROS = bytes(256)
@@ -56,6 +57,16 @@ async def test_the_spools_of_a_gateway_repeat_no_nonce(tmp_path, monkeypatch):
             await spool.append(ZEROS)
             await spool.append(ZEROS)
         written.append(path.read_bytes())
+    assert_no_repetition(written, pieces=4)
+
+
+async def test_the_caches_of_mounts_repeat_no_nonce_when_they_overwrite_a_value(tmp_path, monkeypatch):
+    written = []
+    monkeypatch.setattr(os, "pwrite", lambda file, data, at: written.append(data))
+    for _ in range(2):
+        cache = PrivateCache(tmp_path, 4096)
+        await cache.put([("a", ZEROS)] * 2)
+        await cache.close()
     assert_no_repetition(written, pieces=4)
 
 
