@@ -6,7 +6,6 @@ where they would let somebody confirm a guess at the content of a purged file.
 
 from __future__ import annotations
 
-import random
 from collections import defaultdict
 
 _TAG_BYTES = 16  # of the BLAKE3 hash; its other bytes choose the group
@@ -17,8 +16,8 @@ _GROUPS = 4096
 class Md5Memory:
     """The MD5s of up to `capacity` contents, at 32 bytes each. A dictionary would need five times that.
 
-    Near the capacity, a new MD5 replaces a random one. rclone visits all files in turn, so replacing the oldest would
-    lose each MD5 just before it is needed again.
+    Near the capacity, a new MD5 replaces an arbitrary one. rclone visits all files in turn, so replacing the oldest
+    would lose each MD5 just before it is needed again.
     """
 
     def __init__(self, capacity: int = 2**21) -> None:
@@ -34,7 +33,7 @@ class Md5Memory:
         group, tag = self._place(content_hash)
         if tag not in group:
             is_full = len(group) >= self._group_bytes_max
-            at = random.randrange(0, len(group), _RECORD_BYTES) if is_full else len(group)
+            at = int.from_bytes(md5) * _RECORD_BYTES % len(group) if is_full else len(group)
             group[at : at + _RECORD_BYTES] = tag + md5
 
     def _place(self, content_hash: str) -> tuple[bytearray, bytes]:
