@@ -65,7 +65,7 @@ def retyped(*arguments: str, command: str = "", add: Sequence[str] = (), drop: C
     assert isinstance(root.command, click.Group)
     target = root.command.get_command(root, command) if command else context.command
     assert target is not None
-    known = {name for param in target.params for name in param.opts}.difference(drop, add)
+    known = {name for param in target.params for name in (*param.opts, *param.secondary_opts)}.difference(drop, add)
     options = [word for option in _typed_options(context) if option[0] in known for word in option]
     names = [command] if command else _command_names(context)
     if any(argument.startswith("-") and argument != "-" for argument in arguments):
@@ -105,7 +105,7 @@ def _typed_options(context: click.Context) -> Iterable[tuple[str, ...]]:
     values = _typed_values(context)
     for param in context.command.params:
         if isinstance(param, click.Option) and param.name in values and param.name != IGNORED:
-            flag = param.opts[0]
+            flag = param.secondary_opts[0] if param.secondary_opts and not values[param.name] else param.opts[0]
             yield from [(flag,)] if param.is_flag else [(flag, text) for text in _texts(values[param.name])]
 
 

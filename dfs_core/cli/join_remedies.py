@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -13,6 +13,7 @@ from dfs_core.problems.advice import Explanation
 from dfs_core.replication.log.copies_guard import LOWER_COPIES, RAISE_COPIES
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.creation.cluster_init import capacity_to_offer
+from dfs_core.util.sudo import sudo_user
 
 
 @contextmanager
@@ -34,17 +35,19 @@ def naming_remedies(
 
 def _add_commands(error: NotAllowed, invitation: str, is_intermittent: bool, disk_room: int | None) -> None:
     """Add the commands, the safest one first. `disk_room` is None if the chunks go to object storage."""
+
+    def join(add: Sequence[str] = (), drop: Sequence[str] = ()) -> str:
+        return f"{'sudo ' if sudo_user() else ''}{retyped(invitation, add=add, drop=drop)}"
+
     needed = error.second_copy_bytes
-    commands = {}
     fits = disk_room is None or disk_room >= needed
     if fits and not is_intermittent:
-        capacity = ("--capacity", f"{max(needed, disk_room or 0) // MIB}M")
-        commands["offer enough room"] = retyped(invitation, add=capacity)
+        commands = {"offer enough room": join(add=("--capacity", f"{(disk_room or needed) // MIB}M"))}
     else:
-        commands["join without storing any copies"] = retyped(invitation, add=("--capacity", "0"))
+        commands = {"join without storing any copies": join(add=("--capacity", "0"))}
     if fits and is_intermittent:
-        commands["hold the second copy, if this machine stays on"] = retyped(invitation, drop=["--away"])
+        commands["hold the second copy, if this machine stays on"] = join(drop=["--away"])
     commands["keep 1 copy anyway, first run on a full node"] = RAISE_COPIES
     with_commands(error.reword(Explanation(error.problem)), commands)
-    error.add_note(f"then here: {retyped(invitation)}")
+    error.add_note(f"then here: {join()}")
     error.add_note(f"and then on the full node: {LOWER_COPIES}")

@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
+from dfs_core.cli import join_remedies
 from dfs_core.client import MemberChange, NotAllowed, Refused
 from dfs_core.encoding.commands import Admit, SetMember
 from dfs_core.errors import DfsError, NoMajority
@@ -61,7 +62,7 @@ async def test_a_second_node_gets_a_second_copy_and_the_first_keeps_its_own(own_
     [
         (("--capacity", "2M"), 10 * GIB, "has room for 2.00 MiB", 2),
         (("--capacity", "1G"), 0, "has room for", 1),
-        (("--away", "3d"), 10 * GIB, "is intermittent", 1),
+        (("--away", "3d", "--no-autolock"), 10 * GIB, "is intermittent", 1),
     ],
     ids=["small capacity", "full disk", "intermittent"],
 )
@@ -85,6 +86,15 @@ async def test_an_unfit_node_is_refused_with_commands_that_work(
     _, new = sorted((await own_world.client.layout()).nodes, key=lambda node: node.role)
     expected = (first_gives, first_gives == 2) if follows == "the first command" else (1, True)
     assert (copies(own_world), new.capacity > 0) == expected
+
+
+async def test_the_commands_keep_sudo(own_world):
+    await nas(own_world)
+    with patch.object(join_remedies, "sudo_user", lambda: "ann"):
+        said = (await own_world.run("join", (await own_world.client.invite()).line, "--capacity", "1M", folder="new"))[
+            1
+        ]
+    assert said.count(": sudo dfs-core join dfs1-") == said.count("dfs-core join") == 2
 
 
 async def test_python_gets_the_remedies_in_the_error(own_world):

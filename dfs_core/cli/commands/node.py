@@ -226,7 +226,7 @@ def join(
     else:
         place = place_for_node(data_dir, system=system, chunks=chunks)
     passphrase = unlocking.passphrase()
-    with place.creating(), naming_remedies(invitation, place.directory, chunks, away_s=away, as_json=as_json):
+    with naming_remedies(invitation, place.directory, chunks, away_s=away, as_json=as_json), place.creating():
         if not operator:
             capacity = _checked_capacity(place.directory, capacity, chunks)
         joined = join_cluster(
