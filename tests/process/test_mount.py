@@ -281,10 +281,10 @@ def test_a_purged_file_vanishes_from_the_past_also_under_an_earlier_name(node, m
     time.sleep(1)  # --at counts whole seconds
     mounted = mounts.start("purged", "--at", f"{datetime.now():%Y-%m-%d %H:%M:%S}", *node.option)
     node.run(node.client.move("purged/draft", "purged/letter"))
-    time.sleep(0.5)  # until the mount has listened to events for a while, any listing is fetched again
+    time.sleep(0.5)  # the start of the mount's events outdates all listings, which would hide the fault
     assert (mounted / "draft").read_bytes() == b"x"
     node.run(node.client.remove("purged/letter", purge=True))
-    eventually_sync(lambda: os.listdir(mounted) == ["other"])
+    eventually_sync(lambda: not (mounted / "draft").exists())
 
 
 def test_the_command_returns_when_the_mount_works_and_refuses_bad_directories(node, mounts, tmp_path):
