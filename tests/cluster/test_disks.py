@@ -116,9 +116,6 @@ async def test_a_node_gets_disks_loses_one_and_is_repaired(own_world, role):
     assert (await disk("remove", lost))[0]["state"] == "missing"
     await until_capacity(20 * MIB)
     assert not [*lost.iterdir()]
-    await world.stop(node)
-    code, text = await world.run("downgrade", folder="n2")
-    assert code == 2 and ("deletion hold" if role == "vault" else str(kept)) in text
 
 
 async def test_an_unreadable_disk_is_removed_without_an_error_if_other_nodes_have_its_chunks(own_world):

@@ -122,7 +122,8 @@ async def move_copy_and_compose(files):
 
 async def expire_and_collect(files, world):
     """Keep only the two newest versions of each file, and delete the chunks that they do not need."""
-    before = {chunk.address for chunk in await files.chunks()}
+    copied = await advance_until(files.chunks, lambda chunks: all(len(chunk.holders) >= COPIES for chunk in chunks))
+    before = {chunk.address for chunk in copied}
     for name, value in (("history_versions", 2), ("history_ms", 0), ("grace_ms", 0)):
         await world.client.change_setting(name, value)
     for key, versions in files.versions.items():
