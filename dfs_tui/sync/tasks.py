@@ -21,7 +21,7 @@ from dfs_core.client.sync_service.config import (
     with_request,
 )
 from dfs_core.client.sync_service.state import current_state, question_digests
-from dfs_core.paths import default_node, operator_dir, own_node
+from dfs_core.paths import Route, default_node, default_route, operator_dir, own_node
 from dfs_core.util.format import shell_line, tilde
 from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.local_fs import expand_home, with_deadline
@@ -69,8 +69,8 @@ def node_target(location: str, operator_folder: str) -> NodeTarget:
     from dfs_core.local import LocalCluster
 
     own = own_node()
-    if not location:  # if this machine has no default node, any node of the local cluster is the default
-        nodes = LocalCluster().nodes() if default_node() is not None else []
+    if not location:  # an empty target means any node of the local cluster only while that is the default
+        nodes = LocalCluster().nodes() if default_route() is not Route.LOCAL else []
         return NodeTarget(data_dir=nodes[0].data_dir) if nodes else NodeTarget()
     if is_remote(location):
         folder = expand_home(operator_folder) if operator_folder else operator_dir()
@@ -106,7 +106,7 @@ async def add(bridge: Bridge, found: CheckedFolder) -> None:
     from dfs_core.client.sync_service.add import add as add_to_list
 
     folder = found.folder
-    options = shell_line(Excluded(folder.excludes).arguments())
+    options = shell_line([*Excluded(folder.excludes).arguments(), *(["--yes"] if found.merge else [])])
     line = f"dfs-core folder add {operands(folder.path, folder.key, options=options)}"
     with bridge.track_action(line, folder.path) as action:
         await _run_blocking(lambda: add_to_list(folder))
@@ -136,7 +136,7 @@ async def move(bridge: Bridge, folder: SyncedFolder, path: str) -> None:
 
     def save() -> None:
         with edit_folders() as known:
-            move_in_list(known, find(known, folder.path), Path(path), is_certain=True)
+            move_in_list(known, find(known, folder.path), Path(path))
 
     with bridge.track_action(f"dfs-core folder move {operands(folder.key, path)}", folder.path) as action:
         await _run_blocking(save, SERVICE_S)  # it looks for every file of the folder

@@ -16,7 +16,7 @@ from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option, warn_if_empty
 from dfs_core.cli.terminal import confirmed, input_lines, out, say
 from dfs_core.errors import ConfigError, DfsError, Expelled, InvalidInput
-from dfs_core.paths import default_node, operator_dir, service_restart, uses_operator
+from dfs_core.paths import Route, default_node, default_route, operator_dir, service_restart
 from dfs_core.problems.advice import MOVE_NODE
 from dfs_core.util.format import format_size, shell_word, short_id
 from dfs_core.util.sudo import with_sudo
@@ -205,9 +205,13 @@ def join(
     The inviting node must be running. Afterwards, run the new node with 'dfs-core node', or add --start to run it
     immediately. With --system, a service runs the node at once.
 
+    A cluster that keeps one copy on one node keeps two once a second node stores files. That node must have room for
+    all files, and cannot be intermittent.
+
     An operator invitation creates no node, but a directory with the credentials for the cluster. That directory is
     --data-dir, else DFS_OPERATOR_DIR, else 'operator' below DFS_HOME.
     """
+    from dfs_core.cli.join_remedies import naming_remedies
     from dfs_core.cli.new_node import NodePlace, place_for_node
     from dfs_core.crypto.invitation import Invitation
     from dfs_core.server.creation.cluster_join import join as join_cluster
@@ -222,7 +226,7 @@ def join(
     else:
         place = place_for_node(data_dir, system=system, chunks=chunks)
     passphrase = unlocking.passphrase()
-    with place.creating():
+    with naming_remedies(invitation, place.directory, chunks, away_s=away, as_json=as_json), place.creating():
         if not operator:
             capacity = _checked_capacity(place.directory, capacity, chunks)
         joined = join_cluster(
@@ -247,7 +251,7 @@ def join(
         return place.start_service() if place.is_system else run_here(data_dir) if start else 0
     if operator:
         out(f"joined cluster {joined.cluster_id} as operator {short_id(joined.node_id)}")
-        is_default = not data_dir and uses_operator()
+        is_default = not data_dir and default_route() is Route.OPERATOR
         option = "" if is_default else f" --operator-dir {shell_word(str(place.directory))}"
         say(f"try it: dfs-core status{option}")
         return 0

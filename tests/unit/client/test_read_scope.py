@@ -20,7 +20,7 @@ async def listed(items):
 async def test_every_read_is_tracked_and_can_be_confirmed(world, tmp_path):
     key, missing = world.key("a"), world.key("missing")
     version = (await world.client.store(key, b"x")).version
-    access = await world.client.create_access("reader")
+    access = await world.client.create_access("reader", all_buckets=True)
     async with Client.connect(world.control) as batching:
         await batching.gather()
         client = world.client
@@ -74,7 +74,7 @@ async def test_a_confirmed_read_moves_to_a_node_that_has_a_leader(own_world, mon
     other = await own_world.join("full")
     await advance_until(lambda: other.full.consensus.leader is not None)
     sockets = (own_world.control, Path(str(other.ready_line["control"])))
-    monkeypatch.setattr("dfs_core.client.api.client.meant_node", lambda _: SelectedNode(sockets, ""))
+    monkeypatch.setattr("dfs_core.client.api.client.nodes_at", lambda _: SelectedNode(sockets, ""))
     async with Client.connect() as client:
         with own_world.without_leader():
             assert (await client.stat(own_world.key("a"))).stale
