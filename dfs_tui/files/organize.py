@@ -255,23 +255,23 @@ class OrganizeActions(Controller):
         begun = {new: row for new, row in folders.items() if not self._interrupted_ms(row, new[:-1])}
         merged = [new for new in begun if index.has(new)]
         if moves and begun:
-            self.run(self._confirm_access_left(list(begun.values()), confirm_target), "rename")
+            self.run(self._confirm_users(list(begun.values()), confirm_target), "rename")
         else:
             confirm_target()
 
-    async def _confirm_access_left(self, folders: Sequence[str], then: Callable[[], None]) -> None:
-        """Call `then`. If access keys name the `folders` that are about to move, first ask the user to confirm."""
-        from dfs_core.client.operations.access_left_behind import access_left_behind  # imported for a faster start
+    async def _confirm_users(self, folders: Sequence[str], then: Callable[[], None]) -> None:
+        """Call `then`. If machines or access keys use the `folders` that are about to move, first ask the user."""
+        from dfs_core.client.operations.folder_users import folder_users  # imported for a faster start
 
         bridge = self.bridge
-        found = await bridge.result_or_error(bridge.source.call(lambda client: access_left_behind(client, folders)))
+        found = await bridge.result_or_error(bridge.source.call(lambda client: folder_users(client, folders)))
         if bridge is not self.bridge:
             return
         if isinstance(found, str):
             self.show_message(f"Nothing was moved: {found}", Level.ERROR)
         elif found:
             text = [fmt.sentence(fmt.printable(each)) for each in found]
-            self.app.keys.confirm_change("Move it without its access keys?", text, Answer("Move", then), danger=True)
+            self.app.keys.confirm_change("Move it although it is in use?", text, Answer("Move", then), danger=True)
         else:
             then()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 from collections.abc import Sequence
 
 import click
@@ -19,9 +20,9 @@ from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client import Client, DfsError, InvalidInput, NotFound, Refused
 from dfs_core.client.connections.connection import is_node_unreachable
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.operations.access_left_behind import access_left_behind
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.folder_transfer import unfinished_move
+from dfs_core.client.operations.folder_users import folder_users
 from dfs_core.client.operations.transfer import Pair, PairTransfer, TransferPlan, plan_transfer
 from dfs_core.client.operations.warning_types import Overwrite
 from dfs_core.client.texts.unfinished_move_text import finish_advice
@@ -59,7 +60,7 @@ def mv(
     the command. The repeated command does not overwrite files that were stored below NEW/ after the move began.
 
     A number of copies that is set for OLD, or for anything in it, moves too. A folder that already has files keeps its
-    number. An access key for OLD does not move, so the command asks first if there is one.
+    number. On a terminal, the command asks first if machines sync OLD, or access keys are limited to it.
     """
     if give_up and not recursive:
         raise click.UsageError("--give-up needs -r")
@@ -126,7 +127,7 @@ async def _transfer(
         refuse_folders(*olds)
     pairs = [Pair(*_names(old, new), recursive) for old in dict.fromkeys(olds)]
     plan = await with_wait_notice(client, plan_transfer(client, pairs, move=move, version=version))
-    if move and not await _may_leave_access(client, plan, [*olds, new], yes=yes):
+    if move and not await _may_move(client, plan, yes=yes):
         out("not confirmed: nothing was changed")
         return 1
     is_one_file = len(plan.transfers) == 1 and not plan.transfers[0].is_folder
@@ -140,18 +141,15 @@ async def _transfer(
     return exit_code_of_all(outcome.errors)
 
 
-async def _may_leave_access(client: Client, plan: TransferPlan, arguments: Sequence[str], *, yes: bool) -> bool:
-    """Return whether the move may begin, which needs a confirmation if access keys name its folders."""
+async def _may_move(client: Client, plan: TransferPlan, *, yes: bool) -> bool:
+    """Name the machines and access keys that use the moving folders. Return False if a person then declines."""
     folders = [each.source for each in plan.transfers if each.is_folder and not each.is_resumed]
-    sentences = await with_wait_notice(client, access_left_behind(client, folders))
+    sentences = await with_wait_notice(client, folder_users(client, folders))
     for sentence in sentences:
         say(sentence)
-    if not sentences or yes:
-        return True
-    try:
-        return confirmed("Move anyway?")
-    except InvalidInput as error:
-        raise with_commands(error, {"move anyway": retyped(*arguments, add=["--yes"])}) from None
+    # A program that captures the output may still pass on its terminal as the input.
+    is_at_terminal = sys.stdin.isatty() and sys.stderr.isatty()
+    return not sentences or yes or not is_at_terminal or confirmed("Move anyway?")
 
 
 async def _destination_folder(client: Client, olds: Sequence[str], new: str, *, literal: bool) -> str:

@@ -1,19 +1,23 @@
 """`dfs-core access`: the rights of new access keys, and what revoking one prints."""
 
+import io
 import shlex
+import sys
 
 import pytest
 from msgspec.structs import replace
 
 from dfs_core.client import BucketScope, InvalidInput
+from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.encoding.admin_messages import CreateAccess
+from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.model.s3.access_rules import KeyStatement, expiry
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import ACL, LIFECYCLE, POLICY
 from tests.unit.gateway.conftest import policy
 
-from .command import printed_commands
+from .command import Typed, printed_commands
 
 ODD_NAME = "-Anna's $PHONE"
 
@@ -177,18 +181,33 @@ async def test_a_restriction_that_is_empty_or_would_match_nothing_is_refused(own
     assert not await own_world.client.list_access()
 
 
-async def test_a_folder_that_a_key_names_is_moved_only_after_a_confirmation(own_at, own_world):
+async def test_only_a_person_is_asked_before_a_folder_of_keys_or_machines_moves(own_at, own_world, monkeypatch):
     client = own_world.client
-    for key in ("home/one/a", "home/one-old/a", "home/two/a"):
+    for key in ("home/one/a", "home/one-old/a", "home/two/a", "work/jobs/a", "work/plans/a"):
         await client.store(key, b"")
     await client.create_access("phone", buckets=["family", "home/one"])
-    await client.create_access("laptop", bucket="home/two/inner")
+    await client.create_access("tablet", bucket="home/two/inner")
     await client.create_access("all", all_buckets=True)
-    assert (await own_at("mv", "-r", "home/one-old", "old")).code == 0
-    assert (await own_at("cp", "-r", "home/one", "copy")).code == 0
-    for folder, name in (("home/one", "phone"), ("home/two", "laptop")):
-        refused = await own_at("mv", "-r", folder, f"{folder} moved")
-        assert refused.code == 2 and refused.err.count("does not follow") == 1 and f"key {name} " in refused.err
-        await client.stat(f"{folder}/a")
-        assert (await own_at(*printed_commands(refused)[0])).code == 0
-        await client.stat(f"{folder} moved/a")
+    await SharedClient(client).send(ReportFolder("1", "/jobs", "work/jobs"))
+    machine = (await client.remembered_folders())[0].machine
+
+    async def move(old, *options, typed="n\n", watched=True):
+        monkeypatch.setattr(sys, "stdin", Typed(typed) if typed else io.StringIO())
+        return await own_at("mv", "-r", old, f"{old} moved", *options, watched=watched)
+
+    for unused in ("home/one-old", "work/plans"):
+        assert (await move(unused)).code == 0
+    assert (await own_at("cp", "-r", "home/one", "copy", watched=True)).code == 0
+    for folder, user in (
+        ("home/one", "key phone "),
+        ("home/two", "key tablet "),
+        ("work", f"{machine} syncs work/jobs/"),
+    ):
+        declined = await move(folder)
+        assert declined.code == 1 and user in declined.err and declined.err.count("dfs-core: ") == 1
+    assert (await move("home/one", typed="y\n")).code == 0
+    assert (await move("home/two", typed="")).code == 0
+    assert (await move("work/jobs", watched=False)).code == 0
+    assert (await move("work", "--yes")).code == 0
+    for key in ("home/one moved/a", "home/two moved/a", "work moved/jobs moved/a"):
+        await client.stat(key)

@@ -1,10 +1,11 @@
-"""Find the access keys that name a folder which is about to move.
+"""Find the machines that sync a folder which is about to move, and the access keys that are limited to it.
 
-A key belongs to a path. After the move it would open whatever next gets the old name, so the user is asked first.
+Both belong to a path, so a person who moves the folder is asked first. A program is never asked.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 
@@ -16,14 +17,21 @@ if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
 
 
-async def access_left_behind(client: Client, folders: Collection[str]) -> list[str]:
-    """Return a sentence for each access key that names one of `folders`, or a folder in it."""
+async def folder_users(client: Client, folders: Collection[str]) -> list[str]:
+    """Return a sentence for each machine and each access key that names one of `folders`, or a folder in it."""
     if not folders:
         return []
     moving = tuple(to_nfc(f"{folder.rstrip('/')}/") for folder in folders)
     with confirmed_reads():
         keys = await client.list_access()
-    sentences = []
+    synced: defaultdict[str, list[str]] = defaultdict(list)
+    for folder in await client.remembered_folders():
+        if to_nfc(f"{folder.key}/").startswith(moving):
+            synced[folder.machine].append(f"{folder.key}/")
+    sentences = [
+        f"the machine {machine} syncs {', '.join(names)}, and stops until its user responds"
+        for machine, names in synced.items()
+    ]
     for key in keys:
         if key.public:  # `ending_settings` reports public access
             continue
