@@ -58,7 +58,10 @@ def confirm_giving_up(lost: LostFiles, *, yes: bool = False) -> bool:
 
 async def give_up(client: Client, lost: LostFiles) -> int:
     """Give up the files of the survey `lost`, print the result, and return the exit code."""
-    outcome = await give_up_lost_files(client, lost, PeriodicProgress("lost version", "deleted"))
+    progress = PeriodicProgress("lost version", "deleted")
+    outcome = await give_up_lost_files(
+        client, lost, progress, lambda intact: out(printable(texts.intact_version_text(intact)))
+    )
     out(texts.outcome_text(outcome))
     for failure in outcome.failures:
         say(printable(failure))

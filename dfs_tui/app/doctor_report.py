@@ -6,15 +6,14 @@ import re
 
 from dfs_tui.widgets.cells import Cell, Tone
 from dfs_tui.widgets.format import printable, wrap
+from dfs_tui.widgets.text_dialog import text_width
 
-_DIALOG_WIDTH_MAX = 140  # as in the style sheet
-_DIALOG_MARGIN = 14
 _MARK_WIDTH = 6
 
 
 def report_lines(output: str, screen_width: int) -> list[Cell]:
     """Return the findings in `output` as wrapped lines, the worst first."""
-    width = max(min(screen_width, _DIALOG_WIDTH_MAX) - _DIALOG_MARGIN, 20)
+    width = text_width(screen_width)
     findings = re.findall(r"^(\S+) +(.*(?:\n .*)*)", output, re.MULTILINE)  # advice is on an indented line
     lines: list[Cell] = []
     for mark, text in sorted(findings, key=lambda each: (each[0] != "WRONG", each[0] == "ok")):

@@ -12,6 +12,13 @@ from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable
 
 _COLUMNS = (Column("text", "", 20, flex=1),)
+_DIALOG_WIDTH_MAX = 140  # as in the style sheet
+_DIALOG_MARGIN = 14
+
+
+def text_width(screen_width: int) -> int:
+    """Return the width to which the lines of a `TextDialog` must be wrapped."""
+    return max(min(screen_width, _DIALOG_WIDTH_MAX) - _DIALOG_MARGIN, 20)
 
 
 class TextDialog(ListDialog[str]):

@@ -1,5 +1,6 @@
 """`lost --give-up-all` gives up exactly the files that no machine can have, however many they are."""
 
+import re
 from datetime import UTC, datetime, timedelta
 from random import Random
 
@@ -9,6 +10,7 @@ from dfs_core.client.operations import lost_files
 from dfs_core.client.operations.lost_files import give_up_lost_files, survey_lost_files
 from dfs_core.model.ids import Address
 from dfs_core.replication.workers import audit
+from dfs_core.util.format import format_wall
 from tests.cluster.problems.cluster_setup import lose_voter_and_force, start_again
 from tests.cluster.problems.machine_rows import add_disk
 from tests.support.virtual_time import advance_until
@@ -65,6 +67,36 @@ async def test_each_lost_file_gets_its_newest_intact_version_or_is_removed(world
     assert (await client.settings()).settings == settings
     await advance_until(client.health, lambda health: not health.report.lost_chunks)
     assert await world.run("lost", "--give-up-all") == (0, "no file is lost\n")
+
+
+async def test_no_file_is_set_back_past_a_removal_or_to_a_version_from_another_folder(world):
+    client = world.client
+    earlier = {
+        "shared/deleted": "shared/deleted",
+        "shared/moved": "private/moved",
+        "shared/returned": "shared/returned",
+    }
+    for key in (*earlier.values(), "shared/saved"):
+        await client.store(key, content(key))
+    await client.remove("shared/deleted")
+    await client.move("shared/returned", "private/returned")
+    await client.store("private/saved", b"draft")
+    await store_lost(world, "shared/deleted", "private/moved", "private/returned", "private/saved")
+    for name in ("moved", "returned", "saved"):
+        await client.move(f"private/{name}", f"shared/{name}")
+    (removal,) = [row async for row in client.history("shared/deleted") if row.removed]
+    await client.change_setting("removed_ms", removed_ms := 400 * 86_400_000)
+
+    code, output = await world.run("lost", "--give-up-all")
+
+    assert code == 0, output
+    assert await files_of(world) == {"shared/saved": content("shared/saved")}
+    assert "shared/saved: set back to its version of" in output
+    assert f"shared/deleted: removed. Until {format_wall(removal.stored_ms + removed_ms)}" in output
+    assert "from private/moved: dfs-core restore" in output
+    for command in re.findall("dfs-core (restore .*)", output):
+        assert (await world.run(*command.split()))[0] == 0
+    assert (await files_of(world)).items() > {(key, content(name)) for key, name in earlier.items()}
 
 
 async def test_a_file_stays_that_was_repaired_replaced_or_lost_during_the_question(world):

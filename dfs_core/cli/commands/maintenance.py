@@ -178,8 +178,9 @@ def lost(
     Current versions stay until they are restored, replaced or removed.
 
     --give-up-all deletes all lost versions after confirmation. A file whose current version is lost gets its newest
-    intact version, or is removed if it has none. Nothing is given up while an offline node or a missing disk may have
-    it. With either option, synced folders keep their own copies of the files.
+    intact version from the same folder, unless it was deleted since that version. Otherwise the file is removed, and if
+    it has an intact version, the command says how to restore it. Nothing is given up while an offline node or a missing
+    disk may have it. With either option, synced folders keep their own copies of the files.
 
     The exit code is 0 if nothing is lost, or everything was restored or given up, and 1 if something is still lost.
     """

@@ -6,6 +6,7 @@ only the versions that both searches have found. Both work in batches, and keep 
 
 from __future__ import annotations
 
+import time
 from array import array
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -16,6 +17,7 @@ from typing import TYPE_CHECKING
 from dfs_core.client.api.version_notes import note_given_up
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connections.read_scope import confirmed_reads
+from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.client.operations.conditional_removal import remove_if_current
 from dfs_core.errors import DfsError, KeyNotFound, QuotaExceeded, Refused
 from dfs_core.limits import LOOKUP_KEYS_MAX, METADATA_OPS_IN_FLIGHT
@@ -27,6 +29,7 @@ from dfs_core.problems.name_lists import NAMES_MAX
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
     from dfs_core.encoding.admin_messages import HealthItem
+    from dfs_core.encoding.control_messages import KeyEntry
 
 BATCH_VERSIONS = 2048
 _BUCKETS = 4096
@@ -78,12 +81,25 @@ class LostFiles:
             self.files_by_folder[folder] = self.files_by_folder.get(folder, 0) + 1
 
 
+@dataclass(frozen=True)
+class IntactVersion:
+    """The earlier version `entry` of the given-up file at `key`."""
+
+    key: str
+    entry: KeyEntry
+    expires_ms: int = 0  # set if the file was removed, so that only its history has the version
+
+    @property
+    def is_set_back(self) -> bool:
+        return not self.expires_ms
+
+
 @dataclass
 class GivenUp:
     """What `give_up_lost_files` has done."""
 
     restored: int = 0  # files that got an earlier version
-    removed: int = 0  # files without an intact version
+    removed: int = 0  # files without a version to go back to
     deleted: int = 0  # versions
     left: int = 0  # versions that still cannot be read
     failures: list[str] = field(default_factory=list)  # the first reasons for that
@@ -113,19 +129,24 @@ async def survey_lost_files(client: Client) -> LostFiles:
 
 
 async def give_up_lost_files(
-    client: Client, lost: LostFiles, progress: Callable[[int, int], None] = lambda _done, _total: None
+    client: Client,
+    lost: LostFiles,
+    progress: Callable[[int, int], None] = lambda _done, _total: None,
+    report: Callable[[IntactVersion], None] = lambda _intact: None,
 ) -> GivenUp:
     """Delete the versions of the survey `lost` that are still lost.
 
-    A file whose current version is among them first gets its newest intact version, or is removed if it has none.
-    `progress` gets the number of deleted versions and their total. An interrupted run can be repeated.
+    A file whose current version is among them is first set back to an earlier version, or removed. `report` gets each
+    of these files that has an intact version. `progress` gets the number of deleted versions and their total. An
+    interrupted run can be repeated.
     """
     outcome = GivenUp()
+    removed_ms = next(each.value for each in (await client.settings()).settings if each.name == "removed_ms")
     with confirmed_reads():
         async for lost_items, spared in _unreadable_batches(client):
             confirmed_items = [item for item in lost_items if item.version in lost.numbers]
             deleted_before = outcome.deleted
-            await _Batch(client, lost, outcome).give_up(confirmed_items)
+            await _Batch(client, lost, outcome, report, removed_ms).give_up(confirmed_items)
             outcome.left += spared + len(lost_items) - (outcome.deleted - deleted_before)
             progress(outcome.deleted, lost.versions)
     return outcome
@@ -164,11 +185,23 @@ async def _current_numbers(client: Client, items: Sequence[HealthItem]) -> set[i
     return numbers
 
 
+def _folder_of(key: str) -> str:
+    return to_nfc(key.rpartition("/")[0])
+
+
 class _Batch:
     """Gives up some versions. The note comes first, so that no sync sees a change without it."""
 
-    def __init__(self, client: Client, lost: LostFiles, outcome: GivenUp) -> None:
+    def __init__(
+        self,
+        client: Client,
+        lost: LostFiles,
+        outcome: GivenUp,
+        report: Callable[[IntactVersion], None],
+        removed_ms: int,
+    ) -> None:
         self._client, self._lost, self._outcome = client, lost, outcome
+        self._report, self._removed_ms = report, removed_ms
         self._numbers_by_key: defaultdict[str, list[int]] = defaultdict(list)
 
     async def give_up(self, items: Sequence[HealthItem]) -> None:
@@ -189,29 +222,50 @@ class _Batch:
 
     async def _replace(self, item: HealthItem) -> None:
         """Make an intact version or a removal current instead of the lost version, unless the file has changed."""
-        if intact_number := await self._newest_intact_number(item):
-            await self._client.restore(item.key, intact_number, expects=item.version)
+        intact = await self._intact_version(item)
+        if intact and intact.is_set_back:
+            await self._client.restore(item.key, intact.entry.version, expects=item.version)
             self._outcome.restored += 1
         else:
             await remove_if_current(self._client, item.key, item.version)
             self._outcome.removed += not is_hidden(item.key)
+        if intact and not is_hidden(item.key):
+            self._report(intact)
 
-    async def _newest_intact_number(self, item: HealthItem) -> int:
-        """Return the number of the file's newest intact version before `item`, or 0 if it has none.
+    async def _intact_version(self, item: HealthItem) -> IntactVersion | None:
+        """Return the version to which the file of `item` is set back, or else its newest intact one, or None.
 
-        Raises Refused if an earlier version has become unreadable since the survey, as when a node goes offline.
+        A file is set back only within its folder, and never past a removal or a move out of that folder. Other people
+        may read the folder, or have a link to the file, and any other version was not meant for them.
+
+        Raises Refused if such a version has become unreadable since the survey, as when a node goes offline.
         """
+        folder = _folder_of(item.key)
+        removal_ms = int(time.time() * 1000)  # a version expires with the first removal after it
+        may_go_back, newest = True, None
         async with aclosing(self._client.history(item.key)) as rows:
             async for row in rows:
-                if row.renamed_to:  # earlier rows belong to another file
-                    break
-                if row.removed or row.version >= item.version:
+                if row.version >= item.version:
                     continue
-                if not row.chunks or (await self._client.stat(row.key, row.version)).entry.copies:
-                    return row.version
-                if row.version not in self._lost.numbers:
+                if row.removed:
+                    may_go_back, removal_ms = False, min(removal_ms, row.stored_ms)
+                    continue
+                is_in_folder = _folder_of(row.key) == folder
+                is_allowed = may_go_back and is_in_folder
+                if newest and not may_go_back:
+                    break
+                if (is_allowed or not newest) and await self._is_readable(row):
+                    if is_allowed:
+                        return IntactVersion(item.key, row)
+                    newest = IntactVersion(item.key, row, removal_ms + self._removed_ms)
+                elif is_allowed and row.version not in self._lost.numbers:
                     raise Refused("unreadable", f"its earlier version {row.version} cannot be read at the moment")
-        return 0
+                if row.renamed_from and not is_in_folder and _folder_of(row.renamed_from) == folder:
+                    may_go_back = False
+        return newest
+
+    async def _is_readable(self, row: KeyEntry) -> bool:
+        return not row.chunks or bool((await self._client.stat(row.key, row.version)).entry.copies)
 
     async def _delete_versions(self, key: str) -> None:
         numbers = self._numbers_by_key[key]

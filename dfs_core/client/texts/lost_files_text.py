@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dfs_core.problems.too_old import too_old
-from dfs_core.util.format import counted
+from dfs_core.util.format import command_line, counted, format_wall
 
 if TYPE_CHECKING:
-    from dfs_core.client.operations.lost_files import GivenUp, LostFiles
+    from dfs_core.client.operations.lost_files import GivenUp, IntactVersion, LostFiles
 
 DELETION_PAUSED = (
     "nothing can be given up while deleting is paused after a recovery: 'dfs-core recovery lift' ends the pause, and"
@@ -35,8 +35,8 @@ def question_lines(lost: LostFiles) -> list[str]:
     lines += [
         "First sync every computer, rejoin every vault and import old disks ('dfs-core recovery import DIR'): they may"
         " still have these files.",
-        "Giving up deletes the lost versions for good. A file with an intact earlier version gets that version, and the"
-        " others are removed.",
+        "Giving up deletes the lost versions for good. A file gets its newest intact version from the same folder,"
+        " unless it was deleted since that version. The other files are removed.",
         "A note makes synced folders keep their own copies for a year. Syncs of dfs 0.16.0 and older ignore the note,"
         " and may delete those copies: upgrade them first.",
     ]
@@ -62,6 +62,17 @@ def nothing_lost_text(lost: LostFiles) -> str:
         f"nothing was given up: {counted(lost.spared, 'version')} cannot be read, but an offline node or a missing disk"
         " may have the data. Bring it back, or remove it if it is gone for good; 'dfs-core health' names it"
     )
+
+
+def intact_version_text(intact: IntactVersion) -> str:
+    """Return the line about a file that was set back, or that was removed although it has an intact version."""
+    entry = intact.entry
+    version = f"version of {format_wall(entry.stored_ms)}"
+    if intact.is_set_back:
+        return f"{intact.key}: set back to its {version}"
+    origin = f"a deleted {version}" if entry.key == intact.key else f"a {version} from {entry.key}"
+    command = command_line(["restore", "--version", str(entry.version)], intact.key)
+    return f"{intact.key}: removed. Until {format_wall(intact.expires_ms)}, this brings back {origin}: {command}"
 
 
 def outcome_text(outcome: GivenUp) -> str:

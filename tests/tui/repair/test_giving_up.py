@@ -21,6 +21,7 @@ async def test_the_remedy_names_the_lost_files_and_gives_them_up(own_world):
         assert "docs/[b]edited, docs/only" in drive.text and "First sync every computer" in drive.text
         await drive.press("y")
         await drive.sees("1 file removed, 1 set back")
+        await drive.sees("docs/[b]edited: set back to its version of")
     assert await own_world.client.retrieve("docs/[b]edited") == b"earlier"
 
 
