@@ -42,6 +42,7 @@ def _add_command(folder: SyncedFolder, key: str, where: NodeSelector, *more: str
         *(() if folder.links == "keep" else ("--links", folder.links)),
         *(("--outside-links",) if folder.outside_links else ()),
         *Excluded(folder.excludes, folder.exclude_caches, folder.includes).arguments(),
+        *(("--limit-rate", str(folder.limit_rate)) if folder.limit_rate else ()),
         *where.arguments(),
         *more,
     ]

@@ -14,6 +14,7 @@ import click
 from dfs_core.cli.command_hints import IGNORED, IN_MOUNT, is_marked_remote, plain_key
 from dfs_core.cli.run import QUEUED_ARGUMENTS, NodeSelector, with_client
 from dfs_core.cli.terminal import say
+from dfs_core.client.texts.rate_text import parse_rate
 from dfs_core.client.texts.timespec import parse_any_moment, parse_duration, parse_moment
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import MIB
@@ -295,6 +296,14 @@ def links_option(action: str = "store", default: str = "follow") -> Callable[[Co
 
 outside_links_option = click.option(
     "--outside-links", is_flag=True, help="When downloading, also create symlinks that may point outside the directory."
+)
+
+
+limit_rate_option = click.option(
+    "--limit-rate",
+    metavar="RATE",
+    type=_ParsedType("rate", parse_rate),
+    help="Transfer at most this many bytes per second, such as 500K or 2M.",
 )
 
 

@@ -47,6 +47,11 @@ class Segment(NamedTuple):
         """The number of bytes that are sent."""
         return len(self.head) + len(self.body)
 
+    @property
+    def new_bytes(self) -> int:
+        """The number of the file's bytes that the body stands for."""
+        return int(HEADER.unpack_from(self.head)[1])
+
 
 def compress(data: memoryview) -> bytes | None:
     """Return `data` as one zstd frame, or None if that saves less than 1/32. CPU-bound.
@@ -122,12 +127,14 @@ class DeltaDecoder:
         malformed: type[DfsError] = InvalidInput,
         on_segment: Callable[[], Awaitable[None]] | None = None,
         redeem: Callable[[memoryview], Awaitable[bytes]] | None = None,
+        read_weighted: Callable[[memoryview, float], Awaitable[int]] | None = None,
     ) -> None:
         """`malformed` is raised for a damaged stream. `on_segment` is awaited when a segment has been read.
 
         `redeem` returns the bytes that a receipt stands for. Without it, the stream must have no receipts.
+        `read_weighted` replaces `read_into` for encoded bytes, and is told how many new bytes each of them stands for.
         """
-        self._redeem = redeem
+        self._redeem, self._read_weighted = redeem, read_weighted
         self._read_into, self._read_base, self._malformed, self._on_segment = (
             read_into,
             read_base,
@@ -186,7 +193,7 @@ class DeltaDecoder:
             self._plain_left = new
         else:
             data = memoryview(bytearray(copies * COPY.size + sent))
-            await self._fill(data)
+            await self._fill(data, new / len(data))
             self._pieces = await asyncio.to_thread(self._parse, data[: -sent or None], data[len(data) - sent :], new)
         if self._on_segment is not None:
             await self._on_segment()
@@ -205,8 +212,9 @@ class DeltaDecoder:
         pieces.append(new)
         return pieces
 
-    async def _fill(self, buffer: memoryview) -> None:
-        if await self._read_into(buffer) != len(buffer):
+    async def _fill(self, buffer: memoryview, weight: float = 1.0) -> None:
+        reading = self._read_weighted(buffer, weight) if self._read_weighted else self._read_into(buffer)
+        if await reading != len(buffer):
             raise self._error("it ends within a segment")
 
     def _error(self, reason: str) -> DfsError:

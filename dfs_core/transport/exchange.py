@@ -141,6 +141,10 @@ class Exchange(BaseExchange, Generic[Reply]):
         """
         self._state.incoming.widen_window(min(window, STREAM_CREDIT_BYTES))
 
+    def grant_credit_at_once(self) -> None:
+        """Grant credit after every read, so that the other side does not take a very slow reader for a stalled one."""
+        self._state.incoming.grants_at_once = True
+
     def set_pressure(self, is_memory_short: bool) -> None:
         """Narrow the window of the incoming stream while memory is short, and widen it again afterwards."""
         if is_memory_short:

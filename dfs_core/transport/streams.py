@@ -117,6 +117,7 @@ class ReceiveStream:
         self._temporary: memoryview | None = None  # receives the data for which the reader has offered no room
         self._temporary_bytes = 0
         self._unread: deque[memoryview] = deque()  # earlier temporary buffers, oldest first
+        self.grants_at_once = False  # see `credit_due`
         self.ending = False  # the header of the last frame has arrived
         self.ended = False  # the payload of the last frame has arrived too
 
@@ -247,9 +248,9 @@ class ReceiveStream:
         """Return the flow control credit to grant to the sender now, and count it as granted.
 
         The credit fills the window again. To save CREDIT frames, it is 0 until more than half of the smallest window
-        has been read since the last grant. It is also 0 if the stream is ending.
+        has been read since the last grant, unless `grants_at_once` is set. It is also 0 if the stream is ending.
         """
-        if self.ending or self._read_since_grant <= self._window.smallest // 2:
+        if self.ending or self._read_since_grant <= (0 if self.grants_at_once else self._window.smallest // 2):
             return 0
         self._window.delivered(self._read_since_grant, now)
         self._granted -= self._read_since_grant

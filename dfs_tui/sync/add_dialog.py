@@ -1,4 +1,4 @@
-"""The dialog that asks for a directory to sync, its name in the cluster, and the files to exclude."""
+"""The dialog that asks for a directory to sync, its name in the cluster, the files to exclude, and a speed limit."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from typing import ClassVar
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 
+from dfs_core.client import InvalidInput
+from dfs_core.client.texts.rate_text import parse_rate
 from dfs_core.util.format import shell_line
 from dfs_tui.cluster.local_fs import list_directory
 from dfs_tui.sync.state import FolderChoices
@@ -23,7 +25,7 @@ _SERVICE = (
 
 
 class AddFolderDialog(PathDialog[FolderChoices]):
-    """A path dialog with two optional fields, which up and down reach."""
+    """A path dialog with three optional fields, which up and down reach."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("down", "app.focus_next", show=False),
@@ -49,19 +51,37 @@ class AddFolderDialog(PathDialog[FolderChoices]):
             compact=True,
             select_on_focus=False,
         )
+        self._limit = Field(
+            "" if initial.limit_rate is None else str(initial.limit_rate),
+            placeholder="full speed; for example 500K or 2M per second",
+            compact=True,
+            select_on_focus=False,
+        )
 
     def compose(self) -> ComposeResult:
-        optional = self.field("as", self._key), self.field("exclude", self._patterns)
+        optional = self.field("as", self._key), self.field("exclude", self._patterns), self.field("limit", self._limit)
         yield self.frame(self.heading, self._row, *optional, self._below)
 
     def on_mount(self) -> None:
         if self._key.value:  # the user has come back to choose another name
             self.call_after_refresh(self._key.focus)
 
-    def _chosen(self, path: str) -> FolderChoices:
-        return FolderChoices(path, self._key.value.strip().strip("/"), tuple(split(self._patterns.value)))
+    def _typed(self, path: str) -> FolderChoices:
+        """Return the values of the fields. Raises InvalidInput if the limit is invalid."""
+        key, limit = self._key.value.strip().strip("/"), self._limit.value.strip()
+        return FolderChoices(path, key, tuple(split(self._patterns.value)), parse_rate(limit) if limit else None)
+
+    def _chosen(self, path: str) -> FolderChoices | None:
+        try:
+            return self._typed(path)
+        except InvalidInput:  # `_effect` shows the reason
+            return None
 
     def _effect(self, path: str) -> list[Cell]:
-        name = self._chosen(path).key or path.rstrip("/").rpartition("/")[2]
+        try:
+            chosen = self._typed(path)
+        except InvalidInput as error:
+            return [cell(fmt.printable(str(error)), "warn")]
+        name = chosen.key or path.rstrip("/").rpartition("/")[2]
         folder = "the folder of the same name" if name in ("", "~", ".", "..") else f"{fmt.printable(name)}/"
         return [cell(f"It will be synced with {folder} in the cluster.", "dim"), cell(_SERVICE)]

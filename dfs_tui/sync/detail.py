@@ -38,6 +38,7 @@ def settings_section(one: FolderWithState, width: int) -> Section:
         ("deletions", "are synced" if folder.delete else "are not synced"),
         ("excludes", "  ".join([*folder.excludes, *["cache directories"] * folder.exclude_caches])),
         ("includes", "  ".join(folder.includes)),
+        *([("limit", fmt.rate(folder.limit_rate))] if folder.limit_rate else []),
         ("added", _when(folder.added_ms, "")),
     )
     return Section("Settings", [line for label, text in fields for line in labelled(label, text, width)])

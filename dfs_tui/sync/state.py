@@ -23,11 +23,12 @@ class FolderWithState(NamedTuple):
 
 
 class FolderChoices(NamedTuple):
-    """A directory to sync as the user has typed it, its folder in the cluster ("" for its name), and its excludes."""
+    """A directory to sync as the user has typed it, its folder in the cluster ("" for its name), and its options."""
 
     path: str
     key: str = ""
     excludes: tuple[str, ...] = ()
+    limit_rate: int | None = None
 
 
 class FolderIssue(NamedTuple):

@@ -82,7 +82,7 @@ def node_target(location: str, operator_folder: str) -> NodeTarget:
 
 
 async def check_folder(choices: FolderChoices, target: Callable[[], NodeTarget]) -> CheckedFolder:
-    """Check whether a directory can be synced as chosen, or, if it is synced already, can get more excludes.
+    """Check whether a directory can be synced as chosen, or, if it is synced already, can get more excludes or a limit.
 
     `target` returns how to reach the cluster, and may block. Raises SourceError if syncing is not possible or the
     cluster is unreachable.
@@ -90,10 +90,10 @@ async def check_folder(choices: FolderChoices, target: Callable[[], NodeTarget])
     from dfs_core.client.sync_service.add import examine, new_synced_folder
     from dfs_core.client.sync_service.connections import connect
 
-    path, key, excludes = choices
+    path, key, excludes, limit_rate = choices
     try:
         wanted = await _run_blocking(
-            lambda: new_synced_folder(expand_home(path), key, excludes=excludes, reach=target())
+            lambda: new_synced_folder(expand_home(path), key, excludes=excludes, limit_rate=limit_rate, reach=target())
         )
         async with await connect(wanted.reach) as client:
             return await examine(client, wanted)
@@ -106,7 +106,8 @@ async def add(bridge: Bridge, found: CheckedFolder) -> None:
     from dfs_core.client.sync_service.add import add as add_to_list
 
     folder = found.folder
-    options = shell_line([*Excluded(folder.excludes).arguments(), *(["--yes"] if found.merge else [])])
+    limit = [] if folder.limit_rate is None else ["--limit-rate", str(folder.limit_rate)]
+    options = shell_line([*Excluded(folder.excludes).arguments(), *limit, *(["--yes"] if found.merge else [])])
     line = f"dfs-core folder add {operands(folder.path, folder.key, options=options)}"
     with bridge.track_action(line, folder.path) as action:
         await _run_blocking(lambda: add_to_list(folder))

@@ -38,7 +38,7 @@ class PathDialog(AskDialog[Result]):
         label: str,
         initial: str,
         list_directory: ListDirectory,
-        parse: Callable[[str], Result],
+        parse: Callable[[str], Result | None],
         preview: Callable[[str], Sequence[Cell]],
         footer: Callable[[], Sequence[Cell]],
         glyphs: Glyphs,

@@ -22,6 +22,7 @@ from dfs_core.cli.options import (
     SYNCED,
     exclude_options,
     json_option,
+    limit_rate_option,
     links_option,
     node_options,
     outside_links_option,
@@ -82,6 +83,7 @@ def folder() -> None:
 @links_option(default="keep")
 @outside_links_option
 @exclude_options
+@limit_rate_option
 @json_option
 @node_options
 def add(
@@ -94,6 +96,7 @@ def add(
     links: str,
     outside_links: bool,
     excluded: Excluded,
+    limit_rate: int | None,
     as_json: bool,
     where: NodeSelector,
 ) -> int:
@@ -106,7 +109,7 @@ def add(
     deleted or renamed in the cluster, as after a restore, wait for your answer in 'dfs-core folder list'.
 
     To exclude more files from a synced folder, add it again with --exclude. To give it the address of another node, add
-    it again with another --connect.
+    it again with another --connect. The same goes for --limit-rate, where 0 removes the limit.
 
     Example: dfs-core folder add ~/Documents
     """
@@ -123,6 +126,7 @@ def add(
         links=links,
         outside_links=outside_links,
         reach=_node_target(where),
+        limit_rate=limit_rate,
     )
 
     async def check(client: Client, key: str) -> CheckedFolder:

@@ -29,6 +29,7 @@ from dfs_core.cli.options import (
     WholeNumber,
     at_option,
     complete_download,
+    limit_rate_option,
     node_options,
     outside_links_option,
     recursive_option,
@@ -81,6 +82,7 @@ OTHER_PLACE_HINT = "to keep both, name another directory with -o; to replace it,
     help="What to do if the file exists. Default: replace if -o names it, else fail.",
 )
 @outside_links_option
+@limit_rate_option
 @node_options
 def retrieve(
     names: tuple[str, ...],
@@ -92,6 +94,7 @@ def retrieve(
     part: ByteRange | None,
     if_exists: str | None,
     outside_links: bool,
+    limit_rate: int | None,
     where: NodeSelector,
 ) -> int:
     """Retrieve stored files or, with -r, folders. A KEY can be a pattern (see 'dfs-core ls'), or b3:HASH.
@@ -159,7 +162,7 @@ def retrieve(
         return failure_codes.pop() if len(failure_codes) == 1 else PARTIAL
 
     try:
-        return with_client(where, run)
+        return with_client(where, run, limit_rate=limit_rate)
     except NoMajority as error:  # a download needs a majority only if it replaces a file
         advise_stale_download(error, *names, is_folder=recursive)
         raise

@@ -32,6 +32,7 @@ from dfs_core.cli.options import (
     complete_upload,
     exclude_options,
     json_option,
+    limit_rate_option,
     links_option,
     node_options,
     queue_option,
@@ -103,6 +104,7 @@ class StoreOptions(NamedTuple):
 @click.option("--min-copies", type=WholeNumber(1, 10), help="Wait until N copies of each chunk are on disk.")
 @links_option()
 @exclude_options
+@limit_rate_option
 @queue_option
 @json_option
 @node_options
@@ -116,6 +118,7 @@ def store(
     min_copies: int | None,
     links: str,
     excluded: Excluded,
+    limit_rate: int | None,
     queue: bool,
     as_json: bool,
     where: NodeSelector,
@@ -160,7 +163,9 @@ def store(
         _check_queued_paths(paths, options)
     is_queued = queue or QUEUED_FOR in os.environ  # the variable is set when the queue runs the command later
     is_put = click.get_current_context().info_name == "put"
-    return with_client(where, lambda client: _store(client, paths, options, is_put=is_put, is_queued=is_queued))
+    return with_client(
+        where, lambda client: _store(client, paths, options, is_put=is_put, is_queued=is_queued), limit_rate=limit_rate
+    )
 
 
 def _check_options(paths: Sequence[str], options: StoreOptions, *, queue: bool) -> None:

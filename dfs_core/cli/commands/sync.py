@@ -22,6 +22,7 @@ from dfs_core.cli.options import (
     WholeNumber,
     exclude_options,
     json_option,
+    limit_rate_option,
     links_option,
     node_options,
     outside_links_option,
@@ -73,6 +74,7 @@ _REPEAT_PROBLEM_S = 3600.0  # with --watch, the same problem is reported at most
 @links_option()
 @outside_links_option
 @exclude_options
+@limit_rate_option
 @queue_option
 @json_option
 @node_options
@@ -91,6 +93,7 @@ def sync(
     links: str,
     outside_links: bool,
     excluded: Excluded,
+    limit_rate: int | None,
     queue: bool,
     as_json: bool,
     where: NodeSelector,
@@ -147,7 +150,7 @@ def sync(
     def run_and_ask(options: SyncOptions) -> int:
         while True:
             try:
-                return with_client(where, partial(run, options=options), long_running=watch)
+                return with_client(where, partial(run, options=options), long_running=watch, limit_rate=limit_rate)
             except Unconfirmed as error:
                 answered = _answered(options, error)
                 if answered is None:

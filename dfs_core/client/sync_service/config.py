@@ -87,6 +87,7 @@ class SyncedFolder(msgspec.Struct, frozen=True):
     paused: bool = False
     wish: FolderRequest = FolderRequest()
     outside_links: bool = False
+    limit_rate: int | None = None  # bytes per second; 0 is no limit, and None one that the user has not named
 
 
 def default_config_dir() -> Path:

@@ -47,6 +47,7 @@ from dfs_core.client.sync_service.pass_results import (
 )
 from dfs_core.client.sync_service.reporter import host_name
 from dfs_core.client.sync_service.state import LISTED_MAX, FolderState, PendingFile, Question, RecentAction
+from dfs_core.client.transfers.rate_limit import limited_rate
 from dfs_core.client.tree import Problem, is_folder
 from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.errors import (
@@ -123,7 +124,8 @@ class FolderWorker:
             self._woken.clear()
             pauses: Sequence[float] = ERROR_RETRY_S
             try:
-                await self._watch_and_sync()
+                with limited_rate(self._folder.limit_rate):
+                    await self._watch_and_sync()
             except (DfsError, OSError) as error:
                 why = error.explanation if isinstance(error, DfsError) else Explanation(str(error))
                 self._set(state="trouble", problem=str(why), cause=why.problem, advice=why.advice)

@@ -17,6 +17,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.client.connections.connection import is_node_unreachable, label_link_errors, uses_deltas, while_busy
+from dfs_core.client.transfers import rate_limit
 from dfs_core.client.transfers.batch_stream import send_batch
 from dfs_core.client.transfers.download import open_stream
 from dfs_core.client.transfers.upload import (
@@ -267,6 +268,7 @@ async def _send(link: Link, files: Sequence[SmallFile]) -> FilesStored:
     for file in files:
         link.connection.check_understood(file)  # the link itself checks only the fields of the request
     size = sum(len(file.content) for file in files)
+    await rate_limit.wait_for_turn(size)
     if uses_deltas(link) and DELTA_BYTES_MIN <= size <= BATCH_BYTES_MAX and len(files) <= SMALL_FILES_MAX:
         from dfs_core.client.transfers import delta_upload  # imported late: local clients do not need zstd
 
@@ -291,6 +293,7 @@ async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool
     async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S) as exchange:
         reply = await exchange.wait_reply()  # no deadline: the node first fetches the contents from other nodes
         if not reply.sizes:
+            await rate_limit.wait_for_turn(sum(len(one.content) for one in reply.contents))
             return await asyncio.to_thread(_verify_contents, reply.contents, [one.content for one in reply.contents])
         size = sum(reply.sizes)
         if len(reply.sizes) != len(reply.contents) or min(reply.sizes) < 0 or size > size_max:
@@ -298,9 +301,9 @@ async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool
                 f"malformed reply: the node announced {size} bytes, but at most {size_max} were requested"
             )
         data = memoryview(bytearray(size))
-        stream = await open_stream(exchange, delta=request.delta)
+        read = await open_stream(exchange, delta=request.delta)
         exchange.widen_window()
-        if await stream.read_into(data) != size:
+        if await read(data) != size:
             raise RemoteProtocolError(f"malformed reply: the node announced {size} bytes but sent fewer")
     ends = accumulate(reply.sizes)
     contents = [data[end - length : end] for length, end in zip(reply.sizes, ends, strict=True)]

@@ -11,10 +11,12 @@ import contextlib
 import os
 import stat
 import threading
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.transfers import rate_limit
 from dfs_core.client.transfers.download_target import resolve_target
 from dfs_core.errors import FileUnusable, RemoteProtocolError
 from dfs_core.limits import CLIENT_BLOCK_BYTES, DELTA_BYTES_MIN
@@ -74,9 +76,10 @@ class LocalBase:
 
 async def open_decoder(exchange: Exchange, base: LocalBase | None) -> DeltaDecoder:
     """Return the decoder for a download's delta stream, after sending the signature of `base` if there is one."""
+    read = partial(rate_limit.read_into, exchange)
     if base is None:
-        return DeltaDecoder(exchange.read_into, malformed=RemoteProtocolError)
+        return DeltaDecoder(read, malformed=RemoteProtocolError, read_weighted=read)
     await base.send_signature(exchange)
     return DeltaDecoder(
-        exchange.read_into, base.read, malformed=RemoteProtocolError, on_segment=lambda: exchange.send(b"\0")
+        read, base.read, malformed=RemoteProtocolError, on_segment=lambda: exchange.send(b"\0"), read_weighted=read
     )

@@ -23,7 +23,7 @@ from blake3 import blake3
 
 from dfs_core.client.connections.connection import is_own_link_error
 from dfs_core.client.local_files.upload_sources import FileSource, Source
-from dfs_core.client.transfers import upload
+from dfs_core.client.transfers import rate_limit, upload
 from dfs_core.client.transfers.batch_stream import send_batch
 from dfs_core.client.transfers.upload import OutcomeQueries, Progress
 from dfs_core.client.transfers.upload_journal import UploadJournal
@@ -282,7 +282,8 @@ class _DeltaTransfer:
                     await self._moved.wait()
                 if rebuilding.done():  # the node has refused the upload
                     return
-                await send_segment(self._exchange.send, segment)
+                weight = segment.new_bytes / segment.size
+                await send_segment(partial(rate_limit.send, self._exchange, weight=weight), segment)
                 sent += segment.length
                 if self._content.journal is not None:
                     self._unreceipted.append((sent, segment.size))

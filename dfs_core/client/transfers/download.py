@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import os
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -35,6 +36,7 @@ from dfs_core.client.local_files.download_destination import IfExists, Place
 from dfs_core.client.local_files.partial_files import Afterwards, PartialFile
 from dfs_core.client.local_files.safe_renames import FinalName
 from dfs_core.client.local_files.sqlite_files import has_database_size, is_database
+from dfs_core.client.transfers import rate_limit
 from dfs_core.client.transfers.download_blocks import DownloadBlocks
 from dfs_core.client.transfers.download_symlinks import CreatedSymlink, make_symlink
 from dfs_core.client.transfers.download_target import Target, has_content, has_metadata, resolve_target
@@ -55,7 +57,7 @@ from dfs_core.transport.fd_passing import OFFSET_BYTES, can_pass_file, pass_file
 if TYPE_CHECKING:
     from dfs_core.client.transfers.delta_download import LocalBase
     from dfs_core.client.transfers.upload import Progress
-    from dfs_core.transport.delta_stream import DeltaDecoder
+    from dfs_core.transport.delta_stream import ReadInto
     from dfs_core.transport.exchange import Exchange
     from dfs_core.transport.link import Link
 
@@ -97,13 +99,13 @@ def request_for(name: str, *, version: int = 0, start: int = 0, end: int = -1) -
     return RetrieveFile(key=name, version=version, start=start, end=end)
 
 
-async def open_stream(exchange: Exchange, *, delta: bool, base: LocalBase | None = None) -> Exchange | DeltaDecoder:
-    """Return the object from which a download's bytes are read. `delta` says whether a delta was requested."""
+async def open_stream(exchange: Exchange, *, delta: bool, base: LocalBase | None = None) -> ReadInto:
+    """Return the function that reads a download's bytes. `delta` says whether a delta was requested."""
     if not delta:
-        return exchange
+        return functools.partial(rate_limit.read_into, exchange)
     from dfs_core.client.transfers.delta_download import open_decoder  # imported late: local clients do not need zstd
 
-    return await open_decoder(exchange, base)
+    return (await open_decoder(exchange, base)).read_into
 
 
 def _reused_buffers(size: Callable[[], int]) -> Iterator[memoryview]:
@@ -135,7 +137,7 @@ class Retrieval:
         self._link = link
         self._request = request
         self.base = base
-        self._stream: Exchange | DeltaDecoder | None = None
+        self._read: ReadInto | None = None
         self._exchange: Exchange | None = None
         self._remaining = 0  # the announced bytes that have not arrived yet
         self._unread = memoryview(b"")  # the part of `content` that has not been read yet
@@ -159,6 +161,7 @@ class Retrieval:
             self._check_end(blake3(reply.content))
             self.content = reply.content
             self._unread = memoryview(reply.content)
+            await rate_limit.wait_for_turn(len(reply.content))
         return self
 
     async def __aexit__(
@@ -185,9 +188,9 @@ class Retrieval:
         if self._node_waiting:
             self._node_waiting = False
             await self._exchange.finish()  # no file is passed, so the node sends the stream
-        self._stream = self._stream or await open_stream(self._exchange, delta=self._request.delta, base=self.base)
+        self._read = self._read or await open_stream(self._exchange, delta=self._request.delta, base=self.base)
         self._exchange.widen_window(2 * len(buffer))  # the node may send two blocks ahead
-        size = await self._stream.read_into(buffer)
+        size = await self._read(buffer)
         self._remaining -= size
         has_ended = size < len(buffer)
         if self._remaining < 0 or (has_ended and self._remaining):
@@ -342,7 +345,8 @@ async def retrieve_to(
     afterwards = afterwards or Afterwards()
     is_whole = request.start == 0 and request.end == -1
     # Offer to pass the temporary file to a local node, which then writes and hashes the data itself.
-    file_request = msgspec.structs.replace(request, lends=can_pass_file(link), hashes=True)
+    lends = can_pass_file(link) and not rate_limit.is_limited()
+    file_request = msgspec.structs.replace(request, lends=lends, hashes=True)
     base_path = (place.similar or place.path) if is_whole and uses_deltas(link) else None
     async with _local_base(base_path, follow) as base, Retrieval(link, file_request, base=base) as retrieval:
         is_link = request.key and stat.S_ISLNK(retrieval.entry.mode)  # a request by hash always returns the content

@@ -20,6 +20,7 @@ import msgspec
 
 from dfs_core.client.connections.connection import THE_NODE, is_own_link_error, naming_unanswered
 from dfs_core.client.local_files.upload_sources import FileSource, Source
+from dfs_core.client.transfers import rate_limit
 from dfs_core.encoding.control_messages import (
     ComposeFile,
     CopyKey,
@@ -129,7 +130,7 @@ def _pass_descriptor(link: Link, source: Source) -> AbstractAsyncContextManager[
 
     The context yields the token that names the file, or b"" if the data must be sent over the connection.
     """
-    if isinstance(source, FileSource) and source.descriptor >= 0:
+    if isinstance(source, FileSource) and source.descriptor >= 0 and not rate_limit.is_limited():
         return pass_file(link, source.descriptor, source.path)
     return nullcontext(b"")
 
@@ -166,7 +167,7 @@ class _SourceTransfer:
             sent = 0
             async for block in self._source.blocks():
                 if held_back:
-                    await exchange.send(held_back)
+                    await rate_limit.send(exchange, held_back)
                     sent += len(held_back)
                     self._progress(sent)
                     if refusal is None:
@@ -180,7 +181,7 @@ class _SourceTransfer:
             except NotFound:  # the node has aborted this upload, and its reply carries the reason
                 return await exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
             self.end_sent = True
-            await exchange.send(held_back, last=True)
+            await rate_limit.send(exchange, held_back, last=True)
             self._progress(sent + len(held_back))
             return await exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
         finally:

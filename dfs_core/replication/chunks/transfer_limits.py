@@ -1,14 +1,13 @@
-"""Limit the memory that chunks in transit occupy on a node, and the bandwidth that repair uses."""
+"""Limit the memory that chunks in transit occupy on a node."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from dfs_core.clock import Clock
 from dfs_core.limits import (
     DOWNLOAD_WINDOW_BYTES,
     DOWNLOADS_WINDOW_BYTES,
@@ -154,54 +153,3 @@ class PeerShares:
             yield
         finally:
             share.release(count)
-
-
-BURST_S = 1.0  # unused bandwidth accumulates for at most this long
-
-LIMIT_POLL_S = 0.5  # how often a waiting task rereads the limit
-
-
-class Bandwidth:
-    """A token bucket that limits the bytes per second that all repair workers of this node transfer together.
-
-    `limit()` returns the rate, or 0 or less for no limit. It is polled while tasks wait, so a change takes effect right
-    away. A chunk may cost more tokens than are available; the next request then waits longer, which keeps the average
-    rate within the limit.
-    """
-
-    def __init__(self, clock: Clock, limit: Callable[[], int]) -> None:
-        self._clock, self._limit = clock, limit
-        self._tokens = 0.0
-        self._refilled_at: float | None = None
-        self._lock = asyncio.Lock()
-
-    @property
-    def limit(self) -> int:
-        """The current limit in bytes per second, or 0 if there is none."""
-        return max(0, self._limit())
-
-    async def acquire(self, count: int) -> None:
-        """Wait until `count` more bytes may be transferred. Requests are served in order; a cancelled one costs
-        nothing.
-        """
-        async with self._lock:
-            while (limit := self.limit) > 0:
-                self._refill(limit)
-                if self._tokens > 0:
-                    self._tokens -= count
-                    return
-                await self._clock.sleep(min(-self._tokens / limit + 0.001, LIMIT_POLL_S))
-            self._refilled_at, self._tokens = None, 0.0
-
-    def refund(self, count: int) -> None:
-        """Refund `count` bytes that were acquired but not transferred. A negative `count` charges for extra bytes."""
-        if self._refilled_at is not None:
-            self._tokens += count
-
-    def _refill(self, limit: int) -> None:
-        now = self._clock.now()
-        if self._refilled_at is None:
-            self._tokens = limit * BURST_S
-        else:
-            self._tokens = min(self._tokens + (now - self._refilled_at) * limit, limit * BURST_S)
-        self._refilled_at = now

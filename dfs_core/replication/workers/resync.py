@@ -53,13 +53,14 @@ from dfs_core.replication.chunks.chunk_manager import ChunkManager
 from dfs_core.replication.chunks.chunk_requests import FETCH_TIMEOUT_S, SEND_TIMEOUT_S, query_held
 from dfs_core.replication.chunks.local_copies import read_small
 from dfs_core.replication.chunks.pins import DELETION_WAIT_S, approve_on_all_nodes
-from dfs_core.replication.chunks.transfer_limits import Bandwidth, Budget
+from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.repair_queue import Item, PendingCopies, backoff_s
 from dfs_core.replication.workers.repair_requests import RepairRequests, check_revision
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.base import Buffer, ChunkStore
+from dfs_core.util.bandwidth import Bandwidth
 from dfs_core.util.changes import sleep_until
 
 _log = logging.getLogger(__name__)

@@ -25,7 +25,6 @@ from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import reread
 from dfs_core.replication.chunks.missing_copies import ReportingStore
 from dfs_core.replication.chunks.reported_space import ReportedSpace
-from dfs_core.replication.chunks.transfer_limits import Bandwidth
 from dfs_core.replication.chunks.verify import AddressLocks, Verifier
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.waiting_voters import why_voters_wait
@@ -47,6 +46,7 @@ from dfs_core.server.status.lost_disks import lost_disks
 from dfs_core.store.base import Usage
 from dfs_core.store.durable_io import DiskReserve
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.bandwidth import Bandwidth
 
 SCRUB_PACE = 2.0  # at most a third of one core or disk, even after `scrub --now`
 

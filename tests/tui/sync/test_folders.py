@@ -187,13 +187,16 @@ async def test_a_folder_gets_its_name_excludes_and_new_place_without_a_command(o
         await drive.press("3", "A")
         await drive.paste(str(home / "letters"))
         (home / "letters").mkdir()
-        await drive.press("down", *"post", "down", "x")
+        await drive.press("down", *"post", "down", "x", "down", *"500", "enter")
+        assert "write at least 10K" in drive.text
+        await drive.press("K")
         assert "synced with post/ in the cluster" in drive.text
         await drive.press("enter")
         await drive.until(lambda: drive.app.synced.pane.selected)
         await drive.act("Exclude")
         await drive.enter("*.tmp")
         await drive.until(lambda: load_folders()[0].excludes == ("x", "*.tmp"))
+        assert load_folders()[0].limit_rate == 500 * 1024
         with pytest.raises(SourceError, match='choose "Remove"'):
             await tasks.check_folder(FolderChoices(str(home / "letters")), lambda: load_folders()[0].reach)
         (home / "letters").rename(home / "papers")

@@ -529,7 +529,7 @@ async def test_the_next_batches_are_fetched_while_the_disk_is_busy(client, put, 
         assert all_fetched.wait(30)
         return write_batch(*batch)
 
-    monkeypatch.setattr("dfs_core.client.folders.batch_listing_and_hashing.BATCH_BYTES_MAX", MIB // 2)
+    monkeypatch.setattr("dfs_core.client.transfers.rate_limit.BATCH_BYTES_MAX", MIB // 2)
     monkeypatch.setattr("dfs_core.client.folders.retrieve.write_batch", write_late)
     monkeypatch.setattr(client, "retrieve_files", counted)
     await bring(client, tmp_path / "out")

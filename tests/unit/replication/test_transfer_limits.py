@@ -7,11 +7,10 @@ import pytest
 
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.chunks.transfer_limits import (
-    BURST_S,
-    Bandwidth,
     Budget,
     PeerShares,
 )
+from dfs_core.util.bandwidth import BURST_S, Bandwidth
 from tests.support.clock import ManualClock
 from tests.support.virtual_time import settle
 

@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from dfs_core.client.transfers import rate_limit
 from dfs_core.encoding.control_messages import EventsDropped
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskChunks, AskMembers, ChunkFollows, FetchChunk, StoreChunk
@@ -16,6 +17,7 @@ from dfs_core.errors import (
     PeerUnreachable,
     RemoteProtocolError,
 )
+from dfs_core.limits import STREAM_CREDIT_BYTES
 from dfs_core.model.consensus.raft_types import TimeoutNow
 from tests.support.virtual_time import advance_until, settle
 
@@ -116,6 +118,22 @@ async def test_a_transfer_may_take_any_time_but_must_not_stall(monkeypatch):
         with pytest.raises(PeerTimeout):
             await exchange.read_into(bytearray(1000))
         assert turns == 4
+
+
+async def test_a_reader_with_a_rate_limit_lets_the_sender_progress_after_each_piece():
+    sent = []
+
+    async def handler(exchange):
+        await exchange.respond(ChunkFollows(2 * STREAM_CREDIT_BYTES))
+        for size in (STREAM_CREDIT_BYTES, 100, STREAM_CREDIT_BYTES):
+            await exchange.send(bytes(size))
+            sent.append(size)
+
+    async with answered_by(handler) as link, await link.open(FetchChunk(b"a"), timeout_s=5) as exchange:
+        await advance_until(lambda: len(sent) == 1)
+        with rate_limit.limited_rate(10_000):
+            await rate_limit.read_into(exchange, memoryview(bytearray(100)))
+        await advance_until(lambda: len(sent) == 2)
 
 
 async def test_many_requests_cancelled_at_once_are_limited():

@@ -21,7 +21,6 @@ from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import reread
 from dfs_core.replication.chunks.missing_copies import ReportingStore
 from dfs_core.replication.chunks.pins import approve_locally
-from dfs_core.replication.chunks.transfer_limits import Bandwidth
 from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.replication.workers.repair_queue import PendingCopies
@@ -31,6 +30,7 @@ from dfs_core.server.dispatch import handlers_of
 from dfs_core.server.peer_api import CopiesApi, addresses_in
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.memory import MemoryChunkStore
+from dfs_core.util.bandwidth import Bandwidth
 from tests.support.clock import ManualClock
 from tests.support.context import context
 
