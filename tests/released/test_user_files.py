@@ -26,9 +26,9 @@ def test_single_files_come_back_by_the_keys_that_ls_prints(cluster, tmp_path):
     names = [os.fsdecode(name) for name in (NAMES[3], NAMES[7], NAMES[9])]
     for name, data in zip(names, CONTENTS.values(), strict=False):
         (source / name).write_bytes(data)
-    cli.ok("store", "--prefix", "single", "--", *names, cwd=source)
-    keys = cli.ok("ls", "-0", "single/").split(b"\0")[:-1]
+    cli.ok("store", "--prefix", "single", "--", *names, node="n1", cwd=source)
+    keys = cli.ok("ls", "-0", "single/", node="n1").split(b"\0")[:-1]
     assert len(keys) == len(names)
     for key in keys:
-        cli.ok("retrieve", os.fsdecode(key), cwd=back)
+        cli.ok("retrieve", os.fsdecode(key), node="n1", cwd=back)
     assert tree(back) == tree(source)
