@@ -115,9 +115,9 @@ class BucketImport:
             self._note(f"cannot be imported for {counted(count, 'object')}, such as {example}: {loss}")
         for why, count, example in comparison.stats.refused:
             self._note(f"{counted(count, 'object')} cannot be imported, such as {example}: {why}")
-        denied_settings = comparison.source_settings.denied if comparison.source_settings else []
-        for what in denied_settings:
-            self._note(f"{LABELS[what]}: the source's access key is not allowed to read this setting")
+        denied_settings = comparison.source_settings.denied if comparison.source_settings else {}
+        for what, why in denied_settings.items():
+            self._note(f"{LABELS[what]}: the source's access key is not allowed to read this setting ({why})")
             comparison.stats.incomplete += 1
         for what, count, example in comparison.unread:
             self._note(

@@ -243,7 +243,7 @@ async def _read(raw: aiohttp.ClientResponse, size_max: int | None) -> Response:
 def _check(response: Response, bucket: str) -> None:
     """Raise DfsError if `response` is an error whatever the request was."""
     if response.rejection:
-        raise SourceUnusable(response.rejection)
+        raise SourceUnusable(f"{response.rejection} (its response: {response.error_message})")
     if response.code == "NoSuchBucket":
         raise BucketGone(f"the source has no bucket {bucket!r}")
     if 300 <= response.status < 400:

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from dfs_core.errors import DfsError
 from dfs_core.gateway.s3.errors import S3Error
 from dfs_core.gateway.s3.s3_xml import Element, read
+from dfs_core.util.service_words import quoted, reason_in
 
 _ROOT = re.compile(rb"(?:\xef\xbb\xbf)?\s*(?:<\?xml[^>]*>\s*)?<(?:!DOCTYPE\s+)?(?:[\w.-]+:)?([\w.-]+)", re.IGNORECASE)
 _INVALID_IN_XML = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]|&#x(?:[0-8bcef]|1[0-9a-f]);", re.IGNORECASE)
@@ -86,10 +87,12 @@ class Response(NamedTuple):
     def error_message(self) -> str:
         """A description of this response, for a caller that expected another one."""
         if text := self.error_field("Message") or self.code:
-            return text
+            return quoted(text)
+        reason = reason_in(self.body.decode(errors="replace")) if self.status >= 400 else ""  # not an object's content
+        status = f"HTTP status {self.status}" + (f" ({reason})" if reason else "")
         if self.root.lower() == "html":
-            return f"a web page with HTTP status {self.status} came instead of an S3 response: check endpoint and proxy"
-        return f"unexpected response with HTTP status {self.status}"
+            return f"a web page with {status} came instead of an S3 response: check endpoint and proxy"
+        return f"unexpected response with {status}"
 
     @property
     def is_denied(self) -> bool:

@@ -62,7 +62,7 @@ class SourceSettings:
     """
 
     values: dict[str, str] = field(default_factory=dict)
-    denied: list[str] = field(default_factory=list)
+    denied: dict[str, str] = field(default_factory=dict)  # with the source's reason
     notes: list[str] = field(default_factory=list)
     policy_opens_objects: bool = False
     lost_deny: bool = False  # the policy denies something in a way that dfs cannot express
@@ -81,7 +81,7 @@ async def read_settings(client: Client, source: SourceBucket, bucket: str) -> So
     """Read the settings of `source` for the local bucket `bucket`. Raises DfsError if an answer is not definite."""
     responses = {what: await source.setting(what) for what in LABELS}
     settings = SourceSettings()
-    settings.denied = [what for what, response in responses.items() if response.status == 403]
+    settings.denied = {what: response.error_message for what, response in responses.items() if response.status == 403}
     settings.is_minio = any(response.headers.get("server", "").lower() == "minio" for response in responses.values())
     for what in _XML_SETTINGS:
         if what not in settings.denied:

@@ -42,6 +42,7 @@ _log = logging.getLogger(__name__)
 
 _CONCURRENT_REQUESTS = 16
 _RECEIPTS_NAME = "restore-points"  # in a bucket
+_SEE_EMPTIED = ". If a bucket with versioning was emptied, follow 'If the bucket was emptied' in vaults.md"
 
 Record = TypeVar("Record")
 
@@ -195,7 +196,8 @@ class BucketVaultReader:
         self._text, self._objects = url.text, open_client(url)
         owner = owner_of(self._objects)
         if owner is None:
-            raise StoreError(f"{url.text} contains no vault's chunks: check the URL")
+            versions = "" if url.directory else _SEE_EMPTIED
+            raise StoreError(f"{url.text} contains no vault's chunks: check the URL{versions}")
         self.node, self.cluster = owner.node, owner.cluster  # the cluster is empty if it is unknown
 
     def get(self, address: Address) -> bytes:

@@ -18,6 +18,7 @@ EXCEPTIONS = {
     "dfs_core/s3_import/source_responses.py": 1,
     "dfs_core/store/objects/object_storage_client.py": 6,
     "dfs_core/transport/sockets.py": 4,
+    "dfs_core/util/service_words.py": 1,
     "dfs_core/util/typed_toml.py": 4,
     # names and ids
     "dfs_core/server/status/machine_load.py": 1,

@@ -455,9 +455,9 @@ def _upgrades(found: SnapshotSummary, remark: str) -> Iterator[str]:
 @click.option(
     "--from",
     "addresses",
-    metavar="HOST:PORT",
+    metavar="VAULT",
     multiple=True,
-    help=("Address of a vault; repeatable. Default: the vaults that this machine's node knows."),
+    help="HOST:PORT, data directory or bucket URL of a vault; repeatable. Default: the vaults that this node knows.",
 )
 @click.option("--all", "everything", is_flag=True, help="Read and compare every file instead of a sample.")
 @click.option(
@@ -484,6 +484,7 @@ def drill(
 
     from dfs_core.server.recovery.restore import FELL_BACK
     from dfs_core.server.recovery.restore import drill as run_drill
+    from dfs_core.server.recovery.vault_sources import storage_named
 
     sheet = read_sheet(words)
     _warn_about_gaps(sheet)
@@ -497,7 +498,9 @@ def drill(
         data_dirs=[where.data_dir] if where.data_dir else [],
         download_progress=SnapshotDownloadProgress(),
     )
-    found = _compare_with_cluster(found, sheet, where)
+    # A directory may be a copy, which proves nothing about the cluster's vaults.
+    is_local = any(isinstance(storage_named(name), Path) or name.startswith("file:") for name in addresses)
+    found = _compare_with_cluster(found, sheet, where, records=not is_local)
     snapshot = found.snapshot
     for disk in snapshot.missing_disks:
         say(str(disk))
@@ -530,10 +533,13 @@ def drill(
     return EXIT_CODES["integrity"]
 
 
-def _compare_with_cluster(found: DrillResult, sheet: RecoverySheet, where: NodeSelector) -> DrillResult:
-    """Return `found` without the versions that the cluster has deleted since the snapshot, and report a success.
+def _compare_with_cluster(
+    found: DrillResult, sheet: RecoverySheet, where: NodeSelector, *, records: bool
+) -> DrillResult:
+    """Return `found` without the versions that the cluster has deleted since the snapshot.
 
-    A drill needs no full node, so `found` is returned unchanged if none responds.
+    With `records`, a success is reported to the cluster. A drill needs no full node, so `found` is returned unchanged
+    if none responds.
     """
     from dfs_core.client.connections.read_scope import confirmed_reads
 
@@ -548,7 +554,8 @@ def _compare_with_cluster(found: DrillResult, sheet: RecoverySheet, where: NodeS
         await _check_cluster(sheet, client)
         with confirmed_reads():
             result = await found.without_purged(exists)
-        if result.ok and (result.read or not result.snapshot.keys):  # a failure may be due to the sheet or to --from
+        # A failure may be due to the sheet or to --from.
+        if records and result.ok and (result.read or not result.snapshot.keys):
             shown = result.for_status(0)
             with suppress(DfsError):  # an operator who may only read
                 await client.record_drill(shown.files, shown.read, shown.text)

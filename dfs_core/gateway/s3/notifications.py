@@ -33,12 +33,13 @@ from dfs_core.gateway.s3.policy import ARN, wildcard_match
 from dfs_core.gateway.s3.tags import TAGGING
 from dfs_core.model.s3.object_acl import ACL, ACL_PERMISSION
 from dfs_core.problems.advice import explained
+from dfs_core.util.service_words import refusal_of, secrets_in
 
 _TIMEOUT_S = 15.0
 _CHECKPOINT_INTERVAL_S = 10.0
 _CHECKPOINT_REFRESH_S = 86_400.0  # hidden keys are purged after a week without a new version
 RETRY_DELAYS_S = (1.0, 5.0, 30.0, 60.0)
-_REFUSALS = {f"HTTP status {status}" for status in range(400, 500) if status not in (408, 429)}  # 408, 429: retry later
+_REFUSALS = set(range(400, 500)) - {408, 429}  # 408, 429: retry later
 _CHECK_RECEIVER = "start the receiver, or correct its URL in the setting s3_events or the option --events"
 
 log = logging.getLogger("dfs.s3")
@@ -209,9 +210,10 @@ class EventNotifier:
         indefinitely.
         """
         failures = refusals = 0
-        while problem := await self._post(http, message):
+        while failure := await self._post(http, message):
+            status, problem = failure
             self._posting.failed(DfsError(explained(problem, _CHECK_RECEIVER)))
-            refusals += problem in _REFUSALS
+            refusals += status in _REFUSALS
             if refusals > len(RETRY_DELAYS_S):
                 log.warning(
                     "%s keeps rejecting the notification for %s (%s); dropping it", self._host, message["Key"], problem
@@ -225,11 +227,13 @@ class EventNotifier:
             await asyncio.sleep(pause_s)
         self._posting.succeeded()
 
-    async def _post(self, http: aiohttp.ClientSession, message: dict[str, Any]) -> str:
-        """Post a message once. Return "" if the webhook accepted it, or else the reason for the failure."""
+    async def _post(self, http: aiohttp.ClientSession, message: dict[str, Any]) -> tuple[int, str] | None:
+        """Post a message once. Return None if the webhook accepted it, or else the HTTP status or 0, and the reason."""
         data, headers = json.dumps(message).encode(), {"content-type": "application/json"}
         try:
             async with http.post(self._url, data=data, headers=headers, allow_redirects=False) as response:
-                return "" if response.status < 300 else f"HTTP status {response.status}"
+                if response.status < 300:
+                    return None
+                return response.status, await refusal_of(response, secrets_in(self._url))
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:  # their messages may contain the URL
-            return type(error).__name__
+            return 0, type(error).__name__

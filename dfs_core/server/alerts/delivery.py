@@ -15,22 +15,23 @@ import importlib
 import os
 import re
 import shlex
+import shutil
 import signal
 import socket
-from collections.abc import Callable
+import tempfile
+from base64 import b64encode
 from contextlib import suppress
 from email.header import Header
 from email.message import EmailMessage
 from email.utils import formatdate, make_msgid
+from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
-from urllib.parse import urlsplit
+from typing import IO, Any
+from urllib.parse import parse_qs, unquote_to_bytes, urlsplit
 
 from dfs_core.errors import InvalidInput
 from dfs_core.model.alerts import STILL_WRONG
-
-if TYPE_CHECKING:
-    import aiohttp
+from dfs_core.util.service_words import BODY_BYTES_MAX, quoted, refusal_of, secrets_in
 
 KINDS = ("webhook", "ntfy", "mail", "heartbeat")
 TIMEOUT_S = 45.0  # long, because a receiver that responds too late has the message, and gets it again
@@ -40,6 +41,7 @@ TEXT_BYTES_MAX = 1500  # ntfy accepts 4096 bytes, Discord 2000 characters
 NTFY = "https://ntfy.sh/"
 SMTP = ("localhost", 25)  # the mail server of this machine
 
+_ERROR_LINES = 3  # of a failed command; msmtp gives the server's reason in the last but one
 _NO_SUCH_CHECK = b"OK (not found)"  # the response of healthchecks.io, with the status 200
 _MAILBOX = re.compile(r"[A-Za-z0-9_.+=-]+@[A-Za-z0-9.-]+")
 _TOPIC = re.compile(r"[-_A-Za-z0-9]{1,64}")  # `topicRegex` in ntfy's server/server.go
@@ -84,8 +86,15 @@ def _checked_command(command: str) -> str:
         words = shlex.split(command)
     except ValueError as error:
         raise InvalidInput(f"cannot parse the mail command: {str(error).lower()}") from None
-    if len(words) == 1 and "@" in words[0] and not _MAILBOX.fullmatch(command):
-        raise InvalidInput("invalid mail address: give an address like you@example.org, or a command that sends mail")
+    if _MAILBOX.fullmatch(command):
+        return command
+    is_user = re.fullmatch(r"[\w.-]+", command) and not shutil.which(command)  # such as root
+    has_addresses = "@" in words[0] and (len(words) == 1 or not {"/", "="} & set(words[0]))
+    if is_user or has_addresses or command.endswith(">"):  # the last as in: Name <you@example.org>
+        raise InvalidInput(
+            "invalid mail address: give one plain address, like you@example.org or root@localhost, or a command that"
+            " sends mail"
+        )
     return command
 
 
@@ -112,19 +121,16 @@ async def send(kind: str, address: str, text: str, *, is_good: bool, cluster: st
                 error = await _run(address, text, title)
                 return error and error + _privileges_hint()
             if kind == "heartbeat":  # before its version 2, Uptime Kuma accepts only GET
-                return await _request(address, lambda client: client.get(address, allow_redirects=False))
+                return await _request("GET", address, {})
             if kind == "webhook":
                 content = webhook_content(address, f"dfs: {text}", is_good=is_good, cluster=cluster)
-                return await _request(address, lambda client: client.post(address, json=content, allow_redirects=False))
+                return await _request("POST", address, {}, json=content)
             headers = {
                 "Title": Header(title[:150], "utf-8" if not title.isascii() else "ascii", 10_000).encode(),
                 "Priority": "default" if is_good else "high",
                 "Tags": "white_check_mark" if is_good else "warning",
             }
-            data = text.encode()
-            return await _request(
-                address, lambda client: client.post(address, data=data, headers=headers, allow_redirects=False)
-            )
+            return await _request("POST", address, headers, data=text.encode())
     except TimeoutError:
         return f"no response within {TIMEOUT_S:.0f} s{_privileges_hint() if kind == 'mail' else ''}"
 
@@ -143,10 +149,14 @@ def webhook_content(address: str, text: str, *, is_good: bool, cluster: str) -> 
     Setup-Manager). The card follows "Create incoming webhooks with Workflows for Microsoft Teams"
     (support.microsoft.com).
     """
-    host = urlsplit(address).hostname or ""
+    url = urlsplit(address)
+    host = url.hostname or ""
     if host == "chat.googleapis.com":
         return {"text": text}
     content: dict[str, Any] = {"text": text, "content": text, "message": text, "cluster": cluster, "good": is_good}
+    # Gotify's app makes no sound below 4, and the default is 0. Other services use this field differently.
+    if url.path.rstrip("/").endswith("/message") and "token" in parse_qs(url.query):
+        content["priority"] = 4 if is_good else 8
     if _WORKFLOWS.fullmatch(host):
         card = {
             "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
@@ -159,16 +169,23 @@ def webhook_content(address: str, text: str, *, is_good: bool, cluster: str) -> 
     return content
 
 
-async def _request(
-    address: str, request: Callable[[aiohttp.ClientSession], aiohttp.client._RequestContextManager]
-) -> str:
+async def _request(method: str, address: str, headers: dict[str, str], **body: Any) -> str:
     http = await asyncio.to_thread(importlib.import_module, "aiohttp")  # slow to import, and rarely needed
     timeout = http.ClientTimeout(connect=CONNECT_TIMEOUT_S)
+    url, secrets = urlsplit(address), secrets_in(address)
+    if url.username or url.password:  # aiohttp would encode them as Latin-1
+        login = b64encode(unquote_to_bytes(f"{url.username}:{url.password or ''}")).decode()
+        headers = {**headers, "Authorization": f"Basic {login}"}
+        address = url._replace(netloc=url.netloc.rpartition("@")[2]).geturl()
+        secrets.add(login)
     try:
-        async with http.ClientSession(trust_env=True, timeout=timeout) as client, request(client) as answer:
+        async with (
+            http.ClientSession(trust_env=True, timeout=timeout) as client,
+            client.request(method, address, headers=headers, allow_redirects=False, **body) as answer,
+        ):
             if answer.status >= 300:
-                return f"the server responded with HTTP status {answer.status}"
-            is_heartbeat = answer.method == "GET"
+                return f"the server responded with {await refusal_of(answer, secrets)}"
+            is_heartbeat = method == "GET"
             if is_heartbeat and await answer.content.read(len(_NO_SUCH_CHECK)) == _NO_SUCH_CHECK:
                 return "the service has no check with this address: remove the receiver, and add the right address"
             return ""
@@ -203,7 +220,7 @@ def _mail(address: str, text: str, title: str) -> str:
     else:
         return ""
     detail = reason.decode(errors="replace") if isinstance(reason, bytes) else reason
-    return f"the local mail server rejected the message: {code} {' '.join(detail.replace(address, '…').split())}"
+    return f"the local mail server rejected the message: {code} {quoted(detail, [address])}"
 
 
 def _privileges_hint() -> str:
@@ -225,6 +242,33 @@ _SHELL = 'dfs_command=$DFS_COMMAND; unset DFS_COMMAND; eval "$dfs_command"'
 
 async def _run(command: str, text: str, title: str) -> str:
     """Run `command` with `text` on stdin and `title` in DFS_ALERT. Return an error message, or "" on success."""
+    with _error_file() as errors:
+        code = await _exit_code(command, text, title, errors)
+        if code == 0:
+            return ""
+        errors.seek(max(0, errors.seek(0, os.SEEK_END) - BODY_BYTES_MAX))
+        lines = errors.read(BODY_BYTES_MAX).decode(errors="replace").strip().splitlines()
+    reason = quoted(" ".join(lines[-_ERROR_LINES:]), _arguments(command))
+    return f"the command failed with exit code {code}" + (f": {reason}" if reason else "")
+
+
+def _error_file() -> IO[bytes]:
+    """Return a file for a command's error output. A pipe would be kept open by a child that goes on delivering."""
+    try:
+        return tempfile.TemporaryFile()
+    except OSError:  # the alert may be about the full disk
+        return Path(os.devnull).open("r+b")
+
+
+def _arguments(command: str) -> set[str]:
+    """Return the words of `command` and their parts, except the programs. An error may echo a password."""
+    pairs = pairwise(["|", *shlex.split(command)])
+    words = [word for before, word in pairs if before not in ("|", "&&", "||", ";") or "=" in word]
+    values = {word[found.end() :] for word in words for found in re.finditer("[=:]", word)}
+    return {*words, *values, *(part for word in words for part in re.split(r"[\s=:@/,;&?()]", word))}
+
+
+async def _exit_code(command: str, text: str, title: str, errors: IO[bytes]) -> int:
     text = re.sub("^~", " ~", text, flags=re.MULTILINE)  # some versions of `mail` execute a line that starts with ~
     readable, writable = os.pipe()
     try:
@@ -236,17 +280,16 @@ async def _run(command: str, text: str, title: str) -> str:
             _SHELL,
             stdin=readable,
             stdout=asyncio.subprocess.DEVNULL,
-            stderr=asyncio.subprocess.DEVNULL,  # it might echo a password from the command line
+            stderr=errors,
             start_new_session=True,
             env={**os.environ, "DFS_ALERT": title, "DFS_COMMAND": command},
         )
     finally:
         os.close(readable)
     try:
-        await process.wait()
+        return await process.wait()
     except BaseException:
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         await process.wait()
         raise
-    return "" if process.returncode == 0 else f"the command failed with exit code {process.returncode}"

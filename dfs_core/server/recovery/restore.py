@@ -889,10 +889,10 @@ def drill(
     """Test whether the vaults and the recovery sheet could restore everything. Nothing changes on any node.
 
     In a temporary directory, this installs the newest snapshot as `restore` would, checks that the vaults have every
-    chunk in it, then reads files and verifies their hashes. `addresses` lists vaults, or nodes that know the vaults.
-    `sample` is the number of files to read, or None for all. `progress(done, files)` is called after each file.
-    `data_dirs` are nodes of this machine besides the default one; see `work_directory`. `download_progress` is as for
-    `restore`.
+    chunk in it, then reads files and verifies their hashes. `addresses` lists vaults as for `restore`, or nodes that
+    know the vaults. `sample` is the number of files to read, or None for all. `progress(done, files)` is called after
+    each file. `data_dirs` are nodes of this machine besides the default one; see `work_directory`. `download_progress`
+    is as for `restore`.
 
     Raises PeerUnreachable if no node responds, and NotFound if there is no vault or no usable snapshot.
     """
@@ -914,20 +914,30 @@ async def drill_in(
     download_progress: DownloadProgress = no_progress,
 ) -> DrillResult:
     """Run a restore drill in an existing directory; see `drill`. Files larger than `size_max` are not sampled."""
+    places = {name: storage_named(name) for name in addresses}
+    stored = [await asyncio.to_thread(_open_vault, each, sheet) for each in places.values() if each]
     async with Survivors(sheet) as survivors:
-        await survivors.connect_vaults_only(addresses)
-        temporary, catalog, remains = directory / SNAPSHOT_NAME, directory / "catalog.sqlite", _Remains(survivors)
+        if named := [name for name, place in places.items() if place is None]:
+            await survivors.connect_vaults_only(named)
+        temporary, catalog = directory / SNAPSHOT_NAME, directory / "catalog.sqlite"
+        remains = _Remains(survivors, stored)
         unpacker = SnapshotUnpacker(sheet.cluster, directory, download_progress)
         async with unpacker, remains.naming_missing_disks():
             snapshots = VaultSnapshots(sheet, remains, directory, unpacker)
             rescued = await _rescue_newest(sheet, remains, snapshots, temporary, catalog)
+        if stored and snapshots.later:  # a running vault would have refused this sheet
+            raise InvalidInput(
+                "this sheet is out of date: it cannot decrypt the snapshots since 'dfs-core rotate'. Use the newest"
+                " sheet, or print one with 'dfs-core recovery show'"
+            )
         reader = await asyncio.to_thread(CatalogReader, catalog)
         try:
-            lost = await lost_versions(reader, survivors.lacking)
-            vaults = tuple(str(survivor.node) for survivor in survivors.found)
+            lost = await lost_versions(reader, remains.lacking_for_sure)
+            nodes = [*(each.node for each in stored), *(str(survivor.node) for survivor in survivors.found)]
+            vaults = tuple(dict.fromkeys(nodes))
             snapshot = await asyncio.to_thread(summarize, sheet, reader, rescued, vaults, lost)
             snapshot = replace(snapshot, missing_disks=await remains.missing_disks())
-            files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=survivors, catalog=reader)
+            files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=remains, catalog=reader)
             count, keys = await asyncio.to_thread(_sample_keys, reader, sample, rng, size_max)
             failed, read, read_bytes = [], 0, 0
             while versions := await asyncio.to_thread(_next_versions, reader, keys):

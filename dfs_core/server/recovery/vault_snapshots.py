@@ -132,12 +132,16 @@ class VaultSources:
 
     async def lacking(self, addresses: Sequence[bytes]) -> set[bytes]:
         """Return those of `addresses` (at most ASK_CHUNKS_MAX) that no source has. One that fails may have them all."""
+        try:
+            return await self.lacking_for_sure(addresses)
+        except DfsError:
+            return set()
+
+    async def lacking_for_sure(self, addresses: Sequence[bytes]) -> set[bytes]:
+        """Do what `lacking` does, but raise the error of a source that fails."""
         left = set(addresses)
         for source in self._sources:
-            try:
-                left = await source.lacking(sorted(left)) if left else left
-            except DfsError:
-                return set()
+            left = await source.lacking(sorted(left)) if left else left
         return left
 
     async def missing_disks(self) -> tuple[MissingDisk, ...]:

@@ -8,18 +8,24 @@ from collections.abc import Callable, Iterator
 from typing import Literal, ParamSpec, TypeVar
 
 import obstore
-from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedError, UnauthenticatedError
+from obstore.exceptions import AlreadyExistsError, BaseError
 
 from dfs_core.errors import StoreError
 from dfs_core.store.base import Buffer
 from dfs_core.store.objects.object_url import HINTS, REQUEST_S, UPLOAD_S, ListedObject, ObjectUrl
+from dfs_core.util.service_words import quoted, reason_in
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 LIST_PAGE_OBJECTS = 1000
 _NO_CONDITIONS = re.compile(r"now: (400|405|501) ")  # Backblaze B2 has no conditional requests
+_HAS_STATUS = re.compile(r"now: \d{3} ")
 _NEEDS_CHECKSUM = re.compile("Content-MD5|x-amz-checksum|MissingContentMD5", re.IGNORECASE)
+_REFUSAL = re.compile(r"Server returned non-2xx status code: (\d+[^:\n]*):?(.*?)(?:\n\nDebug source:|$)", re.DOTALL)
+# Services send 403 and AccessDenied for a full account too, so only their words tell the causes apart.
+_LIMIT = re.compile(r"quota|\bcap\b|StorageFull|Insufficient Storage", re.IGNORECASE)
+_CREDENTIALS = re.compile(r"key|signature|token|credential|permission|auth|entitled|access.denied|acl", re.IGNORECASE)
 
 
 class ChecksumRequired(StoreError):
@@ -55,11 +61,10 @@ class ServiceClient:
         except FileNotFoundError:
             raise
         except (BaseError, OSError, NotImplementedError) as error:
-            advice = _advice(error, HINTS[self._url.service])
             kind: type[StoreError] = Conflict if isinstance(error, AlreadyExistsError) else StoreError
             if self._url.service == "s3" and _NEEDS_CHECKSUM.search(str(error)):
                 kind = ChecksumRequired
-            raise kind(f"{self._url.text} cannot be used now: {_summary(error)}; {advice}") from None
+            raise kind(f"{self._url.text} cannot be used now: {_described(error, self._url)}") from None
 
     def get(self, name: str, limit_bytes: int) -> bytes | None:
         def read() -> bytes:
@@ -86,6 +91,10 @@ class ServiceClient:
             size_bytes: int = self._request(obstore.head, self._store, name)["size"]
         except FileNotFoundError:
             return None
+        except StoreError as error:
+            if _HAS_STATUS.search(str(error)):  # the response to HEAD has no body, so only a GET says why
+                self.get_range(name, 0, 1)
+            raise
         return size_bytes
 
     def fsync(self, name: str) -> None:
@@ -139,11 +148,27 @@ class ServiceClient:
             raise StoreError(f"{self._url.text} does not exist") from None
 
 
-def _advice(error: Exception, credentials: str) -> str:
-    """Return advice for the user about an obstore error. The kind of error is parsed from the end of its text."""
+def _described(error: Exception, url: ObjectUrl) -> str:
+    """Return the cause of an obstore error, in the service's words if it has responded, and advice."""
     text = str(error)
-    if isinstance(error, (PermissionDeniedError, UnauthenticatedError)):
-        return f"check the credentials and their permissions: {credentials}"
+    if not (refusal := _REFUSAL.search(text)):
+        cause = quoted(text.split("\n", 1)[0].split(" - ")[-1])
+        return f"{cause}; {_network_advice(text)}"
+    status, body = refusal.groups()
+    code, reason = re.search(r"<Code>(\w{1,64})</Code>", body), reason_in(body)
+    cause = status + (f" ({code[1]})" if code else "") + (f": {reason.rstrip('.')}" if reason else "")
+    if _LIMIT.search(cause):
+        return f"{cause}; raise that limit at the service, or make room there"
+    if url.service == "s3" and re.search(r"\bregion\b|AuthorizationHeaderMalformed", cause, re.IGNORECASE):
+        region = re.search(r"<Region>([\w-]{1,64})</Region>", body)
+        return f"{cause}; give the bucket's region in the URL, as region={region[1] if region else 'NAME'}"
+    if status.startswith(("401", "403")) and (not reason or _CREDENTIALS.search(reason)):
+        return f"{cause}; check the credentials and their permissions: {HINTS[url.service]}"
+    return f"{cause}; check the service; the request will be retried"
+
+
+def _network_advice(text: str) -> str:
+    """Return advice for an obstore error without a refusal. The kind of error is parsed from the end of its text."""
     if "kind: Timeout" in text:
         return f"no response in time ({REQUEST_S} s, or {UPLOAD_S} s for an upload): the network or the service is slow"
     if "BareRedirect" in text:
@@ -151,11 +176,3 @@ def _advice(error: Exception, credentials: str) -> str:
     if "kind: Connect" in text:
         return "check the network and the endpoint in the URL"
     return "check the service; the request will be retried"
-
-
-def _summary(error: Exception) -> str:
-    """Return a short summary of an obstore error, without URL query strings, which may contain a signature."""
-    text = str(error)
-    reason = text.split("\n", 1)[0].split(" - ")[-1].removeprefix("Server returned non-2xx status code: ")
-    code = re.search(r"<Code>(\w+)</Code>", text)  # S3 gives a more specific code in its XML body
-    return re.sub(r"\?\S*", "", reason.split(": <")[0]).strip() + (f" ({code[1]})" if code else "")

@@ -243,7 +243,7 @@ def check_proxy(endpoint: Endpoint, tmp_path: Path) -> Iterator[Callable[..., No
                 client.head_bucket(Bucket="passed")
                 break
         for key in keys:
-            client.put_object(Bucket="passed", Key=key, Body=os.urandom(2_000_000))
+            client.put_object(Bucket="passed", Key=key, Body=os.urandom(2_000_000), Metadata={"a_b": "1", "a.b": "2"})
             assert client.get_object(Bucket="passed", Key=key)["ContentLength"] == 2_000_000
         assert {each["Key"] for each in direct.list_objects_v2(Bucket="passed")["Contents"]} == set(keys)
 
@@ -259,17 +259,18 @@ def check_proxy(endpoint: Endpoint, tmp_path: Path) -> Iterator[Callable[..., No
 def test_nginx_forwards_requests_with_the_documented_settings(endpoint, nginx, check_proxy, tmp_path):
     port = draw_base_port()
     folders = " ".join(f"{name}_temp_path {tmp_path}/{name};" for name in ("proxy", "fastcgi", "uwsgi", "scgi"))
+    site = re.sub(r" *ssl_.*\n", "", documented("nginx", endpoint)).replace("443 ssl", f"127.0.0.1:{port}")
+    assert "proxy_buffering off" in site, "or downloads reach the proxy's disk"
     (tmp_path / "nginx.conf").write_text(
         f"""user {getpass.getuser()}; daemon off; pid {tmp_path}/pid; error_log stderr; events {{}}
-        http {{ access_log off; client_body_temp_path {tmp_path}/body; {folders}
-        server {{ listen 127.0.0.1:{port}; {documented("nginx", endpoint)} }} }}"""
+        http {{ access_log off; client_body_temp_path {tmp_path}/body; {folders} {site} }}"""
     )
     check_proxy(port, nginx, "-c", tmp_path / "nginx.conf")
 
 
-def test_caddy_forwards_requests(endpoint, caddy, check_proxy, tmp_path):
+def test_caddy_forwards_requests_with_the_documented_settings(endpoint, caddy, check_proxy, tmp_path):
     port = draw_base_port()
-    site = f"http://127.0.0.1:{port} {{\nbind 127.0.0.1\nreverse_proxy {endpoint.url}\n}}\n"
+    site = documented("caddy", endpoint).replace("s3.example.org {", f"http://127.0.0.1:{port} {{\nbind 127.0.0.1")
     (tmp_path / "Caddyfile").write_text("{\nadmin off\nauto_https off\n}\n" + site)
     check_proxy(port, caddy, "run", "--config", tmp_path / "Caddyfile")
 

@@ -16,7 +16,7 @@ from blake3 import blake3
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.snapshot import write_snapshot
-from dfs_core.crypto.recovery import RecoverySheet, seal_root
+from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, seal_root
 from dfs_core.crypto.seal import seal, seal_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import Commit, FoundCluster, ManifestPage, Remove, encode_batch, encode_command
@@ -27,6 +27,7 @@ from dfs_core.model.content.manifest import ChunkRef, Head, Page, encode_head, e
 from dfs_core.model.ids import Address, ClusterId, VersionId
 from dfs_core.replication.snapshot_content import RootChunk
 from dfs_core.server.recovery import vault_snapshots
+from tests.support.object_service import serving
 from tests.support.waiting import eventually_sync
 
 from ..client.conftest import on_disk as contents
@@ -320,6 +321,29 @@ def test_a_bucket_is_read_like_a_directory_unless_another_cluster_owns_it(run, v
     owner.write_text(f'{{"format": 1, "node": "vault", "cluster": "{other}"}}')
     refused = run(*words)
     assert refused.code == 2 and f"belongs to cluster {other}" in refused.err
+
+
+@pytest.mark.slow
+def test_a_drill_reads_a_bucket_and_passes_only_if_it_has_seen_every_chunk(run, vault):
+    address = str(vault.store_chunked("a", b"a" * CHUNK))
+    of_file = f"chunks/{address[:3]}/{address}"
+    vault.snapshot(1)
+    (vault.folder / "dfs-owner.json").write_text('{"format": 1, "node": "vault"}')
+    with serving() as service:
+        files = (path for path in vault.folder.rglob("*") if path.is_file())
+        service.objects |= {f"vault/{path.relative_to(vault.folder)}": path.read_bytes() for path in files}
+        words = ("recovery", "drill", vault.arguments[0], "--from")
+        for place in (service.address, str(vault.folder)):
+            assert re.match(r"OK: 1 vault .* 1 file .*; 1 file .* read and compared", run(*words, place).out)
+        refusal = (403, "AccessDenied</Code><Message>The cap is exceeded</Message><Code>")
+        service.rule = lambda request: refusal if request.key == f"vault/{of_file}" else None
+        refused = run(*words, service.address, "--files", "0")
+        assert refused.code and "The cap is exceeded" in refused.err
+        service.rule = lambda request: None
+        del service.objects[f"vault/{of_file}"]
+        assert run(*words, service.address, "--files", "0").out.startswith("lost: a\nNOT OK")
+    vault.put(ROOT_MARKER + (2).to_bytes(4, "big") + bytes(200), BEGAN_S + 600)  # a snapshot after a rotation
+    assert "sheet is out of date" in run(*words, str(vault.folder)).err
 
 
 def test_a_vault_without_snapshots_or_of_another_cluster_is_named(run, vault, tmp_path, monkeypatch):

@@ -94,6 +94,8 @@ QUESTIONS = {
 }
 FAULTS = {
     "wrong secret": (lambda: error(403, "SignatureDoesNotMatch"), "AWS_SECRET_ACCESS_KEY"),
+    "closed account": (lambda: error(403, "InvalidAccessKeyId", "<Message>It is unpaid</Message>"), "KEY_ID.*unpaid"),
+    "words of a proxy": (lambda: reply("The traffic is used up", 402), "402.*traffic is used up"),
     "clock skew": (lambda: error(403, "RequestTimeTooSkewed"), "clocks"),
     "expired token": (lambda: error(400, "ExpiredToken"), "AWS_SESSION_TOKEN"),
     "no bucket": (lambda: error(404, "NoSuchBucket"), "no bucket"),

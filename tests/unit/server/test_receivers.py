@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+import re
 import shlex
+from base64 import b64encode
 from collections.abc import AsyncIterator
 from email import message_from_string, policy
 from email.header import decode_header, make_header
@@ -87,6 +89,52 @@ async def test_each_kind_of_receiver_gets_a_message_and_no_secret_is_shown(clien
         await client.try_alerts(hook.id)
 
 
+@pytest.mark.parametrize("kind", ["webhook", "ntfy", "heartbeat"])
+@pytest.mark.parametrize(
+    ("body", "shown"),
+    [
+        ("channel_is_archived", "channel_is_archived"),
+        ('{"error": "Unauthorized", "errorDescription": "no valid token"}', "no valid token"),
+        ('{"error": {"code": 429, "message": "over the limit"}}', "over the limit"),
+        ("<html><head><title>Blocked &amp; logged</title></head><body>a page</body></html>", "Blocked & logged"),
+        (f"no /{SECRET} for p@ssword\n\x1b[2Jor t0ken", "no /… for … \\x1b[2Jor …"),
+        ("x" * 100_000, "x" * 199 + "…"),
+    ],
+    ids=["text", "JSON", "nested", "HTML", "secrets", "long"],
+)
+async def test_the_refusal_of_a_server_is_quoted_without_secrets(inbox, kind, body, shown):
+    inbox.status, inbox.body = 403, body
+    address = inbox.url.replace("//", "//me:p%40ssword@") + "?key=t0ken"
+    error = await send(kind, address, TEXT, is_good=False, cluster="home")
+    assert error == f"the server responded with HTTP status 403: {shown}"
+
+
+@pytest.mark.real_time  # runs a command
+@pytest.mark.parametrize(
+    ("command", "shown"),
+    [
+        ("sh -c 'echo \"$0\": 535 denied, $1 $2 >&2; exit 77' x --password=hunter2 me:s3cr3t", "77: x: 535 "),
+        ("cat | no-such-mailer --password=hunter2", "no-such-mailer: .*not found"),
+    ],
+)
+async def test_the_error_of_a_mail_command_is_quoted_without_its_arguments(command, shown):
+    error = await send("mail", command, TEXT, is_good=False, cluster="home")
+    assert re.search(shown, error) and "hunter2" not in error and SECRET not in error
+
+
+@pytest.mark.parametrize("password", ["5€ü", "5%E2%82%AC%C3%BC"])
+async def test_a_password_is_sent_as_utf8(inbox, password):
+    assert not await send("ntfy", inbox.url.replace("//", f"//me:{password}@"), TEXT, is_good=False, cluster="home")
+    ((_, headers, _),) = inbox.got
+    assert headers["Authorization"] == f"Basic {b64encode('me:5€ü'.encode()).decode()}"
+
+
+@pytest.mark.parametrize(("is_good", "priority"), [(False, 8), (True, 4)])
+def test_gotify_gets_a_priority_at_which_its_app_makes_a_sound(is_good, priority):
+    for address in ("https://h/message?token=A1", "https://h/gotify/message/?a=b&token=A1"):
+        assert delivery.webhook_content(address, TEXT, is_good=is_good, cluster="home")["priority"] == priority
+
+
 async def test_a_slow_receiver_counts_as_told(client, inbox):
     await client.add_alert("webhook", inbox.url)
     inbox.delay_s = 40.0
@@ -114,6 +162,7 @@ async def test_the_mail_command_does_not_execute_the_text_and_need_not_read_it(t
         ("mail", "/you@example.com"),
         ("mail", "mail 'you"),
         ("mail", " "),
+        *(("mail", each) for each in ("root", "Me <a@example.org>", "a@example.org, b@example.org", "a@b.org c@d.org")),
         ("pager", "x"),
         ("webhook", f"https://h/{'x' * 5000}"),
         *(("ntfy", topic) for topic in ("my.topic", "über", "x" * 65, "docs", "v1", "https://h/a/", "a b")),

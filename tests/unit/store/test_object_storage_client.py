@@ -150,6 +150,32 @@ async def test_the_advice_names_the_cause(service, tmp_path, answer, advice):
     await store.close()
 
 
+@pytest.mark.parametrize(
+    ("status", "code", "words", "advice"),
+    [
+        (403, "AccessDenied", "Cannot download file - the account's cap is exceeded", "raise that limit"),
+        (507, "XMinioStorageFull", "The drive has too little room", "raise that limit"),
+        (400, "AuthorizationHeaderMalformed", "Unexpected scope", "as region=garage"),
+        (403, "AccessDenied", "The invoice is unpaid", "check the service"),
+        (403, "InvalidAccessKeyId", "There is no such key", "check the credentials"),
+    ],
+)
+def test_a_refusal_of_any_request_is_quoted(service, status, code, words, advice):
+    objects = ServiceClient(ObjectUrl.parse(service.address))
+    service.rule = lambda request: (status, f"{code}</Code>\n<Message>{words}</Message><Region>garage</Region><Code>")
+    requests = [
+        lambda: objects.put("a", b"a"),
+        lambda: objects.get("a", 1),
+        lambda: objects.size_of("a"),
+        lambda: objects.delete("a"),
+        lambda: list(objects.list("a")),
+    ]
+    for request in requests:
+        with pytest.raises(StoreError, match=rf"\({code}\): {words}; .*{advice}") as raised:
+            request()
+        assert ("credentials and" in str(raised.value)) == ("credentials" in advice)
+
+
 def test_the_advice_after_a_timeout_names_the_slow_network(service, monkeypatch):
     monkeypatch.setattr(object_url, "UPLOAD_S", 0.2)
     goes_on = threading.Event()
