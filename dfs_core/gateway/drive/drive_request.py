@@ -74,7 +74,7 @@ class DriveRequest:
         url = url or http.raw_path.partition("?")[0]
         self._base = f"{base}/" if base else ""
         self.path = self._base + path_of(url)
-        self._names_folder = url.endswith("/")
+        self.names_folder = url.endswith("/")
         self._alternatives = parse_if(self.headers.get("if", ""), self.path)
         self.if_match = self.headers.get("if-match")
         self.submitted: list[Lock] = []  # the locks of this key whose tokens the request has
@@ -139,7 +139,7 @@ class DriveRequest:
 
         With `small`, a small file comes with its content. With `unfilled`, the item may be an unfilled file.
         """
-        if self._names_folder:
+        if self.names_folder:
             return await self.files.folder(self.path)
         if item := await self.files.find(self.path, small=small):
             return item

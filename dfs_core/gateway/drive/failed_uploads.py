@@ -2,7 +2,8 @@
 
 rclone deletes the target a second after any failed PUT, because other servers keep a fragment there. Here it would
 delete the intact old file. So each failed upload makes the drive refuse one DELETE of that path by the same program and
-login. Requests are noted before their login is checked, since an upload can fail there too.
+login. Requests are noted before their login is checked, since an upload can fail there too. If a folder has the
+name, `webdav.py` renames it instead.
 
 `editor_saves.py` also learns here what a program has just failed to upload, or has just deleted.
 """

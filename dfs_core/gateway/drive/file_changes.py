@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from pathlib import Path
 
 from dfs_core.client import DfsError, KeyEntry, NotEnoughCopies, QuotaExceeded, StoreFull, VersionChanged
 from dfs_core.client.filename_key_mapping import folder_key
+from dfs_core.client.local_files.conflict_names import conflict_name
+from dfs_core.client.local_files.safe_renames import numbered
 from dfs_core.client.operations.conditional_removal import remove_if_current
 from dfs_core.client.operations.folder_transfer import target_keys, transfer_folder, unfinished_move
 from dfs_core.client.operations.quota_lookup import largest_recent_size, quotas_by_folder
@@ -19,7 +22,8 @@ from dfs_core.client.operations.transfer import KeyTransfer, Pair, PairTransfer,
 from dfs_core.gateway.drive.editor_saves import merge_backup
 from dfs_core.gateway.drive.errors import DriveError, drive_error
 from dfs_core.gateway.drive.files import Files, Item
-from dfs_core.gateway.drive.paths import parent_of
+from dfs_core.gateway.drive.paths import name_of, parent_of
+from dfs_core.gateway.drive.readers import more_readers_test
 from dfs_core.gateway.s3.errors import FULL_HEADER, S3Error
 from dfs_core.gateway.s3.request import page_of
 from dfs_core.model.space.quotas import RecentSizes, at_or_below, enclosing
@@ -77,7 +81,7 @@ class FileChanges:
         A file replaces a file in one step. An interrupted move of a folder is continued.
         """
         if item.entry:
-            await self._authorize(item.entry, target, move=move, overwrite=overwrite)
+            await self.authorize(item.entry, target, move=move, overwrite=overwrite)
         else:
             if move:
                 await self._permissions.require("DELETE", item.key)
@@ -106,6 +110,18 @@ class FileChanges:
                     async for steps in self._steps(item.path, target, move=move):
                         page = PairTransfer(item.path, target, steps)
                         await self._execute(TransferPlan([page], move, {}, is_pinned=True, is_conditional=True))
+
+    async def conflict_path(self, folder: str, user: str) -> str:
+        """Return an unused conflict name for `folder`. Raises DriveError if more people could read a file there."""
+        names = map(str, numbered(Path(parent_of(folder), conflict_name(name_of(folder), user))))
+        while await self._files.find(target := next(names)):
+            pass
+        has_more_readers = await more_readers_test(self._files, folder.partition("/")[0])
+        async for entries in self._entries(folder):
+            targets = target_keys(folder, target, [entry.key for entry in entries])
+            if any(has_more_readers(new, old) for old, new in targets.items()):
+                raise DriveError(409, "A folder has this name, and was kept.")
+        return target
 
     async def copy_empty(self, target: str, replaced: Item | None, *, overwrite: bool) -> None:
         """Copy a folder without its contents."""
@@ -162,10 +178,10 @@ class FileChanges:
         async for entries in self._entries(source):
             targets = target_keys(source, target, [entry.key for entry in entries])
             for entry in entries:
-                await self._authorize(entry, targets[entry.key], move=move, overwrite=False)
+                await self.authorize(entry, targets[entry.key], move=move, overwrite=False)
             yield {entry.key: KeyTransfer(entry.version, targets[entry.key], 0) for entry in entries}
 
-    async def _authorize(self, entry: KeyEntry, target: str, *, move: bool, overwrite: bool) -> None:
+    async def authorize(self, entry: KeyEntry, target: str, *, move: bool, overwrite: bool) -> None:
         await self._permissions.require_copy(entry, target, {} if overwrite else {"if-none-match": "*"})
         if move:
             await self._permissions.require("DELETE", entry.key)

@@ -6,7 +6,7 @@ nobody has sent yet. In doubt, the new name has more readers.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from dfs_core.client import AccessEntry, KeyStatement
 from dfs_core.gateway.drive.files import Files
@@ -22,18 +22,26 @@ async def has_more_readers(files: Files, new: str, old: str) -> bool:
     bucket = new.partition("/")[0]
     if old.partition("/")[0] != bucket:  # each has its own settings, and admits its own imported keys
         return True
-    keys = [key for key in await files.client.list_access() if key.can != "write-only" and not key.ended]
-    if any(_reaches(key, new) and not _reaches(key, old) for key in keys):
-        return True
-    statements: list[Statement | KeyStatement] = [each for key in keys for policy in key.policies for each in policy]
-    if policy := bucket_policy(await files.buckets.get(bucket)):
-        statements += policy.statements
-    if any(_favours(statement, new, old) for statement in statements):
+    if (await more_readers_test(files, bucket))(new, old):
         return True
     if parent_of(new) == parent_of(old):
         return False
     shared = [link.path.removesuffix("/") for link in await files.client.list_links()]
     return any(is_within(new, path) and not is_within(old, path) for path in shared)
+
+
+async def more_readers_test(files: Files, bucket: str) -> Callable[[str, str], bool]:
+    """Return `has_more_readers` for many names in one bucket. It ignores links."""
+    keys = [key for key in await files.client.list_access() if key.can != "write-only" and not key.ended]
+    statements: list[Statement | KeyStatement] = [each for key in keys for policy in key.policies for each in policy]
+    if policy := bucket_policy(await files.buckets.get(bucket)):
+        statements += policy.statements
+
+    def test(new: str, old: str) -> bool:
+        reaches_only_new = any(_reaches(key, new) and not _reaches(key, old) for key in keys)
+        return reaches_only_new or any(_favours(statement, new, old) for statement in statements)
+
+    return test
 
 
 def _reaches(key: AccessEntry, path: str) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from aiohttp import web
@@ -18,6 +19,7 @@ from dfs_core.gateway.drive.late_saves import upload_or_keep
 from dfs_core.gateway.drive.paths import is_within, path_of, url_of
 from dfs_core.gateway.drive.responses import ALLOW, http_date, reply, send_file
 from dfs_core.gateway.drive.upload_target import UploadTarget, committing
+from dfs_core.gateway.s3.rclone_md5 import is_rclone
 
 
 async def get(request: DriveRequest) -> web.StreamResponse:
@@ -74,6 +76,11 @@ async def mkcol(request: DriveRequest) -> web.StreamResponse:
 async def delete(request: DriveRequest, failed_uploads: FailedUploads) -> web.StreamResponse:
     item = await request.existing(unfilled=True)
     _refuse_top_level(item.path)
+    # rclone names a folder with a slash. Without one it means a file, even if another process has refused its upload.
+    means_file = is_rclone(request.headers) and not request.names_folder
+    if not item.entry and (means_file or failed_uploads.has_failed(request.http, item.path)):
+        await _rename_to_conflict(request, item, partial(request.check, item, item.path))
+        return reply(204)
 
     async def check() -> None:
         await request.check(item, item.path)
@@ -99,6 +106,16 @@ async def delete(request: DriveRequest, failed_uploads: FailedUploads) -> web.St
     return reply(204, headers=headers)
 
 
+async def _rename_to_conflict(request: DriveRequest, folder: Item, check: Callable[[], Awaitable[None]]) -> None:
+    """Free the name of a folder that the client takes for a file. After a refusal, `rclone bisync` fails for good."""
+    await request.permissions.require("DELETE", folder.key)
+    changes = FileChanges(request.files, check)
+    target = await changes.conflict_path(folder.path, request.user)
+    await changes.transfer(folder, target, None, move=True, overwrite=False)
+    await request.unfilled.move_folder(request.user, folder.path, target)
+    request.locks.end_within(folder.path)
+
+
 async def transfer(request: DriveRequest, failed_uploads: FailedUploads, *, move: bool) -> web.StreamResponse:
     """Handle COPY and MOVE. The host in Destination is ignored, because a proxy may know the drive by another name."""
     files, item = request.files, await request.existing(unfilled=move)
@@ -112,9 +129,14 @@ async def transfer(request: DriveRequest, failed_uploads: FailedUploads, *, move
     target = replaced.path if replaced else await files.new_path(target)
     if replaced and _is_empty(item) and failed_uploads.has_failed(request.http, item.path):
         raise DriveError(409, "The upload of this file has just failed, so it is empty. Nothing was replaced.")
-    changes = FileChanges(files, partial(request.check, item, target, *[item.path] * move))
+    check = partial(request.check, item, target, *[item.path] * move)
+    changes = FileChanges(files, check)
     if item.is_unfilled:
         await _move_unfilled(request, item, target, replaced)
+    elif item.entry and replaced and not replaced.entry and is_rclone(request.headers) and _overwrites(request):
+        await changes.authorize(item.entry, target, move=move, overwrite=False)
+        await _rename_to_conflict(request, replaced, check)  # rclone always overwrites, and has not seen the folder
+        await changes.transfer(item, target, None, move=move, overwrite=False)
     elif not (move or item.entry) and request.headers.get("depth") == "0":
         await changes.copy_empty(target, replaced, overwrite=_overwrites(request))
     else:

@@ -3,6 +3,7 @@
 import json
 import os
 import plistlib
+import shutil
 import ssl
 import subprocess
 import unicodedata
@@ -116,6 +117,23 @@ def test_both_edits_of_the_same_size_are_kept(household):
 
     expected = {"budget.txt.conflict1": "rent 200", "budget.txt.conflict2": "rent 300", "untouched": "rent 100"}
     assert texts(household.documents) == texts(household.linux) == expected
+
+
+@pytest.mark.needs("rclone-new")
+def test_a_folder_that_is_replaced_by_a_file_stops_no_sync_and_loses_no_file(household):
+    (household.documents / "Taxes").mkdir()
+    for name in ("Taxes/old", "one", "two"):
+        write(household.documents / name, name, DATE)
+    household.on_laptop(SET_UP)
+
+    shutil.rmtree(household.documents / "Taxes")
+    write(household.documents / "Taxes", "a file", DATE)
+    household.on_laptop(SYNC)
+    household.on_laptop(SYNC)
+
+    on_laptop = texts(household.documents)
+    assert on_laptop.keys() == household.stored()
+    assert on_laptop["Taxes"] == "a file" and "Taxes/old" in on_laptop.values()
 
 
 @pytest.mark.needs("rclone-new")

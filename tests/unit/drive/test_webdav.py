@@ -69,6 +69,32 @@ async def test_the_clean_up_after_a_failed_upload_is_refused_but_a_deliberate_de
     assert (await finish(), await dav.status("DELETE", path, **rclone)) == (204, 204)
 
 
+@pytest.mark.parametrize("case", ["clean-up", "rclone's clean-up at another drive", "COPY", "MOVE"])
+async def test_a_folder_that_is_taken_for_a_file_gets_a_conflict_name(world, dav, box, case):
+    path, rclone = f"{box}/Taxes", {"user_agent": "rclone/v1"}
+    await world.client.store(f"{path}/2026/a", b"kept")
+    if case in ("COPY", "MOVE"):
+        assert await dav.status(case, f"{box}/first", to=path, **rclone) == 204
+    else:
+        if case == "clean-up":
+            assert await dav.status("PUT", path, b"first") == 405
+        assert await dav.status("DELETE", path, **({} if case == "clean-up" else rclone)) == 204
+        assert await dav.status("PUT", path, b"first") == 201
+    (kept,) = [entry.key async for entry in world.client.keys(f"{path}.conflict-")]
+    assert kept.endswith("/2026/a") and await world.client.retrieve(kept) == b"kept"
+    assert await world.client.retrieve(path) == b"first"
+    assert await dav.status("DELETE", kept.removesuffix("2026/a"), **rclone) == 204
+    assert [entry async for entry in world.client.keys(f"{path}.conflict-")] == []
+
+
+async def test_a_folder_stays_if_its_conflict_name_would_have_more_readers(world, dav, box):
+    path = f"{box}/Taxes"
+    await world.client.store(f"{path}/a", b"kept")
+    await world.client.create_access(f"{box}-guest", bucket=box, prefix="Taxes.")
+    assert [await dav.status(method, path) for method in ("PUT", "DELETE", "DELETE")] == [405, 409, 409]
+    assert await world.client.retrieve(f"{path}/a") == b"kept"
+
+
 async def test_a_drive_that_has_just_started_refuses_the_first_deletion_of_a_file_by_rclone(world, dav, box):
     async with serving(world.client) as url:
         rclone = partial(Visitor(dav.http, url, dav.key).status, user_agent="rclone/v1")
