@@ -79,9 +79,13 @@ TIME_STEP_MAX_NS = max(_TIME_STEPS_NS)  # the coarsest resolution of file times
 
 def has_mtime(found: Found, entry: KeyEntry) -> bool:
     """Return whether the file has the stored mtime, allowing for rounding by the file system."""
-    on_disk = found.facts.st_mtime_ns
-    apart = abs(entry.mtime_ns - on_disk)
-    return not apart or any(on_disk % step == 0 and apart < step for step in _TIME_STEPS_NS)
+    return is_same_mtime(found.facts.st_mtime_ns, entry.mtime_ns)
+
+
+def is_same_mtime(on_disk_ns: int, mtime_ns: int) -> bool:
+    """Return whether a file system may have rounded `mtime_ns` to `on_disk_ns`."""
+    apart = abs(mtime_ns - on_disk_ns)
+    return not apart or any(on_disk_ns % step == 0 and apart < step for step in _TIME_STEPS_NS)
 
 
 class Found(NamedTuple):

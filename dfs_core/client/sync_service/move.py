@@ -1,8 +1,8 @@
 """Point a synced folder at the new path of its directory, keeping its settings and its sync base.
 
 Without the sync base, every file that was deleted or renamed on another machine in the meantime would come back. But
-the new directory may be an unfinished copy, so the sync base forgets what that lacks, which is then downloaded. All
-functions do blocking I/O.
+the new directory may be an unfinished or older copy, so the sync base forgets what that lacks, which is then
+downloaded. All functions do blocking I/O.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from dfs_core.client.filename_key_mapping import file_name, is_folder_key
 from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.found_files import is_same_mtime
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, check_new
 from dfs_core.client.tree import has_files
 from dfs_core.disk import presence
@@ -35,7 +36,7 @@ class _Comparison(NamedTuple):
 
     present: int
     missing: list[str]  # with the folder entries
-    cut_short: list[str]  # copies that are smaller than the synced file; as edits, they would replace it everywhere
+    outdated: list[str]  # copies that are smaller or older than the synced file; as edits, they would replace it
 
     @property
     def missing_files(self) -> int:
@@ -43,7 +44,7 @@ class _Comparison(NamedTuple):
 
 
 def _compare(folder: SyncedFolder, path: Path) -> _Comparison:
-    present, missing, cut_short = 0, [], []
+    present, missing, outdated = 0, [], []
     sync_base = SyncBase(folder.cluster, Path(folder.path), folder.key)
     with contextlib.closing(sync_base), disk.confined_to(path), disk.batch():
         for key, row in chain(sync_base.pending_uploads(folder.key).items(), sync_base.below(folder.key)):
@@ -55,10 +56,14 @@ def _compare(folder: SyncedFolder, path: Path) -> _Comparison:
                 continue
             if not is_folder_key(key):
                 present += 1
-                now = SyncBaseEntry.of(key, 0, facts)
-                if stat.S_ISREG(now.mode) and now.size < row.size and now.inode != row.inode:
-                    cut_short.append(key)
-    return _Comparison(present, missing, cut_short)
+                if _is_outdated_copy(SyncBaseEntry.of(key, 0, facts), row):
+                    outdated.append(key)
+    return _Comparison(present, missing, outdated)
+
+
+def _is_outdated_copy(now: SyncBaseEntry, synced: SyncBaseEntry) -> bool:
+    is_older = now.mtime_ns < synced.mtime_ns and not is_same_mtime(now.mtime_ns, synced.mtime_ns)
+    return stat.S_ISREG(now.mode) and now.inode != synced.inode and (is_older or now.size < synced.size)
 
 
 def moved_to(folders: Sequence[SyncedFolder], path: Path) -> SyncedFolder | None:
@@ -94,5 +99,6 @@ def move(folders: list[SyncedFolder], index: int, path: Path) -> None:
             source.copy_to(target)  # not a rename, since the sync service may still be using it
             inner = {after / one.relative_to(before) for one in source.mounts() if before in one.parents}
             target.write_mounts(inner | {one.path for one in mounts_of(after) if after.is_relative_to(one.path)})
-            target.write({}, [*found.missing, *found.cut_short])
+            target.write({}, [*found.missing, *found.outdated])
+            target.begin_first_two_way_sync()  # an older copy also has files that were deleted since
     folders[index] = msgspec.structs.replace(old, path=str(path), wish=FolderRequest())

@@ -15,6 +15,7 @@ import pytest_asyncio
 
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.execute.executor import Executor
+from dfs_core.client.folders.retrieve import _TreeDownloader
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.sync_service.add import examine, new_synced_folder
@@ -155,6 +156,26 @@ async def test_an_interrupted_first_backup_with_nothing_to_remove_leaves_no_ques
         await synchronise(world, folder, delete=True)
     (folder / "Music/0").unlink()
     assert (await synchronise(world, folder, delete=True)).acts == ["remove Music/0"]
+
+
+@pytest.mark.parametrize("direction", [UP, BOTH], ids=["up", "both"])
+@pytest.mark.parametrize("restored", ["", "Music"], ids=["all", "a directory in it"])
+async def test_what_an_interrupted_download_has_not_restored_is_no_deletion(world, folder, direction, restored):
+    fill(folder, *FILES)
+    await synchronise(world, folder, direction, delete=True)
+    shutil.rmtree(folder / "Music")
+    key = world.key(f"k/{restored}").rstrip("/")
+    with (
+        patch.object(_TreeDownloader, "download", side_effect=asyncio.CancelledError),
+        pytest.raises(asyncio.CancelledError),
+    ):
+        await run_command(world.client, "retrieve", folder / restored, key)
+    with contextlib.suppress(Unconfirmed):
+        await synchronise(world, folder, direction, delete=True)
+    assert (await in_store(world)).keys() == set(FILES)
+    await run_command(world.client, "retrieve", folder / restored, key)
+    (folder / "Letters/0").unlink()
+    assert (await synchronise(world, folder, direction, delete=True)).acts == ["remove Letters/0"]
 
 
 async def test_a_first_watch_stores_its_files_and_ends_with_the_question(world, folder):

@@ -146,6 +146,24 @@ async def test_a_move_to_an_unfinished_copy_takes_nothing_from_the_other_machine
     assert expected.items() <= on_disk(b).items() and on_disk(folder) == on_disk(b)
 
 
+async def test_a_move_to_an_older_copy_undoes_no_edit_and_no_deletion(world, pair, tmp_path):
+    a, b = pair
+    add((await examine(world.client, new_synced_folder(a, world.key("k")))).folder)
+    write(a / "1", "rent 200")
+    os.utime(a / "1", (1000, 1000))
+    await sync(world, a)
+    older = shutil.copytree(a, tmp_path / "older")
+    write(a / "1", "rent 300")
+    (a / "2").unlink()
+    await sync(world, a)
+    with edit_folders() as folders:
+        move(folders, 0, older)
+    with pytest.raises(Unconfirmed, match="deleted or renamed"):
+        await sync(world, older)
+    await sync(world, b)
+    assert on_disk(a).items() <= on_disk(b).items() and "2" not in on_disk(b)
+
+
 async def test_adding_a_moved_folder_keeps_its_options_and_removes_nothing(world, moved, folder):
     assert "folder move" in (await examine(world.client, new_synced_folder(moved, ""))).warning
     for other in (new_synced_folder(folder, world.key("k")), new_synced_folder(moved, world.key("k"), delete=False)):

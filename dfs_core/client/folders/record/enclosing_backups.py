@@ -59,7 +59,7 @@ def tell_enclosing_backups(cluster: str, copied: Mapping[tuple[str, str], Entrie
     """
     by_place: defaultdict[tuple[Path, str], dict[str, SyncBaseEntry]] = defaultdict(dict)
     for (path, key), entries in copied.items():
-        for place in _enclosing(Path(os.path.abspath(path)), key):  # noqa: PTH100 - without following symlinks
+        for place in enclosing_places(Path(os.path.abspath(path)), key):  # noqa: PTH100 - without following symlinks
             by_place[place].update(entries)
     for place, entries in by_place.items():
         if entries and has_sync_base(cluster, *place):
@@ -67,7 +67,7 @@ def tell_enclosing_backups(cluster: str, copied: Mapping[tuple[str, str], Entrie
                 sync_base.record_own_versions(entries)
 
 
-def _enclosing(path: Path, key: str) -> Iterator[tuple[Path, str]]:
+def enclosing_places(path: Path, key: str) -> Iterator[tuple[Path, str]]:
     """Yield each directory above `path`, with the key prefix at which it would give `path` the key `key`."""
     for directory in path.parents:
         key, _, part = key.rpartition("/")
