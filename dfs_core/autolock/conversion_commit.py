@@ -60,6 +60,8 @@ def swap_files(data_dir: Path, disk: FileOperations) -> None:
     for copy in files_below(new):
         name = copy.relative_to(new)
         target = data_dir / name
+        if not presence.is_dir(target.parent):  # another program has written it
+            continue
         for suffix in (*COMPANIONS, ""):
             if presence.lexists(f"{target}{suffix}"):
                 disk.rename(f"{target}{suffix}", f"{old}/{'+'.join(name.parts)}{suffix}")

@@ -23,13 +23,14 @@ import msgspec
 from dfs_core import __version__
 from dfs_core.disk import presence
 from dfs_core.disk.file_replacement import Flush, replacing
+from dfs_core.disk.incidental_names import is_incidental
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NodeFailed, StoreError
 from dfs_core.limits import CAPACITY_BYTES_MAX, CHUNK_BYTES_MAX
 from dfs_core.local import process
 from dfs_core.local.process import OWN_NAMES, wait_until
 from dfs_core.paths import CLUSTER_NAME, DATA_NAME, read_cluster, surviving_nodes
 from dfs_core.problems.text_parsers import says_port_in_use
-from dfs_core.store.data_dir import IGNORED_NAMES, MARKER_NAME
+from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.transport.control_socket import find_control_socket
 
 STATE_NAME = CLUSTER_NAME
@@ -395,7 +396,7 @@ def _directory_problem(directory: Path, name: str, root: Path, nodes: Collection
     if directory == root or directory in root.parents:
         return "this directory contains the cluster's own files; choose a new or empty one"
     try:
-        foreign = sorted(set(os.listdir(directory)) - OWN_NAMES - IGNORED_NAMES)  # noqa: PTH208 - only the names are needed
+        foreign = sorted({each.name for each in directory.iterdir() if not is_incidental(each.name)} - OWN_NAMES)
         made = directory != root / name and presence.exists(directory / DATA_NAME / MARKER_NAME)
     except FileNotFoundError:
         return _creation_problem(directory)

@@ -11,12 +11,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from dfs_core.disk.incidental_names import is_incidental
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.local.service_host import COMMAND_TIMEOUT_S, owner_name, run_program
 from dfs_core.local.service_plan import SYSTEM_USER
 from dfs_core.machine.node_record import system_path
 from dfs_core.machine.system_node import uid_of
-from dfs_core.store.data_dir import IGNORED_NAMES, MARKER_NAME
+from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.util.format import shell_word
 
 
@@ -105,7 +106,7 @@ def prepare_directory(directory: Path, account: pwd.struct_passwd) -> None:
     directory.mkdir(mode=0o700, exist_ok=True)
     if directory.stat().st_uid != account.pw_uid:
         for path in directory.iterdir():  # such as a node.toml that the administrator has written
-            if path.name not in IGNORED_NAMES:
+            if not is_incidental(path.name):
                 os.chown(path, account.pw_uid, account.pw_gid, follow_symlinks=False)
         os.chown(directory, account.pw_uid, account.pw_gid)
 

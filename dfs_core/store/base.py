@@ -26,6 +26,9 @@ from dfs_core.limits import RESERVE_BYTES_MIN, RESERVE_PERCENT, SEALED_BYTES_MAX
 from dfs_core.model.ids import EMPTY_SUM, Address, PartitionSum, before_partition
 
 Buffer = bytes | bytearray | memoryview
+# The names of a partition's directory and of a chunk's file. Other programs put files beside them.
+PARTITION_GLOB, CHUNK_GLOB = "[0-9a-f]" * 3, "[0-9a-f]" * 2 * Address.size
+
 Durability = Literal["durable", "relaxed"]  # relaxed: a power cut may undo the changes of the last half minute
 SUMMARIZED_PAGE = 1024  # chunks per page, if `summarize` has to list them
 

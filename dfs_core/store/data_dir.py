@@ -43,6 +43,7 @@ from dfs_core.autolock.encrypted_file import from_stored, to_stored
 from dfs_core.autolock.slots import SLOTS_COPY, SLOTS_NAME, KeySlots, read_slots, slots_lost
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import check_file_type, open_file, restore_owner_access, truncate_trailing_hole
+from dfs_core.disk.incidental_names import is_incidental
 from dfs_core.disk.io_error_classification import is_damage, read_or_empty, skip_damaged_file, translate_os_errors
 from dfs_core.encoding.marker_format import (
     FORMAT,
@@ -78,8 +79,6 @@ _DATABASES = (
     "log.end",
     *(f"{name}.sqlite{suffix}" for name in ("state", "log", "catalog") for suffix in ("", "-wal", "-shm", "-journal")),
 )
-# Created by file systems and file managers, so they do not make a directory non-empty.
-IGNORED_NAMES = {"lost+found", ".DS_Store"}
 _LEFTOVERS = {OPERATOR_NAME}  # files that an interrupted creation may have left
 _STAMPS = {"node.stamp", "node.stamp.new"}  # a running node recreates them if its directory is emptied
 _OWN = {LOCK_NAME, UNFINISHED_NAME, SLOTS_NAME, *SUBDIRECTORIES, *_DATABASES}
@@ -591,8 +590,8 @@ def check_unused(path: Path) -> None:
         raise StoreError(
             f"{path} is already a data directory; nothing was changed. {next_step[0].upper()}{next_step[1:]}"
         )
-    allowed = {*IGNORED_NAMES, *_STAMPS, "node.toml"} | (_OWN | _LEFTOVERS if UNFINISHED_NAME in names else {LOCK_NAME})
-    foreign = sorted(names.difference(allowed, reader.FILE_NAMES))
+    allowed = {*_STAMPS, "node.toml"} | (_OWN | _LEFTOVERS if UNFINISHED_NAME in names else {LOCK_NAME})
+    foreign = sorted(name for name in names.difference(allowed, reader.FILE_NAMES) if not is_incidental(name))
     if foreign:
         raise StoreError(f"{path} is not empty (it contains {foreign[0]!r}); choose a new or empty directory")
 

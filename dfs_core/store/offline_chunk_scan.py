@@ -12,6 +12,7 @@ import os
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from fnmatch import fnmatchcase
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -19,6 +20,7 @@ from typing import NamedTuple
 from dfs_core.disk import presence
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
+from dfs_core.store.base import PARTITION_GLOB
 from dfs_core.store.data_dir import PACKS_NAME
 from dfs_core.store.disks.disk_list import store_directories
 from dfs_core.store.local.pack_format import ENTRY, ID_BYTES, decode_index, read_readable, read_records
@@ -83,7 +85,7 @@ def _chunks_below(directory: Path, unreadable: Callable[[Path, OSError], None], 
             elif _PACK_FILE.fullmatch(entry.name):
                 with _skipping_errors(path, unreadable):
                     yield from _chunks_in_pack(path)
-            elif depth and len(entry.name) == 3:
+            elif depth and fnmatchcase(entry.name, PARTITION_GLOB):
                 yield from _chunks_below(path, unreadable, depth - 1)
 
 

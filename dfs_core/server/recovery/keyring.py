@@ -12,6 +12,7 @@ not store them.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
@@ -26,7 +27,7 @@ from dfs_core.server.config import SECRETS_NAME
 from dfs_core.store.data_dir import SecretKind
 from dfs_core.util.format import shell_word
 
-_EPOCH_PREFIX = "epoch-"
+_EPOCH_NAME = re.compile(r"epoch-[0-9]+-[0-9a-f]{16}")
 
 
 class SecretFiles(Protocol):
@@ -37,6 +38,11 @@ class SecretFiles(Protocol):
     def secret_names(self, kind: SecretKind) -> list[str]: ...
     def read_secret(self, kind: SecretKind, name: str) -> bytes: ...
     def write_secret(self, kind: SecretKind, name: str, content: bytes) -> None: ...
+
+
+def own_secret_names(data_dir: SecretFiles) -> list[str]:
+    """Return the names in secrets/ that dfs has written."""
+    return [name for name in data_dir.secret_names("secrets") if name == SECRETS_NAME or _EPOCH_NAME.fullmatch(name)]
 
 
 def read_secrets(data_dir: SecretFiles, name: str) -> ClusterSecrets:
@@ -66,9 +72,8 @@ class Keyring:
         self._base = read_secrets(data_dir, SECRETS_NAME)
         self._held: dict[tuple[int, bytes], bytes] = {}
         self._remember(self._base)
-        for name in data_dir.secret_names("secrets"):
-            if name.startswith(_EPOCH_PREFIX):
-                self._remember(read_secrets(data_dir, name))
+        for name in filter(_EPOCH_NAME.fullmatch, data_dir.secret_names("secrets")):
+            self._remember(read_secrets(data_dir, name))
         self._secrets, self._lacking = self._base, 0
         self._epochs: tuple[SecretEpochRecord, ...] = ()
 
@@ -164,7 +169,7 @@ class Keyring:
         Raises InvalidInput if `secret` is malformed, and StoreFull or StoreError if it cannot be written.
         """
         one = ClusterSecrets({number: secret}, number)
-        name = f"{_EPOCH_PREFIX}{number:06d}-{one.hash(number)[:8].hex()}"
+        name = f"epoch-{number:06d}-{one.hash(number)[:8].hex()}"
         if (number, one.hash(number)) not in self._held:
             self._data_dir.write_secret("secrets", name, one.encode())
             self._remember(one)

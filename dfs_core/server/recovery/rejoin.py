@@ -44,6 +44,7 @@ from dfs_core.server.databases.db_repair import STATE_NAME
 from dfs_core.server.members.addresses import check_listening
 from dfs_core.server.members.heartbeat import load_members
 from dfs_core.server.node_names import name_at_start
+from dfs_core.server.recovery.keyring import own_secret_names
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, marker_of
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.open import owned_objects, take_over_objects
@@ -284,7 +285,7 @@ def replace_member(
     if directory.has_secret("identity", NEXT_IDENTITY_NAME):
         (path / "identity" / NEXT_IDENTITY_NAME).replace(path / "identity" / IDENTITY_NAME)
         fsync_path(path / "identity")
-    for file in (*_member_files(path), *(path / "secrets").iterdir()):  # from an interrupted call
+    for file in (*_member_files(path), *_secret_files(directory)):  # from an interrupted call
         file.unlink()
     write_member_files(directory, identity, invitation, admitted, settings)
     if directory.slots is not None:  # these keepers know only the former member
@@ -320,12 +321,16 @@ def _move_aside(directory: DataDir) -> None:
     fsync_path(path)
     # A quarantined log must go too, or entries could later be salvaged from it.
     databases = *_member_files(path), *_member_files(path / "quarantine")
-    for file in (*databases, *(path / "secrets").iterdir(), *presence.matching(path / "identity", IDENTITY_NAME)):
+    for file in (*databases, *_secret_files(directory), *presence.matching(path / "identity", IDENTITY_NAME)):
         file.replace(partial / file.relative_to(path))
     for place in places:
         fsync_path(partial / place)
         fsync_path(path / place)
     _write_durably(partial / MARKER_NAME, directory.marker.encode())
+
+
+def _secret_files(directory: DataDir) -> list[Path]:
+    return [directory.path / "secrets" / name for name in own_secret_names(directory)]
 
 
 def _member_files(directory: Path) -> list[Path]:

@@ -99,7 +99,7 @@ from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.members.saved_releases import save_while_stopped
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from dfs_core.server.recovery.earlier_versions import EarlierVersion, EarlierVersionSearch, Replacements
-from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.server.recovery.keyring import Keyring, own_secret_names
 from dfs_core.server.recovery.locked_directories import key_from_sheet, work_directory
 from dfs_core.server.recovery.mass_removal import MassRemoval, find_mass_removal
 from dfs_core.server.recovery.running_full_nodes import cluster_still_runs, old_cluster_still_runs
@@ -493,7 +493,7 @@ def restore_secrets(sheet: RecoverySheet, data_dir: Path) -> bool:
     if disk_key := key_from_sheet(data_dir, sheet):
         unlock(data_dir, disk_key)
     with DataDir.open(data_dir) as directory:
-        damaged = [name for name in directory.secret_names("secrets") if _is_damaged(directory, name)]
+        damaged = [name for name in own_secret_names(directory) if _is_damaged(directory, name)]
         for name in damaged:
             directory.quarantine_secret("secrets", name)
         lost = not directory.has_secret("secrets", SECRETS_NAME)

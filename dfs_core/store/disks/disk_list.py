@@ -25,10 +25,11 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.disk import presence
+from dfs_core.disk.incidental_names import is_incidental
 from dfs_core.disk.io_error_classification import read_or_empty, translate_os_errors
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.reader import README_NAME
-from dfs_core.store.data_dir import DISKS_NAME, IGNORED_NAMES, MARKER_NAME, DataDir, marker_of
+from dfs_core.store.data_dir import DISKS_NAME, MARKER_NAME, DataDir, marker_of
 from dfs_core.store.durable_io import Disk
 from dfs_core.util.format import shell_word, short_id
 
@@ -160,7 +161,7 @@ def find_usable_disk(path: Path, owner: DiskOwner, known_ids: Collection[str], m
             return ""
         if not presence.is_dir(path):
             raise InvalidInput(f"{path} is not a directory; choose a new or empty one")
-        names = {each.name for each in path.iterdir()} - IGNORED_NAMES - {README_NAME}
+        names = _names_in(path) - {README_NAME}
         for disk_id, directory in disk_directories_in(path):
             found = read_owner(directory)
             if found == owner or disk_id in known_ids:
@@ -175,7 +176,7 @@ def find_usable_disk(path: Path, owner: DiskOwner, known_ids: Collection[str], m
                 )
             if found is not None:
                 raise InvalidInput(f"{path} is a disk of another cluster; nothing was changed")
-            if {each.name for each in directory.iterdir()} <= {OWNER_NAME}:  # from an interrupted 'disk add'
+            if _names_in(directory) <= {OWNER_NAME}:  # from an interrupted 'disk add'
                 names.remove(directory.name)
     if MARKER_NAME in names:
         raise InvalidInput(f"{path} is the data directory of another node; choose a new or empty directory")
@@ -185,6 +186,10 @@ def find_usable_disk(path: Path, owner: DiskOwner, known_ids: Collection[str], m
             f" {shell_word(str(path / 'dfs'))}"
         )
     return ""
+
+
+def _names_in(directory: Path) -> set[str]:
+    return {each.name for each in directory.iterdir() if not is_incidental(each.name)}
 
 
 def create_disk_directory(directory: Path, owner: DiskOwner) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from fnmatch import fnmatchcase
 from os.path import lexists
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from dfs_core.disk.io_error_classification import is_damage, skip_damaged_file, 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
-from dfs_core.store.base import check_content
+from dfs_core.store.base import CHUNK_GLOB, PARTITION_GLOB, check_content
 from dfs_core.store.hold.deletion_hold_index import SnapshotRoot
 from dfs_core.store.local.packs import open_packs_read_only
 
@@ -80,13 +81,13 @@ class DiskReader:
     def scan_for_roots(self, root: Callable[[Address, int, float], SnapshotRoot]) -> Iterator[SnapshotRoot | None]:
         """Yield the result of `root` for each root chunk, given its address, size and mtime."""
         with translate_os_errors(self._chunks):
-            directories = sorted(each for each in self._chunks.iterdir() if len(each.name) == 3)
+            directories = sorted(each for each in self._chunks.iterdir() if fnmatchcase(each.name, PARTITION_GLOB))
             if presence.is_dir(self._data_dir / SNAPSHOT_COPY_NAME):
                 directories.append(self._data_dir / SNAPSHOT_COPY_NAME)
             for directory in directories:
-                for entry in os.scandir(directory):
-                    if len(entry.name) == 2 * Address.size and (info := _stat_if_root(entry)):
-                        yield root(Address.parse(entry.name), info.st_size, info.st_mtime)
+                for path in presence.matching(directory, CHUNK_GLOB):
+                    if info := _stat_if_root(path):
+                        yield root(Address.parse(path.name), info.st_size, info.st_mtime)
                 yield None
             after = b""
             while page := self._packs.in_order(after, _SCAN_PAGE_CHUNKS):
@@ -117,10 +118,10 @@ def read_snapshot_copy(directory: Path, address: Address) -> bytes | None:
     return None
 
 
-def _stat_if_root(entry: os.DirEntry[str]) -> os.stat_result | None:
+def _stat_if_root(path: Path) -> os.stat_result | None:
     """Stat a chunk file if it is the root of a snapshot. Returns None if it is another chunk or is damaged."""
     try:
-        return entry.stat() if read_small(entry.path, len(ROOT_MARKER)) == ROOT_MARKER else None
+        return path.stat() if read_small(path, len(ROOT_MARKER)) == ROOT_MARKER else None
     except OSError as error:
-        skip_damaged_file(entry.path, error)
+        skip_damaged_file(path, error)
         return None

@@ -19,6 +19,7 @@ from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.model.ids import Address
+from dfs_core.store.base import CHUNK_GLOB
 from dfs_core.store.blocking_io import finish_in_thread
 from dfs_core.store.disks.disk_reader import SNAPSHOT_COPY_NAME, read_snapshot_copy
 from dfs_core.store.disks.multi_disk_store import MultiDiskStore
@@ -29,6 +30,7 @@ from dfs_core.util.task_record import TaskRecord
 T = TypeVar("T")
 
 # A vault cannot tell a snapshot from other chunks, with which an attacker could fill its disks.
+_UNFINISHED_NAME = "unfinished"
 CAPACITY_PART_MAX = 0.25
 
 
@@ -109,7 +111,7 @@ async def _on_disk(disk: NodeDisk, work: Callable[[], T]) -> T:
 
 
 def _sizes_in(directory: Path) -> dict[str, int]:
-    return {path.name: path.stat().st_size for path in presence.matching(directory, "*")}
+    return {path.name: path.stat().st_size for path in presence.matching(directory, CHUNK_GLOB)}
 
 
 def _write(path: Path, data: bytes, remaining_bytes: int) -> None:
@@ -119,7 +121,7 @@ def _write(path: Path, data: bytes, remaining_bytes: int) -> None:
     # A full chunk store leaves only its reserve, and a full vault needs the copy no less.
     if shutil.disk_usage(path.parent).free - remaining_bytes < RESERVE_BYTES_MIN // 2:
         raise StoreFull("the disk is full")
-    temporary = path.with_name("unfinished")
+    temporary = path.with_name(_UNFINISHED_NAME)
     temporary.unlink(missing_ok=True)
     disk.write_new(str(temporary), data)
     disk.rename(str(temporary), str(path))
@@ -127,6 +129,7 @@ def _write(path: Path, data: bytes, remaining_bytes: int) -> None:
 
 
 def _keep_only(directory: Path, names: Collection[str]) -> None:
-    for path in presence.matching(directory, "*"):
+    (directory / _UNFINISHED_NAME).unlink(missing_ok=True)
+    for path in presence.matching(directory, CHUNK_GLOB):
         if path.name not in names:
             path.unlink()

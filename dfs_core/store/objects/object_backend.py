@@ -50,6 +50,7 @@ OWNER_NAME = "dfs-owner.json"
 SNAPSHOTS = "snapshots"
 _PROBE_NAME = "probe"
 FORMAT = 1
+_ROOT = re.compile(SNAPSHOTS + r"/([0-9a-f]{64})")
 _CHUNK = re.compile(r"chunks/([0-9a-f]{3})/(\1[0-9a-f]{61})")
 _HERE = "this node"
 _EMPTY = Address.of(b"")  # any other chunk of size 0 is the remnant of a power cut
@@ -330,8 +331,8 @@ def recorded_roots(objects: ObjectClient) -> dict[Address, float]:
 
     The times come from the service's clock.
     """
-    found = [each for page in objects.list(SNAPSHOTS) for each in page]
-    return {Address.parse(each.name.rpartition("/")[2]): each.stored_s for each in found}
+    listed = (each for page in objects.list(SNAPSHOTS) for each in page)
+    return {Address.parse(found[1]): each.stored_s for each in listed if (found := _ROOT.fullmatch(each.name))}
 
 
 class BlockingObjectStore:

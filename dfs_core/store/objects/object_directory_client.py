@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import secrets
 import stat
 from collections.abc import Iterator, Sequence
@@ -21,12 +22,13 @@ from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import open_file
 from dfs_core.disk.io_error_classification import is_damage, skip_damaged_file, translate_os_errors
 from dfs_core.errors import StoreError
-from dfs_core.store.base import Buffer
+from dfs_core.store.base import PARTITION_GLOB, Buffer
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.objects.object_url import ListedObject
 
 # Errors that network shares return for the fsync of a directory.
 _FSYNC_UNSUPPORTED = {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EACCES}
+_TEMPORARY = re.compile(r".+\.[0-9a-f]{8}")
 
 
 class DirectoryClient:
@@ -41,7 +43,8 @@ class DirectoryClient:
         """Remove temporary files left by a crash."""
         with translate_os_errors(self._tmp), contextlib.suppress(FileNotFoundError):
             for path in self._tmp.iterdir():
-                self._unlink(path)
+                if _TEMPORARY.fullmatch(path.name):
+                    self._unlink(path)
 
     def get(self, name: str, limit_bytes: int) -> bytes | None:
         with self._opened(name) as file:
@@ -138,7 +141,7 @@ class DirectoryClient:
     def list(self, prefix: str) -> Iterator[list[ListedObject]]:
         top = self._root / prefix
         with translate_os_errors(top):
-            for directory in (top, *presence.matching(top, "*")):
+            for directory in (top, *presence.matching(top, PARTITION_GLOB)):
                 found = []
                 for path in self._paths_in(directory):
                     if info := self._stat(path):

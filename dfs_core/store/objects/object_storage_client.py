@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import Literal, ParamSpec, TypeVar
 
 import obstore
-from obstore.exceptions import AlreadyExistsError, BaseError
+from obstore.exceptions import AlreadyExistsError, BaseError, InvalidPathError
 
 from dfs_core.errors import StoreError
 from dfs_core.store.base import Buffer
@@ -153,6 +153,8 @@ def _described(error: Exception, url: ObjectUrl) -> str:
     text = str(error)
     if not (refusal := _REFUSAL.search(text)):
         cause = quoted(text.split("\n", 1)[0].split(" - ")[-1])
+        if isinstance(error, InvalidPathError):  # obstore drops the whole page of the listing, so it cannot be skipped
+            return f"{cause}; delete or rename that object, which is not from dfs: its name prevents any listing"
         return f"{cause}; {_network_advice(text)}"
     status, body = refusal.groups()
     code, reason = re.search(r"<Code>(\w{1,64})</Code>", body), reason_in(body)
