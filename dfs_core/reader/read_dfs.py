@@ -16,6 +16,7 @@ file names its section there.
 # Python 3.8 must be able to parse this file, or it would not get to the message below.
 import argparse
 import base64
+import copy
 import errno
 import hashlib
 import json
@@ -247,7 +248,7 @@ def ask_for_code() -> str:
     report.say("Type or paste the code. If nothing happens after its last line, it is mistyped: press Enter twice.")
     text = ""
     while not text.endswith("\n\n\n"):
-        line = sys.stdin.readline()
+        line = sys.stdin.readline(READ_BYTES_MAX)
         if not line:
             break
         text += line
@@ -882,6 +883,8 @@ class WriteAheadLog:
         self.frames: dict[int, Frame] = {}  # by page number: its last frame in a finished transaction
         self.page_count = 0  # of the database after the last transaction, if that is known
         self.is_damaged = False
+        self.intact_start: WriteAheadLog | None = None  # of a damaged log: the transactions before the damage
+        self.has_intact_rest = False  # whether a whole transaction follows the damage
 
     def scan(self, path: Path, page_bytes: int) -> None:
         """Find and verify the frames. Those after a damaged one are kept too, because each can be verified alone."""
@@ -896,7 +899,7 @@ class WriteAheadLog:
             salts = read(path, WAL_HEADER_BYTES, FRAME_HEADER_BYTES)[FRAME_SALTS]
 
         transaction = {}
-        has_bad_frame = False
+        has_bad_frame = False  # in this transaction
         frame_bytes = FRAME_HEADER_BYTES + page_bytes
         with path.open("rb", buffering=0) as file:
             for offset in range(WAL_HEADER_BYTES, path.stat().st_size - frame_bytes + 1, frame_bytes):
@@ -915,10 +918,15 @@ class WriteAheadLog:
                 transaction[page_number] = Frame(offset + FRAME_HEADER_BYTES, is_intact)
                 page_count = int.from_bytes(frame[FRAME_PAGE_COUNT])
                 if page_count:  # bad frames are normal only after the end of the last transaction
-                    self.is_damaged = self.is_damaged or has_bad_frame
+                    if has_bad_frame and not self.is_damaged:
+                        self.intact_start = copy.deepcopy(self)
+                        self.is_damaged = True
+                    if self.is_damaged and not has_bad_frame:
+                        self.has_intact_rest = True
                     self.frames.update(transaction)
                     self.page_count = page_count if is_intact else 0
                     transaction = {}
+                    has_bad_frame = False
 
 
 class DatabaseFile:
@@ -929,7 +937,7 @@ class DatabaseFile:
         self.page_bytes = int.from_bytes(read(path, 0, DATABASE_HEADER_BYTES)[HEADER_PAGE_SIZE])
         if self.page_bytes not in PAGE_SIZES:
             self.page_bytes = USUAL_PAGE_BYTES
-        self.page_count = path.stat().st_size // self.page_bytes
+        self.pages_in_file = path.stat().st_size // self.page_bytes
         self.changed_time = path.stat().st_mtime
 
         self.wal = WriteAheadLog()
@@ -937,12 +945,21 @@ class DatabaseFile:
         if wal_path.is_file():
             self.wal_file = open_files.enter_context(wal_path.open("rb", buffering=0))
             self.wal.scan(wal_path, self.page_bytes)
-            self.page_count = self.wal.page_count or self.page_count
             self.changed_time = max(self.changed_time, wal_path.stat().st_mtime)
 
         first_page = read(path, 0, self.page_bytes).ljust(self.page_bytes, b"\0")
         self.has_checksums = declares_checksums(first_page)
         self.reserved_bytes = PAGE_CHECKSUM.size if self.has_checksums else first_page[HEADER_RESERVED_AT]
+
+    @property
+    def page_count(self) -> int:
+        return self.wal.page_count or self.pages_in_file
+
+    def with_log(self, wal: WriteAheadLog) -> "DatabaseFile":
+        """Return this database as a part of its write-ahead log has changed it."""
+        other = copy.copy(self)
+        other.wal = wal
+        return other
 
     def page(self, number: int) -> Page:
         """Return a page. They are numbered from 1."""
@@ -961,15 +978,15 @@ class DatabaseFile:
         """Write the pages to one ordinary database. Stop at any damage, and return its description, or else ""."""
         if self.wal.is_damaged:
             return "its write-ahead log, which has the newest changes, is damaged"
-        with path.open("wb") as copy:
+        with path.open("wb") as target:
             for number in range(1, self.page_count + 1):
                 report.progress(f"checking a catalog: {number / self.page_count:.0%}")
                 page = self.page(number)
                 if not page.is_intact:
                     return f"its page {number:,} is damaged"
-                copy.write(page.data)
-            copy.seek(HEADER_JOURNAL_MODE.start)
-            copy.write(WITHOUT_WRITE_AHEAD_LOG)
+                target.write(page.data)
+            target.seek(HEADER_JOURNAL_MODE.start)
+            target.write(WITHOUT_WRITE_AHEAD_LOG)
         return ""
 
 
@@ -989,10 +1006,12 @@ class OwnCatalog(NamedTuple):
     time: float
     path: Path
     file: DatabaseFile
+    is_torn: bool = False  # the end of its write-ahead log is left out
+    is_fallback: bool = False  # it leaves out intact transactions too, and only serves instead of an older snapshot
 
     @property
     def name(self) -> str:
-        return short_name(blake3(bytes(self.path)).digest())
+        return short_name(blake3(bytes(self.path) + b"/" * self.is_fallback).digest())
 
     def __str__(self) -> str:
         return f"catalog {self.name} of {date_text(self.time)} in {self.path}"
@@ -1012,8 +1031,28 @@ def find_catalogs(disks: list[Path], cluster: bytes, open_files: ExitStack) -> l
                 report.problem(f"cannot read {path}: {error.strerror}")
                 continue
             if catalog:
-                catalogs.append(catalog)
+                catalogs += after_power_cut(catalog)
     return catalogs
+
+
+def after_power_cut(catalog: OwnCatalog) -> list[OwnCatalog]:
+    """Return the states that a catalog offers if a power cut may have torn the end of its write-ahead log.
+
+    A node does not wait for that log to reach the disk, so the transactions before the first gap are a sound catalog.
+    """
+    wal = catalog.file.wal
+    if wal.intact_start is None:
+        return [catalog]
+    start = catalog.file.with_log(wal.intact_start)
+    log_index = RawTables(start).single_value("applied")
+    copied_index = RawTables(catalog.file.with_log(WriteAheadLog())).single_value("applied")
+    # SQLite flushes frames before it copies them into the file. If it has copied later ones, this is real damage.
+    if not isinstance(log_index, int) or (isinstance(copied_index, int) and copied_index > log_index):
+        return [catalog]
+    torn = catalog._replace(log_index=log_index, file=start, is_torn=True)
+    if wal.has_intact_rest:
+        return [catalog, torn._replace(is_fallback=True)]
+    return [torn]
 
 
 def examine_catalog(disk: Path, path: Path, cluster: bytes, open_files: ExitStack) -> OwnCatalog | None:
@@ -1065,7 +1104,7 @@ NONSENSE = (ValueError, IndexError, struct.error)  # the errors from decoding da
 
 Row = list[Any]
 
-# The tables that this program uses. STRICT and NOT NULL reject most of the rows that damage has changed.
+# The tables that this program uses. The checks of their types reject most of the rows that damage has changed.
 SALVAGED_TABLES = {
     "current": ("key", "key TEXT, number INT"),
     "version": (
@@ -1086,6 +1125,7 @@ SALVAGED_TABLES = {
         " log_ms INT",
     ),
 }
+TYPE_NAMES = {"TEXT": "text", "BLOB": "blob", "INT": "integer", "INTEGER": "integer"}
 UNKNOWN_LOG_INDEX = 2**62  # higher than any real one
 
 
@@ -1235,8 +1275,10 @@ class RawTables:
 def salvage(file: DatabaseFile, db: sqlite3.Connection) -> None:
     """Fill the empty database `db` with the readable rows of a damaged catalog."""
     for table, (primary_key, columns) in SALVAGED_TABLES.items():
-        definitions = columns.replace(",", " NOT NULL,") + " NOT NULL"
-        db.execute(f"CREATE TABLE {table} ({definitions}, PRIMARY KEY ({primary_key})) STRICT")
+        definitions = []
+        for name, kind in map(str.split, columns.split(",")):
+            definitions.append(f"{name} {kind} NOT NULL CHECK (typeof({name}) = '{TYPE_NAMES[kind]}')")
+        db.execute(f"CREATE TABLE {table} ({', '.join(definitions)}, PRIMARY KEY ({primary_key}))")
     tables = RawTables(file)
 
     # A wrong row of `current` would go unnoticed. The other rows lead to a manifest, which is verified.
@@ -1281,6 +1323,7 @@ State = Snapshot | OwnCatalog  # the files of the cluster at one log index
 
 FOLDER_ENTRY = "‛folder"  # an empty file of this name stands for its folder
 BLOCK_BYTES = 4096  # most file systems round the size of a file up to this
+FIRST_STRICT_SQLITE = (3, 37)
 
 VERSION_COLUMNS = """key, version_id, size, mtime_ns, mode & 0xFFFF, page_count,
     ifnull((SELECT sealed FROM head WHERE head.number = version.number), x'')"""
@@ -1355,6 +1398,8 @@ class Catalog:
             path.unlink()
 
     def connect(self) -> None:
+        if sqlite3.sqlite_version_info < FIRST_STRICT_SQLITE:
+            remove_strict(self.path)
         self.db = sqlite3.connect(self.path)
         self.db.text_factory = lambda data: data.decode(errors="replace")
 
@@ -1403,8 +1448,8 @@ class Catalog:
 
         A page of zeros has a right checksum, and so has an outdated page.
         """
-        self.connect()
         try:
+            self.connect()
             (application_id,) = self.db.execute("PRAGMA application_id").fetchone()
             (verdict,) = self.db.execute("PRAGMA quick_check(1)").fetchone()
         except (sqlite3.DatabaseError, UnicodeDecodeError) as error:
@@ -1558,6 +1603,16 @@ class Catalog:
         return {root for (root,) in self.db.execute("SELECT root FROM snapshot")}
 
 
+def remove_strict(path: Path) -> None:
+    """Delete the word STRICT, which an older SQLite rejects, from the tables of a copy. Their rows stay the same."""
+    with closing(sqlite3.connect(path)) as db, db:
+        db.execute("PRAGMA writable_schema = ON")  # this also makes SQLite skip the tables that it cannot parse
+        for rowid, sql in db.execute("SELECT rowid, sql FROM sqlite_master WHERE type = 'table'").fetchall():
+            columns, _, options = str(sql).rpartition(")")
+            kept = "WITHOUT ROWID" if "ROWID" in options.upper() else ""
+            db.execute("UPDATE sqlite_master SET sql = ? WHERE rowid = ?", (f"{columns}) {kept}", rowid))
+
+
 def choice_of(top: str) -> dict[str, str]:
     """Return the parameters of IS_CHOSEN."""
     return {"top": top, "prefix": f"{top}/" if top else ""}
@@ -1592,6 +1647,8 @@ class States:
 
     def __init__(self, store: Store, catalogs: list[OwnCatalog], spare: Catalog) -> None:
         snapshots, self.unopened_roots = find_snapshots(store)
+        if not snapshots:
+            catalogs = [catalog for catalog in catalogs if not catalog.is_fallback]
         self.all: list[State] = [*catalogs, *sorted(snapshots, reverse=True)]
         self.all.sort(key=lambda state: state.log_index, reverse=True)  # on a tie, a catalog stays first
         self.spare = spare
@@ -2162,6 +2219,7 @@ def advise_other_disks(disks: Disks) -> None:
         sources.append("the disks of the owner's other machines, and of the vaults that the sheet names, if any")
 
     if sources:
+        report.say("A file's pieces are spread over the disks, so one disk of several holds few large files whole.")
         report.say("What is missing may be on:")
         for source in dict.fromkeys(sources):
             report.say(f"  - {source}")
@@ -2320,6 +2378,8 @@ def choose_state(states: States, catalog: Catalog, disks: Disks, name: str | Non
 
     summary = states.summaries[chosen]
     report.say(f"using the {chosen}, with {files_text(summary.files)}")
+    if isinstance(chosen, OwnCatalog) and chosen.is_torn and not chosen.is_fallback:
+        report.say("The last moments before the machine stopped were not saved, as is usual after a power cut.")
     if summary.caveat:
         report.warn(summary.caveat)
     if summary.damage:

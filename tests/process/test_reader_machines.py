@@ -303,6 +303,7 @@ def assert_has_whole_files(reading: Reading, files: Files, chunks: frozenset[str
 def assert_names_other_disks(reading: Reading, machine: Machine, estate: Estate) -> None:
     advice = reading.output.partition("What is missing may be on:")[2]
     assert "dfs-core recovery files" in advice, reading.output
+    assert "one disk of several holds few large files whole" in reading.output
     if machine.is_encrypted:  # so is its list of members
         assert "the owner's other machines" in advice
     else:

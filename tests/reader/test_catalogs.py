@@ -4,7 +4,7 @@ import asyncio
 import re
 import shutil
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
 
@@ -12,6 +12,7 @@ import pytest
 
 from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet
 from dfs_core.db import page_checksums
+from dfs_core.reader import read_dfs
 from tests.cluster.problems.cluster_setup import lose_voter_and_force, start_again
 from tests.reader.heir import Heir
 from tests.reader.stored_cluster import StoredCluster, files_in
@@ -181,12 +182,12 @@ def test_a_truncated_catalog_gives_way_to_a_snapshot(heir_of, size):
     assert re.search("the catalog .* is damaged", heir.said)
 
 
-def test_a_flipped_bit_anywhere_in_the_write_ahead_log_is_named_and_costs_only_its_page(heir_of):
+def test_a_flipped_bit_before_the_end_of_the_write_ahead_log_is_named_and_costs_only_its_page(heir_of):
     heir, random = heir_of("killed", has_snapshot=False), Random(1)
     intact = catalog_of(heir, "-wal").read_bytes()
     frames = range(WAL_HEADER_BYTES, len(intact), FRAME_BYTES)
     offsets = [0, 3, 10, 16, 23, 31]
-    for frame in (frames[0], frames[len(frames) // 2], frames[-1]):
+    for frame in (frames[0], frames[len(frames) // 2]):
         offsets += [frame + offset for offset in (3, 6, 8, 15, 20, random.randrange(24, FRAME_BYTES))]
     for offset in offsets:
         catalog_of(heir, "-wal").write_bytes(flipped(intact, offset))
@@ -202,6 +203,62 @@ def test_a_damaged_write_ahead_log_makes_the_catalog_give_way_to_a_snapshot(heir
     catalog_of(heir, "-wal").write_bytes(flipped(catalog_of(heir, "-wal").read_bytes(), 500))
     assert heir.recover() == (1, IN_SNAPSHOT)
     assert "its write-ahead log, which has the newest changes, is damaged. It may have newer files" in heir.said
+
+
+def torn(wal: bytes, commits_before_end: int) -> bytes:
+    """Return a write-ahead log in which the end of a commit's page did not reach the disk."""
+    commits = [at for at in range(WAL_HEADER_BYTES, len(wal), FRAME_BYTES) if any(wal[at + 4 : at + 8])]
+    end = commits[-1 - commits_before_end] + FRAME_BYTES
+    return wal[: end - 512] + b"\xee" * 512 + wal[end:]
+
+
+@pytest.mark.parametrize("has_snapshot", [True, False])
+def test_the_torn_end_of_the_write_ahead_log_is_a_power_cut_and_costs_only_the_last_change(heir_of, has_snapshot):
+    heir = heir_of("killed", has_snapshot=has_snapshot)
+    catalog_of(heir, "-wal").write_bytes(torn(catalog_of(heir, "-wal").read_bytes(), 0))
+    code, files = heir.recover()
+    assert code == 0
+    assert dict([*FILES.items()][:-1]).items() <= files.items() <= FILES.items()
+    assert "power cut" in heir.said
+    assert "damaged" not in heir.said
+
+
+def test_a_gap_before_intact_transactions_is_named_and_the_changes_before_it_are_kept(heir_of):
+    heir = heir_of("killed")
+    catalog_of(heir, "-wal").write_bytes(torn(catalog_of(heir, "-wal").read_bytes(), 4))
+    code, files = heir.recover()
+    assert code == 1
+    assert dict([*FILES.items()][:-5]).items() <= files.items() < FILES.items()
+    assert heir.recover("--snapshot", re.findall(r"again with --snapshot (\w+)", heir.said)[0])[1] == FILES
+
+
+def test_a_bad_frame_that_was_already_copied_into_the_catalog_is_not_taken_for_a_torn_end(heir_of, originals):
+    heir = heir_of("killed")
+    shutil.copy(originals[0] / "n1" / "catalog.sqlite", catalog_of(heir))
+    catalog_of(heir, "-wal").write_bytes(torn(catalog_of(heir, "-wal").read_bytes(), 0))
+    heir.recover()
+    assert "its write-ahead log, which has the newest changes, is damaged" in heir.said
+
+
+@pytest.mark.parametrize("damage", ["none", "snapshot only", "a page"])
+def test_an_sqlite_without_strict_tables_is_enough(heir_of, monkeypatch, damage):
+    heir, schemas = heir_of("n1", has_snapshot=damage != "a page"), []
+    if damage == "snapshot only":
+        catalog_of(heir).unlink()
+    elif damage == "a page":
+        catalog_of(heir).write_bytes(flipped(catalog_of(heir).read_bytes(), 2 * PAGE_BYTES - 1))
+    close = read_dfs.Catalog.close
+
+    def record_and_close(catalog: read_dfs.Catalog) -> None:
+        with suppress(sqlite3.ProgrammingError):  # it is closed already
+            schemas.extend(sql for (sql,) in catalog.db.execute("SELECT sql FROM sqlite_master WHERE type = 'table'"))
+        close(catalog)
+
+    monkeypatch.setattr(read_dfs.Catalog, "close", record_and_close)
+    monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 31, 1))
+    assert heir.recover()[1] == (IN_SNAPSHOT if damage == "snapshot only" else FILES)
+    assert schemas
+    assert not [sql for sql in schemas if "STRICT" in sql]
 
 
 def test_an_unfinished_transaction_and_old_frames_in_the_write_ahead_log_are_no_damage(heir_of):
