@@ -25,7 +25,7 @@ from dfs_core.util.format import short_id
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-_RANGE = r"([0-9]*)-([0-9]*)"
+_RANGE = r"([0-9]{0,20})-([0-9]{0,20})"
 
 
 class ByteRange(NamedTuple):

@@ -9,8 +9,8 @@ from dfs_core.errors import InvalidInput
 _BINARY = {"K": 1024, "M": 1024**2, "G": 1024**3, "T": 1024**4, "P": 1024**5}
 _DECIMAL = {"KB": 1000, "MB": 1000**2, "GB": 1000**3, "TB": 1000**4, "PB": 1000**5}
 _UNITS = {"": 1, "B": 1, **_BINARY, **{f"{letter}IB": size for letter, size in _BINARY.items()}, **_DECIMAL}
-_SIZE = r"([0-9]+(?:\.[0-9]+)?) ?([A-Za-z]*)"  # compiled on first use
-_DURATION = r"(?:([0-9]+)w)?(?:([0-9]+)d)?(?:([0-9]+)h)?(?:([0-9]+)m)?(?:([0-9]+)s)?"  # compiled on first use
+_SIZE = r"([0-9]{1,30}(?:\.[0-9]{1,30})?) ?([A-Za-z]*)"  # compiled on first use
+_DURATION = "".join(f"(?:([0-9]{{1,30}}){unit})?" for unit in "wdhms")  # compiled on first use
 
 
 def parse_duration(text: str) -> float:

@@ -254,9 +254,7 @@ KEEP_COPIES = Advice("to keep {copies}, run 'dfs-core copies {path} {copies}'")
 FINISH_MOVE = Advice(
     "finish it with 'dfs-core mv -r {folders}', or leave the files where they are: 'dfs-core mv -r --give-up {folders}'"
 )
-CHECK_BACKUP = Advice(
-    "check the machine that makes it; if you have ended this backup: 'dfs-core expect --remove {key}'"
-)
+CHECK_BACKUP = Advice("check the machine that makes it; if you have ended this backup, {removal}")
 FREE_DISK = Advice("delete other files on {disk}; the node then resumes by itself", disk="this node's disk")
 USE_ANOTHER_NODE = Advice("use another full node, or delete files and run 'dfs-core free'")
 FIT_CAPACITY = Advice("correct the layout: 'dfs-core layout set {node} --capacity {mib}M'")

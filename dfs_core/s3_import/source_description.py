@@ -79,7 +79,7 @@ class SourceDescriber:
         try:
             modified_ms = round(parsedate_to_datetime(headers["last-modified"]).timestamp() * 1000)
             size, etag = int(headers["content-length"]), headers["etag"]
-        except (KeyError, ValueError):
+        except (KeyError, ValueError, OverflowError):
             raise DfsError("it changed at the source during the import") from None
         return await self.describe(version.listed._replace(size=size, etag=etag, modified_ms=modified_ms))
 

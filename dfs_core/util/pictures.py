@@ -20,6 +20,7 @@ DECODE_ERRORS = (
     *(ArithmeticError, EOFError, LookupError, OSError, RuntimeError, SyntaxError, TypeError, ValueError),
     *(struct.error, zlib.error),
 )
+_PNG_TEXT_BYTES_MAX = 16 * 2**20  # Photoshop's XMP data can exceed Pillow's default of 1 MiB
 
 
 @cache
@@ -33,8 +34,9 @@ def open_picture(file: IO[bytes], formats: Sequence[str]) -> Image:
 
     Raises one of DECODE_ERRORS for any other file.
     """
-    from PIL import Image
+    from PIL import Image, PngImagePlugin
 
+    PngImagePlugin.MAX_TEXT_CHUNK = _PNG_TEXT_BYTES_MAX
     file.seek(4)
     if file.read(4) == b"ftyp" and reads_heic():
         import pillow_heif

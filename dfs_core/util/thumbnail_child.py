@@ -30,11 +30,23 @@ _PICTURE_MEMORY = 512 * 2**20  # enough for a picture within the limits on pixel
 _FORMATS = ("JPEG", "PNG", "GIF", "WEBP")  # few, because a flaw in any of their decoders is open to every uploader
 _PIXELS_MAX = 26_000_000  # that must be decoded: a large JPEG is decoded at a fraction of its size
 _HEIC_PIXELS_MAX = 65_000_000  # the panoramas of iPhones; a pixel takes 8 bytes, where one of a WebP takes 16
+_JPEG_START, _JPEG_END = b"\xff\xd8", b"\xff\xd9"
 _QUALITY = 78
 _NEARLY_WHITE = 224
 
 
 def _thumbnail(content: bytes, side: int) -> bytes:
+    try:
+        return _scaled(content, side)
+    except OSError:
+        if not content.startswith(_JPEG_START):
+            raise
+    # Some cameras omit the end marker. The picture itself is whole if bytes after its data make no difference.
+    one, other = (_scaled(content + filler * 4096 + _JPEG_END, side) for filler in (b"\x55", b"\xaa"))
+    return one if one == other else b""
+
+
+def _scaled(content: bytes, side: int) -> bytes:
     from PIL import Image
 
     image = open_picture(io.BytesIO(content), _FORMATS)

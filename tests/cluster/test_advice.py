@@ -1151,8 +1151,10 @@ async def test_the_password_is_removed_from_a_tls_key(own_world):
 @covers(advice.CHECK_BACKUP)
 async def test_a_backup_that_was_ended_on_purpose_is_no_longer_expected(own_world):
     await own_world.client.expect_backup("-laptop", 1)
-    commands = await until_advice(own_world, advice.CHECK_BACKUP, "status", key="-- -laptop")
+    commands = await until_advice(own_world, advice.CHECK_BACKUP, "status")
     await run_command(own_world, commands[0])
+    await own_world.client.expect_backup("Ann's laptop", 1)
+    await run_command(own_world, await until_output(own_world, "(?<=stops the watch: ).*", "status"))
     assert "overdue" not in await run_command(own_world, "dfs-core status")
 
 

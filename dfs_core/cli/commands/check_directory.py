@@ -7,13 +7,14 @@ from pathlib import Path
 import click
 
 from dfs_core.cli.commands.du_diff import SIGNS
+from dfs_core.cli.key_lookup import meant_key
 from dfs_core.cli.options import KEY, PATH, exclude_options, json_option, links_option, node_options
 from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import ProgressBar, Report
 from dfs_core.cli.quiet import quiet_option, say_routine
 from dfs_core.cli.run import PARTIAL, NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable
-from dfs_core.client import Client, FileUnusable, Found, root_of
+from dfs_core.client import Client, FileUnusable, Found, InvalidInput, root_of
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders.check import Mismatch, check_folder
 from dfs_core.client.tree import Walked
@@ -45,7 +46,10 @@ def check(
     report = CheckReport(as_json=as_json)
 
     async def compare(client: Client) -> int:
-        root = root_of(folder, key=key, recursive=True)
+        stored = await meant_key(client, key)
+        if key and not stored:
+            raise InvalidInput("check compares one folder, not the whole cluster: give a folder as KEY")
+        root = root_of(folder, key=stored, recursive=True)
         if not root.folder:
             raise FileUnusable(root.path, "is not a directory")
         with ProgressBar(f"comparing {escaped(root.path)}", report.job):

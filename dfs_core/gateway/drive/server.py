@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from aiohttp import web
+from aiohttp.http_exceptions import LineTooLong
 
 from dfs_core.client import Client, DfsError, QuotaExceeded, confirmed_reads
 from dfs_core.gateway.drive import (
@@ -45,6 +46,8 @@ from dfs_core.model.shared_links import check_drive_url
 
 LINGER_S = 30.0  # a browser shows the status of a refused upload only if it can finish sending
 _LINGER_BYTES_MAX, SHORT_LINGER_S = 512 * 2**20, 2.0  # a longer body would rarely end in time
+_HEADER_BYTES_MAX = 32 * 1024  # a browser also sends the cookies of the other applications on this host
+_TOO_LONG = "The address or a header of this request is too long. In a browser, delete the cookies of this host."
 
 log = logging.getLogger("dfs.drive")
 
@@ -61,14 +64,15 @@ class _DriveConnection(web.RequestHandler):
             log.error("%s %r failed", request.method, request.path, exc_info=exc)
         if request.writer.output_size > 0:
             raise ConnectionError("the response has already started")
-        response = reply(status, "This is not a valid HTTP request." if status == 400 else "The drive has failed.")
+        invalid = _TOO_LONG if isinstance(exc, LineTooLong) else "This is not a valid HTTP request."
+        response = reply(status, invalid if status == 400 else "The drive has failed.")
         response.force_close()
         return response
 
 
 def connection_to(server: web.Server) -> web.RequestHandler:
     """Return the asyncio protocol for a new connection to a `server` whose handler is `Drive.handle`."""
-    return s3_server.limited_connection(_DriveConnection, server, linger_s=LINGER_S)
+    return s3_server.limited_connection(_DriveConnection, server, linger_s=LINGER_S, header_bytes_max=_HEADER_BYTES_MAX)
 
 
 def _error_response(request: web.BaseRequest, error: DriveError) -> web.Response:

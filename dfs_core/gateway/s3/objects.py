@@ -41,8 +41,10 @@ from dfs_core.gateway.s3.request_object_scope import extend_scope, without_taken
 from dfs_core.gateway.s3.s3_xml import Value
 from dfs_core.gateway.s3.tags import TAGGING, read_tags, tag_set, written_tags
 from dfs_core.gateway.s3.upload_retry_buffer import ReplayBuffer
+from dfs_core.limits import FILE_BYTES_MAX
 from dfs_core.model.s3.object_acl import ACL, ACL_PERMISSION, inherited_acl
 from dfs_core.model.s3.s3_versioning import original_number
+from dfs_core.util.format import format_size
 
 _DELETES_MAX = 1000
 _FOLDER_MODE = 0o755
@@ -395,6 +397,8 @@ class Objects:
         Once the body has been read, its ETag and checksum are added to `attributes`.
         """
         body = request.body
+        if body.size > FILE_BYTES_MAX:
+            raise S3Error("EntityTooLarge", f"A file can have at most {format_size(FILE_BYTES_MAX)}")
         if request.key.endswith("/"):
             mode = _FOLDER_MODE
 
@@ -725,7 +729,7 @@ def precondition_failed() -> S3Error:
 def _object_parts(request: S3Request, entry: KeyEntry, sizes: list[int]) -> dict[str, Value]:
     after = request.headers.get("x-amz-part-number-marker", "0")
     max_parts = request.headers.get("x-amz-max-parts", "1000")
-    if not (after.isascii() and after.isdigit() and max_parts.isascii() and max_parts.isdigit()):
+    if not all(text.isascii() and text.isdigit() and len(text) < 20 for text in (after, max_parts)):
         raise S3Error("InvalidArgument", "x-amz-max-parts and x-amz-part-number-marker must be numbers")
     first, end = int(after), min(int(after) + min(int(max_parts), 1000), len(sizes))
     parts: list[Value] = []

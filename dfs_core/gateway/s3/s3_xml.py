@@ -13,6 +13,7 @@ BYTES_MAX = 4 * 1024 * 1024
 _DEPTH_MAX = 8
 _ELEMENTS_MAX = 100_000
 _SPECIAL = re.compile(r"[&<>\"\x00-\x1f\x7f]")
+_FORBIDDEN = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")  # in XML 1.0, even as a reference
 _ENTITIES = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;"}
 
 Value: TypeAlias = "str | int | bool | dict[str, Value] | list[Value]"
@@ -43,6 +44,11 @@ def text(value: str) -> str:
     if value.isalnum():  # fast path for ETags and storage classes, of which a listing has thousands
         return value
     return _SPECIAL.sub(lambda found: _ENTITIES.get(found[0]) or f"&#{ord(found[0])};", value)
+
+
+def can_carry(value: str) -> bool:
+    """Return whether a client's XML parser accepts a document that contains `value`."""
+    return not _FORBIDDEN.search(value)
 
 
 def _content(value: Value) -> str:

@@ -127,7 +127,9 @@ def connection_to(server: web.Server) -> S3Connection:
     return limited_connection(S3Connection, server, linger_s=2.0)
 
 
-def limited_connection(kind: type[Handler], server: web.Server, *, linger_s: float) -> Handler:
+def limited_connection(
+    kind: type[Handler], server: web.Server, *, linger_s: float, header_bytes_max: int = 8190
+) -> Handler:
     """Return a connection with the gateway's limits. It discards an unread request body for up to `linger_s`."""
     return kind(
         server,
@@ -137,6 +139,7 @@ def limited_connection(kind: type[Handler], server: web.Server, *, linger_s: flo
         read_bufsize=_READ_BUFFER_BYTES,
         auto_decompress=False,
         lingering_time=linger_s,
+        max_field_size=header_bytes_max,
     )
 
 

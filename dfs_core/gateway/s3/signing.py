@@ -244,7 +244,7 @@ def _from_http_date(text: str) -> str:
 
     try:
         return parsedate_to_datetime(text).astimezone(UTC).strftime(_TIME)
-    except ValueError:
+    except (ValueError, OverflowError):
         return ""
 
 

@@ -27,7 +27,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.dispatch import answers
 from dfs_core.server.records.record_store import RecordStore
 from dfs_core.transport.exchange import Exchange
-from dfs_core.util.format import escaped, format_wall, shell_word
+from dfs_core.util.format import command_line, escaped, format_wall, suggest
 from dfs_core.util.last_known import LastKnown
 
 EXPECTED_MAX = 100  # each key is looked up again after every change of the catalog
@@ -121,11 +121,11 @@ def _overdue(backup: ExpectedBackup, now_ms: int) -> Problem:
     is_ahead = backup.stored_ms > now_ms
     if is_ahead:
         state = f"is dated {format_wall(backup.stored_ms)}, so the clock of a node is or was wrong"
-    separator = "-- " if backup.key.startswith("-") else ""
+    removal = escaped(command_line(["expect", "--remove"], backup.key))
     return BACKUP_OVERDUE(
         summary,
         SET_CLOCK() if is_ahead else "",
-        CHECK_BACKUP(key=separator + escaped(shell_word(backup.key))),
+        CHECK_BACKUP(removal=suggest(removal, "stops the watch")),
         details=f"{summary}: it is expected every {exact_duration(backup.every_ms // 1000)}, but {state}",
         subject=backup.key,
     )

@@ -62,7 +62,7 @@ def test_option_values_are_parsed():
     ],
 )
 def test_an_invalid_value_is_refused_with_an_example(parse, example, texts):
-    for text in texts:
+    for text in [*texts, "9" * 5000 + example]:
         with pytest.raises(InvalidInput, match=example):
             parse(text)
 

@@ -10,6 +10,7 @@ import psutil
 import pytest
 from PIL import Image, ImageCms, ImageOps
 from PIL.ExifTags import GPS, IFD, Base
+from PIL.PngImagePlugin import PngInfo
 
 from dfs_core.gateway.drive import thumbnail_process, thumbnails
 from tests.support.pictures import encoded, photo, unusable_pictures
@@ -70,6 +71,8 @@ async def test_unusual_pictures_keep_their_colours(dav, box):
     white_logo.paste("white", (20, 20, 40, 30))
     srgb = ImageCms.ImageCmsProfile(ImageCms.createProfile("sRGB")).tobytes()
     red_is_blue = srgb.replace(b"rXYZ", b"?XYZ").replace(b"bXYZ", b"rXYZ").replace(b"?XYZ", b"bXYZ")
+    long_text = PngInfo()
+    long_text.add_text("Raw profile type xmp", "x" * 1_700_000, zip=True)
     for content, colour in (
         (encoded(Image.new("RGBA", (40, 30)), "PNG"), (255, 255, 255)),
         (encoded(white_logo, "PNG"), (105, 105, 105)),
@@ -77,6 +80,9 @@ async def test_unusual_pictures_keep_their_colours(dav, box):
         (encoded(red.convert("CMYK")), (255, 0, 0)),
         (encoded(red.resize((4000, 1))), (255, 0, 0)),
         (encoded(red, "GIF"), (255, 0, 0)),
+        (encoded(red)[:-2], (255, 0, 0)),
+        (encoded(red, progressive=True)[:-2], (255, 0, 0)),
+        (encoded(red, "PNG", pnginfo=long_text), (255, 0, 0)),
         (encoded(red, "PNG", exif=b"Exif\0\0damaged!"), (255, 0, 0)),
         (encoded(red, icc_profile=b"damaged"), (255, 0, 0)),
         (encoded(red, icc_profile=red_is_blue), (0, 0, 255)),

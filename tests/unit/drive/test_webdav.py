@@ -101,12 +101,13 @@ async def test_a_drive_that_has_just_started_refuses_the_first_deletion_of_a_fil
         assert [await rclone(each, f"{box}/first") for each in ("PROPFIND", "DELETE", "DELETE")] == [207, 409, 204]
 
 
-async def test_the_body_of_a_huge_refused_upload_is_not_awaited(dav, box):
+@pytest.mark.parametrize(("name", "size", "said"), [("no/a", 3 * 2**30, b" 409 "), ("a", 100 * 2**40, b"at most 64")])
+async def test_the_body_of_a_huge_refused_upload_is_not_awaited(dav, box, name, size, said):
     reader, writer = await asyncio.open_connection("127.0.0.1", int(dav.url.rpartition(":")[2]))
-    head = f"PUT /{box}/no/a HTTP/1.1\r\nhost: a\r\nauthorization: {dav.login['authorization']}\r\n"
+    head = f"PUT /{box}/{name} HTTP/1.1\r\nhost: a\r\nauthorization: {dav.login['authorization']}\r\n"
     with patch.object(drive_server, "SHORT_LINGER_S", 0.05):
-        writer.write(f"{head}content-length: {3 * 2**30}\r\n\r\n".encode())
-        assert b" 409 " in await asyncio.wait_for(reader.read(), drive_server.LINGER_S / 2)
+        writer.write(f"{head}content-length: {size}\r\n\r\n".encode())
+        assert said in await asyncio.wait_for(reader.read(), drive_server.LINGER_S / 2)
     writer.close()
 
 
@@ -317,3 +318,9 @@ async def test_large_or_nested_xml_and_unlimited_depth_are_refused_at_once(dav, 
     assert await dav.status("LOCK", box, b"<", content_length=str(2**40)) == 413
     assert [await dav.status("PROPFIND", box, depth=depth) for depth in ("infinity", None)] == [403, 403]
     assert b" 507 " in (await dav("PROPPATCH", f"{box}/first", proppatch(f'<a xmlns="x">{"a" * 9000}</a>'))).body
+
+
+async def test_the_cookies_of_other_applications_lock_nobody_out_without_advice(dav, box):
+    assert await dav.status("GET", f"{box}/first", cookie="other=" + "x" * 30_000) == 200
+    refused = await dav("GET", f"{box}/first", cookie="other=" + "x" * 40_000)
+    assert refused.status == 400 and b"delete the cookies" in refused.body

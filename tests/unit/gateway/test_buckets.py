@@ -1,6 +1,7 @@
 """The bucket cache, and concurrent or repeated changes to a bucket."""
 
 import asyncio
+from xml.etree import ElementTree
 
 import pytest
 
@@ -108,3 +109,10 @@ async def test_a_bucket_is_created_again_at_each_start_unless_it_has_other_tags(
         assert await ask("PUT", "/new", WITH_TAG % b"a", x_amz_object_ownership="BucketOwnerEnforced") == 200
     assert await ask("PUT", "/new") == 200
     assert await ask("PUT", "/new", WITH_TAG % b"b") == 409
+
+
+async def test_a_folder_whose_name_xml_forbids_does_not_spoil_the_list_of_buckets(store, answer):
+    for folder in ("a\x1b", "b\tc", "d\uffff", "e"):
+        await store.store(f"{folder}/k", b"")
+    listed = ElementTree.fromstring((await answer("GET", "/")).body)
+    assert [name.text for name in listed.findall(".//{*}Name")] == ["b\tc", "e"]

@@ -83,3 +83,11 @@ async def test_a_busy_gateway_passes_health_checks(store, ask, monkeypatch):
     monkeypatch.setattr(server, "REQUESTS_MAX", 0)
     assert await ask("GET", "/minio/health/ready", by="") == 200
     assert await ask("GET", "/box") == 503
+
+
+async def test_an_absurd_number_is_no_internal_error(ask):
+    huge = "9" * 5000
+    await ask("PUT", "/box")
+    await ask("PUT", "/box/k", b"x")
+    assert await ask("GET", f"/box?versions&key-marker=k&version-id-marker={huge}") == 200
+    assert await ask("HEAD", "/box/k", if_modified_since="Mon, 01 Jan 99999999999 00:00:00 GMT") == 200
