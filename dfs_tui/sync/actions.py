@@ -193,6 +193,8 @@ class SyncedFolders(Controller):
     def _answer(self, selected: FolderWithState, request: str) -> None:
         if request == "move":
             self._ask_new_path(selected.folder)
+        elif request == "follow":
+            self._run_and_poll(tasks.follow(self.bridge, selected))
         elif request == "restore":
             self._show_deleted(selected.folder)
         else:

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from dfs_core.client.sync_service.status_text import DELETE_RETURNED, UNDO_EFFECT
+from dfs_core.client.sync_service.status_text import (
+    DELETE_RETURNED,
+    UNDO_EFFECT,
+    deletes_here,
+    effect_of_staying,
+    new_name,
+)
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.sync.state import FolderWithState, describe_deletions
 
@@ -12,10 +18,10 @@ _JUST_MOUNT = "If the files are on an unmounted disk, just mount it; no answer i
 
 
 class Choice(NamedTuple):
-    """An answer: its label, and the request that it sends to the sync service, or "move" or "restore"."""
+    """An answer: its label, and the request that it sends to the sync service, or "move", "follow" or "restore"."""
 
     label: str
-    request: Literal["remove", "keep", "move", "restore"]
+    request: Literal["remove", "keep", "move", "follow", "restore"]
 
 
 class Prompt(NamedTuple):
@@ -30,6 +36,13 @@ def prompt_for(one: FolderWithState) -> Prompt:
     """Return the prompt for the open questions of a folder. One answer applies to all of them."""
     questions = one.state.questions
     wanted = describe_deletions(questions)
+    if target := new_name(questions):
+        paragraphs = [f'"Follow" will {wanted}.', f'"Stay" will {effect_of_staying(one.folder)}.']
+        choices = [Choice("Follow", "follow"), Choice("Stay", "keep")]
+        if deletes_here(one.folder):
+            paragraphs.append('"Delete here" stays too, but deletes the files on this machine.')
+            choices.append(Choice("Delete here", "remove"))
+        return Prompt(f"Follow the folder to {target}/?", paragraphs, choices)
     if any(question.returned for question in questions):
         return Prompt(
             "Upload these files again?",

@@ -18,9 +18,9 @@ from dfs_core.client.sync_service.config import (
     edit_folders,
     find,
     load_folders,
-    with_request,
 )
-from dfs_core.client.sync_service.state import current_state, question_digests
+from dfs_core.client.sync_service.state import current_state, with_answer
+from dfs_core.client.sync_service.status_text import new_name
 from dfs_core.paths import Route, default_node, default_route, operator_dir, own_node
 from dfs_core.util.format import shell_line, tilde
 from dfs_tui.cluster.connect import is_remote
@@ -162,11 +162,27 @@ async def send_request(bridge: Bridge, one: FolderWithState, request: str) -> No
     `request` is "run" to compare it now, "remove" to accept the change that it asks about, or "keep" to undo that.
     """
     option = {"remove": " --accept", "keep": " --undo"}.get(request, "")
+    if request == "remove" and new_name(one.state.questions):
+        option = " --delete"
     with bridge.track_action(
         f"dfs-core folder resume {operands(one.folder.key, options=option)}", one.folder.path
     ) as action:
-        await _change(one, lambda known: [with_request(known, request, question_digests(one.state.questions))])
+        await _change(one, lambda known: [with_answer(known, request, one.state.questions)])
         await _keep_running(action, f"{tilde(one.folder.path)} is being compared with the cluster")
+
+
+async def follow(bridge: Bridge, one: FolderWithState) -> None:
+    """Sync a folder with the new name of its folder in the cluster from now on."""
+    from dfs_core.client.sync_service import renamed_folder
+
+    folder, target = one.folder, new_name(one.state.questions)
+    line = f"dfs-core folder resume {operands(folder.key, options=' --accept')}"
+    with bridge.track_action(line, folder.path) as action:
+        try:
+            await renamed_folder.follow(folder, target)
+        except DfsError as error:
+            raise SourceError(with_keys(error.explanation)) from error
+        await _keep_running(action, f"{tilde(folder.path)} is now synced with {target}/")
 
 
 async def remove(bridge: Bridge, one: FolderWithState) -> None:

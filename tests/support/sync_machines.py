@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
 
-from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders, load_folders, with_request
+from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders, load_folders
 from dfs_core.client.sync_service.daemon import SyncDaemon
-from dfs_core.client.sync_service.state import FolderState, question_digests, read_state
+from dfs_core.client.sync_service.state import FolderState, read_state, with_answer
 from tests.support.virtual_time import advance_until, require_file_events
 from tests.world import World
 
@@ -37,7 +37,7 @@ class Machine:
         """Respond to the pending questions of the first folder with the action `act`."""
 
         def ask(folders: list[SyncedFolder]) -> None:
-            folders[0] = with_request(folders[0], act, question_digests(read_state(folders[0], self.place).questions))
+            folders[0] = with_answer(folders[0], act, read_state(folders[0], self.place).questions)
 
         self.change(ask)
 

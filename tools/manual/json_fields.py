@@ -904,6 +904,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "went_back": "true if files have gone back to older versions or lost their content, false if they are missing",
         "deletes": "false if the question is about a changed disk, and `folder resume --accept` would delete nothing",
         "unmounted": "true if the cause is a disk that is not mounted",
+        "renamed_to": "the new name, if the folder was renamed in the cluster",
+        "rename_id": "a text that identifies that rename",
     },
     AlertSent: {
         "number": "sequence number of the alert",

@@ -45,12 +45,11 @@ from dfs_core.client.sync_service.config import (
     edit_folders,
     find,
     load_folders,
-    with_request,
 )
 from dfs_core.client.sync_service.move import move as move_in_list
 from dfs_core.client.sync_service.removals import NOT_TOLD, await_removal
-from dfs_core.client.sync_service.state import Question, current_state, question_digests
-from dfs_core.client.sync_service.status_text import STOPPED, details, last_error, summary
+from dfs_core.client.sync_service.state import Question, current_state, with_answer
+from dfs_core.client.sync_service.status_text import STOPPED, deletes_here, details, last_error, new_name, summary
 from dfs_core.errors import InvalidInput
 from dfs_core.paths import default_node, node_data_dir, operator_dir, own_node
 from dfs_core.util.format import format_wall, tilde
@@ -285,7 +284,7 @@ def pause(names: tuple[str, ...]) -> int:
     help="Undo the change that FOLDER asks about: copy lost files back from the other side, or delete here the files"
     " of a new folder that were deleted or renamed in the cluster.",
 )
-@click.option("--delete", is_flag=True, help="The former name of --accept.")
+@click.option("--delete", is_flag=True, help="The former name of --accept. After a rename: delete the files here.")
 @click.option("--bring-back", is_flag=True, help="The former name of --undo.")
 def resume(names: tuple[str, ...], accept: bool, undo: bool, delete: bool, bring_back: bool) -> int:
     """Resume syncing of FOLDER, or of all folders. All files are compared immediately.
@@ -293,6 +292,9 @@ def resume(names: tuple[str, ...], accept: bool, undo: bool, delete: bool, bring
     If a folder is waiting for confirmation because many files were deleted, emptied or set back to older versions,
     answer with --accept or --undo. If a new folder has files that were deleted or renamed in the cluster, --accept
     uploads them again, and --undo deletes them here.
+
+    If the folder was renamed in the cluster, --accept follows it to the new name, and --undo uploads the files under
+    the old name again.
     """
     uses_former_name = delete or bring_back
     options = "--delete and --bring-back" if uses_former_name and not (accept or undo) else "--accept and --undo"
@@ -303,16 +305,18 @@ def resume(names: tuple[str, ...], accept: bool, undo: bool, delete: bool, bring
     is_answer = accept or undo
     if is_answer and len(names) != 1:
         raise click.UsageError(f"{options} need exactly one FOLDER")
+    if accept and not delete and _follow_if_renamed(names[0]):
+        return _keep_running()
     all_questions: list[Question] = []
 
     def add_request(synced: SyncedFolder) -> SyncedFolder:
         questions = current_state(synced).questions
         all_questions.extend(questions)
         if not is_answer:
-            return with_request(synced, "run", question_digests(questions))
+            return with_answer(synced, "run", questions)
         _check_answer(synced, questions, accept=accept, uses_former_name=uses_former_name)
         answer = "remove" if accept else "keep"  # the sync service's words for --accept and --undo, in every question
-        return with_request(synced, answer, question_digests(questions))
+        return with_answer(synced, answer, questions)
 
     for synced in _change(names, add_request):
         line = f"{printable(tilde(synced.path))} is being compared"
@@ -320,6 +324,18 @@ def resume(names: tuple[str, ...], accept: bool, undo: bool, delete: bool, bring
             line += f"; {_effect_of_answer(all_questions, accept=accept)}"
         out(line)
     return _keep_running()
+
+
+def _follow_if_renamed(name: str) -> bool:
+    """Let the synced folder `name` follow the rename that it asks about. Returns False if it asks about none."""
+    from dfs_core.client.sync_service.renamed_folder import follow  # only this answer needs the sync's modules
+
+    folders = load_folders()
+    synced = folders[find(folders, name)]
+    if target := new_name(current_state(synced).questions):
+        run_async(follow(synced, target))
+        out(f"{printable(tilde(synced.path))} is now synced with {printable(target)}/")
+    return bool(target)
 
 
 def _check_answer(synced: SyncedFolder, questions: Sequence[Question], *, accept: bool, uses_former_name: bool) -> None:
@@ -332,7 +348,9 @@ def _check_answer(synced: SyncedFolder, questions: Sequence[Question], *, accept
             f"{synced.path} is missing; if it was moved, use 'dfs-core folder move'. To stop syncing it, use"
             " 'dfs-core folder remove'"
         )
-    if not accept and can_be_accepted and synced.direction == "down":
+    if accept and new_name(questions) and not deletes_here(synced):
+        raise InvalidInput(f"{synced.path} never deletes local files; use --accept to follow the rename")
+    if not accept and can_be_accepted and synced.direction == "down" and not new_name(questions):
         raise InvalidInput(f"{synced.path} is download-only; restore the files with 'dfs-core restore -r {synced.key}'")
     # For files that the cluster has deleted, --delete and --bring-back would do the opposite of what they say.
     if uses_former_name and any(question.returned for question in questions):
@@ -341,6 +359,8 @@ def _check_answer(synced: SyncedFolder, questions: Sequence[Question], *, accept
 
 def _effect_of_answer(questions: Sequence[Question], *, accept: bool) -> str:
     """Return what the sync service does after --accept, or else after --undo."""
+    if new_name(questions):
+        return "the files are being deleted here" if accept else "it stays with the old name"
     if any(question.returned for question in questions):  # a new folder has files that the cluster has deleted
         return "the files are being uploaded again" if accept else "the files are being deleted here"
     if any(question.went_back for question in questions):  # files were emptied, or set back to older versions

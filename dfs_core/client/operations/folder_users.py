@@ -29,7 +29,7 @@ async def folder_users(client: Client, folders: Collection[str]) -> list[str]:
         if to_nfc(f"{folder.key}/").startswith(moving):
             synced[folder.machine].append(f"{folder.key}/")
     sentences = [
-        f"the machine {machine} syncs {', '.join(names)}, and stops until its user responds"
+        f"the machine {machine} syncs {', '.join(names)}, and stops until its user lets it follow"
         for machine, names in synced.items()
     ]
     for key in keys:

@@ -88,6 +88,7 @@ class SyncedFolder(msgspec.Struct, frozen=True):
     wish: FolderRequest = FolderRequest()
     outside_links: bool = False
     limit_rate: int | None = None  # bytes per second; 0 is no limit, and None one that the user has not named
+    declined_rename: str = ""  # the `Question.rename_id` of a rename that the folder does not follow
 
 
 def default_config_dir() -> Path:

@@ -43,6 +43,7 @@ class PassResult(NamedTuple):
 UNKNOWN = PassResult()
 SUCCESS = PassResult(SYNCED)
 DIRECTORY_MISSING = PassResult(WAITING, NO_DIRECTORY, may_be_brief=True)
+RENAMED = PassResult(WAITING, "its folder in the cluster was renamed")
 
 
 def result_of_pass(questions: Collection[Question], failed: Collection[Problem]) -> PassResult:

@@ -18,6 +18,7 @@ from dfs_core.client.sync_service.config import (
     daemon_pid,
     default_config_dir,
     replace_json_file,
+    with_request,
 )
 from dfs_core.errors import ConfigError
 from dfs_core.paths import Route, default_route
@@ -39,6 +40,8 @@ class Question(msgspec.Struct, frozen=True):
     or lost their content, and false if they are only missing. `deletes` is false if a disk has changed, and the answer
     "remove" deletes nothing. `returned` is true if a new folder has files whose keys were deleted or renamed: "remove"
     uploads them, and "keep" deletes them here. `unmounted` is true if the cause is a disk that is not mounted.
+    `renamed_to` is the new name if the folder was renamed in the cluster, and `rename_id` identifies that rename.
+    `wish` then describes `renamed_folder.follow`.
     """
 
     path: str
@@ -50,6 +53,8 @@ class Question(msgspec.Struct, frozen=True):
     deletes: bool = True
     returned: bool = False
     unmounted: bool = False
+    renamed_to: str = ""
+    rename_id: str = ""
 
 
 class PendingFile(msgspec.Struct, frozen=True):
@@ -106,15 +111,25 @@ def read_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderSt
     deletions, and could apply it to files that went missing later.
     """
     with contextlib.suppress(OSError, ValueError):
-        return msgspec.convert(
+        state = msgspec.convert(
             json.loads(_path(folder.id, config_dir or default_config_dir()).read_bytes()), type=FolderState
         )
+        has_followed = any(question.renamed_to == folder.key for question in state.questions)
+        return msgspec.structs.replace(state, state="starting", questions=()) if has_followed else state
     return FolderState(folder.id, wish_ms=folder.wish.at_ms)
 
 
 def question_digests(questions: Sequence[Question]) -> tuple[str, ...]:
     """Return the hashes that identify the files in these questions. An answer carries them in `FolderRequest.about`."""
     return tuple(question.about for question in questions if question.about)
+
+
+def with_answer(folder: SyncedFolder, act: str, questions: Sequence[Question]) -> SyncedFolder:
+    """Return `folder` with a request about `questions`. "remove" and "keep" decline to follow a rename."""
+    for question in questions:
+        if question.rename_id and act != "run":
+            folder = msgspec.structs.replace(folder, declined_rename=question.rename_id)
+    return with_request(folder, act, question_digests(questions))
 
 
 def current_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:

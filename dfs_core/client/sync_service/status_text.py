@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.sync_service.config import SyncedFolder, now_ms
-from dfs_core.client.sync_service.state import FolderState
+from dfs_core.client.sync_service.state import FolderState, Question
 from dfs_core.encoding.synced_folder_messages import RememberedFolder
 from dfs_core.util.format import counted, format_duration, format_size, format_wall, shell_word
 
@@ -25,6 +25,11 @@ _STATE_TEXTS = {
 }
 
 
+def new_name(questions: Sequence[Question]) -> str:
+    """Return the name to which the folder was renamed in the cluster, if `questions` are about that, or else ""."""
+    return next((question.renamed_to for question in questions if question.renamed_to), "")
+
+
 def summary(state: FolderState) -> str:
     """Return the status of a synced folder in a few words, such as "3 files left, 2.00 MiB"."""
     if state.state == "working" and not state.pending_files:
@@ -33,6 +38,8 @@ def summary(state: FolderState) -> str:
         return f"{counted(state.pending_files, 'file')} left, {format_size(state.pending_bytes)}"
     if state.state == "trouble" and state.problems and not state.problem:
         return f"{counted(len(state.problems), 'file')} not synced; will retry"
+    if state.state == "waits" and (target := new_name(state.questions)):
+        return f"renamed to {target}/"
     if state.state != "same":
         return _STATE_TEXTS[state.state]
     when = " at the last check" if state.unwatched else ""
@@ -52,7 +59,11 @@ def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
         effects = " and ".join(question.wish for question in state.questions if question.wish)
         if effects:
             yield f"to {effects}: 'dfs-core folder resume {argument} --accept'"
-        if any(question.returned for question in state.questions):
+        if new_name(state.questions):
+            yield f"to {effect_of_staying(folder)}: 'dfs-core folder resume {argument} --undo'"
+            if deletes_here(folder):
+                yield f"to stay, and delete the files here: 'dfs-core folder resume {argument} --delete'"
+        elif any(question.returned for question in state.questions):
             yield f"to {DELETE_RETURNED}: 'dfs-core folder resume {argument} --undo'"
         elif not any(question.deletes for question in state.questions):
             yield "or mount the right disk; syncing then continues by itself"
@@ -77,6 +88,16 @@ def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
         yield "this folder only downloads, so the cluster's version keeps the name: delete or rename the conflict copy"
     elif state.conflicts:
         yield "keep one version under the original name and delete the other; 'dfs-tui' shows both side by side"
+
+
+def effect_of_staying(folder: SyncedFolder) -> str:
+    """Return what the answer "keep" does after a rename in the cluster."""
+    return f"stay with {folder.key}/" + ("" if folder.direction == "down" else ", and upload the files there again")
+
+
+def deletes_here(folder: SyncedFolder) -> bool:
+    """Return whether the folder deletes the local files that the cluster no longer has."""
+    return folder.delete and folder.direction != "up"
 
 
 def stored_copy_age(stored_ms: int) -> str:

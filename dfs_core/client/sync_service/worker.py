@@ -28,6 +28,7 @@ from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.pending_changes import PendingChanges
 from dfs_core.client.folders.plan.steps import Step, SyncAction, basic_steps, transfer_size
+from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_loop import SyncLoop
 from dfs_core.client.folders.sync_options import SyncOptions
@@ -40,11 +41,13 @@ from dfs_core.client.sync_service.conflicts import is_side_file
 from dfs_core.client.sync_service.connections import Connections
 from dfs_core.client.sync_service.pass_results import (
     DIRECTORY_MISSING,
+    RENAMED,
     SUCCESS,
     PassResult,
     result_of_error,
     result_of_pass,
 )
+from dfs_core.client.sync_service.renamed_folder import FolderRenamed, MoveUnfinished, RenameGuard
 from dfs_core.client.sync_service.reporter import host_name
 from dfs_core.client.sync_service.state import LISTED_MAX, FolderState, PendingFile, Question, RecentAction
 from dfs_core.client.transfers.rate_limit import limited_rate
@@ -67,9 +70,10 @@ from dfs_core.util.format import shell_word
 
 UNAVAILABLE_RETRY_S = (1.0, 2.0, 5.0, 10.0, 30.0)  # retry delays while a node, a majority or a disk is unavailable
 ERROR_RETRY_S = (1.0, 30.0, 60.0, 300.0, 900.0)  # retry delays after any other error
+RENAME_RECHECK_S = 60.0
 LEADER_CHECK_S = 30.0  # a node that has lost its majority sends no events, and no sign that it misses any
-# Errors that occur while nodes restart or elect a leader.
-_TRANSIENT_ERRORS = (NodeNotRunning, NoMajority, NotEnoughCopies, OutcomeUnknown, PeerError)
+# Errors that occur while nodes restart or elect a leader, or while the folder is being moved.
+_TRANSIENT_ERRORS = (NodeNotRunning, NoMajority, NotEnoughCopies, OutcomeUnknown, PeerError, MoveUnfinished)
 _RECENT_MAX = 20
 _PENDING_ACTIONS = (SyncAction.STORE, SyncAction.RETRIEVE, SyncAction.REMOVE, SyncAction.DELETE, SyncAction.CONFLICT)
 
@@ -126,6 +130,9 @@ class FolderWorker:
             try:
                 with limited_rate(self._folder.limit_rate):
                     await self._watch_and_sync()
+            except FolderRenamed as renamed:
+                self._ask_about_rename(renamed.question)
+                pauses = UNAVAILABLE_RETRY_S
             except (DfsError, OSError) as error:
                 why = error.explanation if isinstance(error, DfsError) else Explanation(str(error))
                 self._set(state="trouble", problem=str(why), cause=why.problem, advice=why.advice)
@@ -161,6 +168,9 @@ class FolderWorker:
         sync = await asyncio.to_thread(Synchroniser, connection.client, path, self._folder.key, self._options(), self)
         self._root_paths = {"", self._folder.path, await asyncio.to_thread(os.path.realpath, path)}
         self._set(notes=())
+        renames = RenameGuard(sync, self._folder)
+        sync.before_plan = renames.check_pass
+        await self._wait_while_renamed(renames, connection.client)
         sync.on_plan, sync.on_batch = partial(self._on_plan, sync), self._on_batch
         watched_folder = WatchedFolder(self._folder.path, sync.root.key, self._folder.direction, now_ms())
         self._registration = FolderAnnouncement(connection.client, watched_folder)
@@ -176,6 +186,29 @@ class FolderWorker:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _ask_about_rename(self, question: Question) -> None:
+        if question not in self.state.questions:
+            self._log(question.text)
+        self._pending, self._bytes_left = {}, 0
+        self._set(state="waits", questions=(question,), problem="", problems=())
+        self._on_result(RENAMED)
+
+    async def _wait_while_renamed(self, renames: RenameGuard, client: Client) -> None:
+        """Keep an open question about a rename up to date, without reading the directory, until it no longer holds."""
+        while any(question.renamed_to for question in self.state.questions):
+            self._woken.clear()
+            cluster = (await client.status()).cluster
+            sync_base = await asyncio.to_thread(SyncBase, cluster, Path(self._folder.path), self._folder.key)
+            with contextlib.closing(sync_base):
+                question = await renames.question(sync_base)
+            if question is None:
+                self._set(state="starting", questions=())
+                return
+            self._ask_about_rename(question)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(RENAME_RECHECK_S):
+                    await self._woken.wait()
 
     async def _check_leader(self, client: Client, changes: PendingChanges) -> NoReturn:
         """Start a comparison if the node is gone or has no leader, so that the folder no longer counts as in sync."""

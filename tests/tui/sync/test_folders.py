@@ -127,9 +127,10 @@ async def test_no_folder_can_be_synced_with_the_demo(drive):
     [
         (Question("/srv/letters", "is not mounted", "sync it without that disk", 1, deletes=False), ["Sync anyway"]),
         (Question("/srv/letters", "is missing"), ["Bring back", "It was moved"]),
+        (Question("/srv/letters", "was renamed", "sync it", renamed_to="post"), ["Follow", "Stay", "Delete here"]),
     ],
 )
-def test_a_question_about_a_disk_does_not_speak_of_a_deletion(question, offered):
+def test_a_question_about_a_disk_or_a_rename_does_not_speak_of_a_deletion(question, offered):
     folder = SyncedFolder("letters", "/srv/letters", "letters")
     prompt = prompt_for(FolderWithState(folder, FolderState(folder.id, "waits", questions=(question,))))
     assert [choice.label for choice in prompt.choices] == offered

@@ -18,6 +18,8 @@ from dfs_core.local import folder_service
         ({"returned": True}, "--accept", "the files are being uploaded again"),
         ({"returned": True}, "--undo", "the files are being deleted here"),
         ({"returned": True}, "--delete", "or --undo to delete them here"),
+        ({"renamed_to": "post"}, "--undo", "it stays with the old name"),
+        ({"renamed_to": "post"}, "--delete", "the files are being deleted here"),
     ],
 )
 def test_the_reply_fits_the_question(run, monkeypatch, tmp_path, kind, answer, effect):

@@ -413,6 +413,16 @@ class SyncBase:
         """Replace the content of `other` by that of this sync base."""
         self._state_file.copy_to(other._state_file)
 
+    def rename_keys(self, old: str, new: str) -> None:
+        """Move all records from the key prefix `old` to `new`. Neither may be inside the other."""
+        columns = (
+            "SELECT tables.name, columns.name FROM sqlite_master AS tables, pragma_table_info(tables.name) AS columns"
+            " WHERE tables.type = 'table' AND (columns.name GLOB '*key' OR columns.name = 'origin')"
+        )
+        change = "UPDATE {0} SET {1} = CAST(?1 || substr({1}, ?2) AS BLOB) WHERE {1} = ?3 OR {1} > ?4 AND {1} < ?5"
+        values = [(new.encode(), len(old.encode()) + 1, *_range(old))]
+        self._state_file.write(*[(change.format(*names), values) for names in self._state_file.read(columns)])
+
     def clear_shared(self) -> None:
         """Forget which files both sides had, and clear the recorded mounts and pending uploads.
 
