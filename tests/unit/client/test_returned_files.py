@@ -131,7 +131,8 @@ async def test_the_run_after_a_killed_first_download_is_still_the_first(world, f
             await task
     await world.client.remove([world.key("k/restored"), world.key(f"k/{killed_at}")])
     await asks(world, folder)
-    assert await waiting(world, folder) == [killed_at, "restored"]
+    assert await waiting(world, folder) == ["restored"]
+    assert not (folder / killed_at).exists()
 
 
 @pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "finished"])

@@ -200,6 +200,7 @@ async def remove_keys(execution: Execution, steps: Sequence[Step]) -> None:
             execution.report.failed(Problem(entry.key, error, entry.key))
             return
         execution.recorder.forget(entry.key)
+        execution.recorder.committed(entry.key)
         if not is_folder_key(entry.key):
             execution.report.done("remove", entry.key, "", entry.size)
 
@@ -208,6 +209,7 @@ async def remove_keys(execution: Execution, steps: Sequence[Step]) -> None:
         removable, problems = await asyncio.to_thread(still_gone, execution, batch)
         for problem in problems:
             execution.report.failed(problem)
+        await asyncio.to_thread(execution.recorder.removals_begin, removable)
         await run_concurrently(as_async(removable), remove, METADATA_OPS_IN_FLIGHT)
 
 

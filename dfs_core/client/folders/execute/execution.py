@@ -41,11 +41,8 @@ async def in_batches(
     while steps := await asyncio.to_thread(next_batch, run.seen, files):
         run.on_batch(steps)
         recorder = await asyncio.to_thread(run.recorder.begin_batch, steps)
-        try:
+        async with recorder.saving(run.client):
             await transfer(replace(run, recorder=recorder), steps)
-        finally:
-            await asyncio.to_thread(recorder.save)
-        await recorder.advance_checkpoint(run.client)  # or the run after an interruption would look up every version
 
 
 def report_holds(report: PassReport, steps: Iterable[Step]) -> None:

@@ -110,6 +110,7 @@ class Executor:
     async def _carry_out(self, steps: list[Step], planned: Sequence[Step]) -> Downloads:
         run, watcher, schedule = self._run, self._run.report.watcher, self._schedule
         self._record_decisions(steps)
+        await asyncio.to_thread(run.recorder.deletions_begin, steps)
         await touch_files(run, [step for step in steps if step.action is SyncAction.TOUCH])
         steps = await set_conflicts_aside(run, steps, self._plan.withheld_links)
         copies = RenamedFolderCopies(run)
@@ -178,9 +179,8 @@ class Executor:
             elif step.hold is not None and step.hold.reason is HoldReason.WITHHELD_LINK and step.base is not None:
                 run.recorder.forget(step.pair.key)
             elif step.source is not None and step.action is SyncAction.RENAME_FILE:
-                old_key, old, _ = step.source.step.pair
+                old = step.source.step.pair.found
                 assert old is not None
-                run.recorder.renaming(step.pair.key, old_key, old.path)
                 run.removed_locally.append(old)
 
     def _make_writable(self, steps: Sequence[Step]) -> None:

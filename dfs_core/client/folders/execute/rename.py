@@ -80,6 +80,7 @@ async def rename_keys(
             refused.append(step)
 
     unchanged = await asyncio.to_thread(_with_unchanged_files, planned)
+    await asyncio.to_thread(run.recorder.keys_move, unchanged)
     await run_concurrently(as_async(step for step in unchanged if step.size), rename, METADATA_OPS_IN_FLIGHT)
     moved = moved_keys(done)
     await copies.report(moved)
@@ -121,6 +122,7 @@ async def _copy_key(run: Execution, step: Step, source: Step) -> None:
     if moves:
         outcome = await run.client.move(entry.key, key, entry.version, expects=expects)
         run.recorder.forget(entry.key)
+        run.recorder.committed(entry.key)
     else:
         outcome = await run.client.copy(entry.key, key, entry.version, expects=expects)
     copy = msgspec.structs.replace(entry, key=key, version=outcome.version, hash=outcome.hash)
@@ -130,6 +132,7 @@ async def _copy_key(run: Execution, step: Step, source: Step) -> None:
         run.report.retry()
     else:
         run.recorder.synced(found, copy)
+    run.recorder.committed(key)
     if step.database is not None and step.database.journals:  # the old key lacks the rows in the journal
         run.report.retry()
     if not is_folder_key(key):
@@ -154,9 +157,12 @@ def change_cases(run: Execution, steps: Sequence[Step]) -> dict[str, Path]:
         if step.action is SyncAction.RENAME_FILE and step.source is not None and (old := step.source.step.pair.found):
             with contextlib.suppress(InvalidInput, OSError):
                 new = seen.path(step.pair.key, replaces_link=True)
+                if str(Path(old.path)).casefold() == str(new).casefold() and (entry := step.pair.entry):
+                    known = msgspec.structs.replace(entry, hash=step.source.content)
+                    run.recorder.downloads_begin([(known, new)], {entry.key: step.modes.recorded})
                 if change_case(seen.folder, Path(old.path), new, is_stored, listed):
                     renamed[step.pair.key] = Path(old.path)
-                    run.recorder.renamed(step.pair.key)
+                    run.recorder.renamed(step)
     return renamed
 
 

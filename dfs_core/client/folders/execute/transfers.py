@@ -56,6 +56,7 @@ class Downloads:
         self.moved = moved
         self._recased = recased or {}
         self._local_sources: dict[str, SameContent] = {}  # the local files that save a download, by the new key
+        self._renames: dict[str, Step] = {}  # by the new key
         self._recorded_modes: dict[str, int] = {}  # see `StepModes.recorded`
         self.substituted: dict[str, Path] = {}  # the downloads that got a substitute name, by key
 
@@ -69,6 +70,8 @@ class Downloads:
         self._recorded_modes = {
             step.pair.key: step.modes.recorded for step in steps if step.source is not None or step.modes.disk
         }
+        self._renames = {step.pair.key: step for step in steps if step.action is SyncAction.RENAME_FILE}
+        await asyncio.to_thread(execution.recorder.directories_begin, (entry.key for entry in entries))
         local_files = LocalFiles(
             replaced={step.pair.key: step.expects for step in steps if step.expects is not None},
             same=self._local_sources,
@@ -76,6 +79,7 @@ class Downloads:
             key_of=seen.key_on_disk,
             modes={step.pair.key: step.modes.disk for step in steps if step.modes.disk},
             similar={step.pair.key: Path(seen.disk_path(step.similar)) for step in steps if step.similar},
+            before_writing=partial(execution.recorder.downloads_begin, recorded_modes=self._recorded_modes),
         )
         outside_links = seen.options.policy.outside_links
         await retrieve_entries(
@@ -104,7 +108,7 @@ class Downloads:
             return
         source = self._local_sources.get(entry.key)
         if source is not None and source.moves and outcome.length == 0:  # the source was moved, and nothing downloaded
-            self._execution.recorder.renamed(entry.key)
+            self._execution.recorder.renamed(self._renames[entry.key])
             report.done("rename", entry.key, path, entry.size, source.path)
         elif not is_folder_key(entry.key):
             report.done("retrieve", entry.key, path, entry.size)
@@ -214,6 +218,7 @@ class Uploads:
     def stored_folder(self, found: Found, outcome: FileStored) -> None:
         entry = uploaded_version(found, outcome, self._stored_modes.get(found.key))
         self._execution.recorder.synced(found, entry)
+        self._execution.recorder.committed(entry.key)
 
     def unchanged(self, found: Found, entry: KeyEntry) -> None:
         self._execution.recorder.synced(found, entry)

@@ -21,6 +21,11 @@ from dfs_core.disk.mounts import mounts_of
 from dfs_core.errors import Unconfirmed
 
 
+def unmounted(known: set[Path], folder: Path) -> set[Path]:
+    """Return those of the mount points `known` that `folder` no longer spans. Does blocking I/O."""
+    return known - {mount.path for mount in mounts_of(folder)}
+
+
 class MissingDisks:
     """Holds the steps on the disks of one synced folder that have changed since the last run."""
 

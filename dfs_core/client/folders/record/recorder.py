@@ -1,27 +1,36 @@
-"""Write the sync base for one sync pass. No other part of a pass changes what it says about a file."""
+"""Write the sync base for one sync pass. No other part of a pass changes what it says about a file.
+
+Each change is recorded before it is made, for `begun_changes`. No record is flushed.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 
 from dfs_core.client.api.client import Client
+from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.observe.directory_modes import created_directories
 from dfs_core.client.folders.observe.observation import Observation
-from dfs_core.client.folders.plan.steps import Plan, Step, SyncAction, basic_steps
+from dfs_core.client.folders.plan.steps import DOWNLOADS, Plan, Step, SyncAction, basic_steps
 from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry
 from dfs_core.client.folders.record.enclosing_backups import tell_enclosing_backups
 from dfs_core.client.folders.record.excluded_records import record_excluded
 from dfs_core.client.folders.record.sync_checkpoint import advance_checkpoint
 from dfs_core.client.folders.state.sync_base import SyncBase
-from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
+from dfs_core.client.folders.state.sync_base_rows import BegunChange, ChangeKind, SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.util.shield import finish_future
+
+PROGRESS_DELAY_S = 0.2  # a change in the cluster is saved so soon, because a purge would leave no trace of it
+_LAST_REQUEST_S = 1.0  # how long an interrupted pass waits for its checkpoint
+_WRITES = (*DOWNLOADS, SyncAction.CONFLICT)
 
 
 class Recorder:
@@ -39,7 +48,10 @@ class Recorder:
         self._preserved: dict[str, SyncBaseEntry] = {}
         self._downloaded: list[tuple[KeyEntry, Path, int]] = []
         self._tried_downloads: list[str] = []
-        self._renaming: dict[str, tuple[str, str]] = {}  # by new key: the old key and path of a local file
+        self._begun_directories: set[str] = set()  # the keys of their folder entries
+        self._progress: dict[str, SyncBaseEntry | None] = {}  # unsaved changes in the cluster; None for a removed key
+        self._has_progress = asyncio.Event()
+        self._path_prefix = str(seen.folder / "x")[:-1]
 
     # -- records that must precede an action
 
@@ -63,7 +75,11 @@ class Recorder:
         record_excluded(
             sync_base, seen.root, seen.compared_keys, seen.excluded_paths, seen.reached_folders, plan.origins
         )
+        # If the process is killed, no record must make the files of an unmounted disk look deleted.
+        sync_base.write_mounts(plan.mounts)
         self.directories = seen.directory_modes.adopted | plan.directory_entries
+        if self.directories and not self._may_be_wrong_disk:  # the entries of their files may be saved before `save`
+            sync_base.write(self.directories)
         identities = {
             key: each for key, each in seen.directories.changed.items() if not is_at_or_below(key, plan.missing_disks)
         }
@@ -79,9 +95,6 @@ class Recorder:
 
     def begin_batch(self, steps: Iterable[Step]) -> Recorder:
         """Return a recorder for one batch of the plan, whose results can be saved before those of the pass."""
-        assert self._plan is not None
-        # If the process is killed, the entries of the batch must not make the files of an unmounted disk look deleted.
-        self._sync_base.write_mounts(self._plan.mounts)
         if self._seen.is_backup:
             self._sync_base.begin_uploads(step.pair.key for step in steps)
         return Recorder(self._sync_base, self._seen, may_be_wrong_disk=self._may_be_wrong_disk)
@@ -101,7 +114,75 @@ class Recorder:
             found.key: SyncBaseEntry(0, size, mtime_ns, UNKNOWN_NS, found.facts.st_mode, hash=content)
             for found, size, mtime_ns, content in files
         }
-        self._sync_base.record_uploads(entries)
+        self._sync_base.record_uploads(entries, self._seen.checkpoint.number)
+
+    def keys_move(self, steps: Iterable[Step]) -> None:
+        """Write the renames and copies in the cluster that are about to be made."""
+        uploads, moved = {}, []
+        for step in (step for step in steps if self._seen.is_two_way and not step.is_folder):
+            assert step.source is not None and step.pair.found is not None
+            (_, _, entry), base = step.source.step.pair, step.source.step.base
+            assert entry is not None
+            mode = step.pair.found.facts.st_mode if base is None else base.mode  # a change of it is still to be stored
+            uploads[step.pair.key] = SyncBaseEntry(0, entry.size, entry.mtime_ns, 0, mode, hash=step.source.content)
+            moved += [entry] if step.action is SyncAction.RENAME_KEY else []
+        if uploads:
+            self._sync_base.record_uploads(uploads, self._seen.checkpoint.number)
+            self.removals_begin(moved)
+
+    def removals_begin(self, entries: Iterable[KeyEntry]) -> None:
+        """Write the versions whose keys are about to be removed."""
+        if self._seen.is_two_way:
+            self._begin({entry.key: BegunChange(ChangeKind.REMOVAL, version=entry.version) for entry in entries})
+
+    def deletions_begin(self, steps: Iterable[Step]) -> None:
+        """Write the local files that these steps delete or rename, and the directories that may then be empty."""
+        changes, folders = {}, set[str]()
+        for step in basic_steps(steps):
+            key, found, _ = step.pair
+            if found is not None and step.action in (SyncAction.DELETE, SyncAction.CONFLICT):
+                folders.update(folders_above(key))
+                if not step.is_folder:
+                    changes[key] = BegunChange(ChangeKind.DELETION, self._relative(found.path))
+        unstored = (folder for folder in folders if folder_key(folder) not in self._seen.stored_folders)
+        self._begin(changes | self._directory_changes(unstored))
+
+    def directories_begin(self, keys: Iterable[str]) -> None:
+        """Write the directories that the downloads of `keys` will create."""
+        parents = {key.rpartition("/")[0] for key in keys}
+        folders = parents.union(*map(folders_above, parents))
+        with disk.batch():
+            inside = (folder for folder in folders if is_below(folder, self._seen.root.key))
+            new = [folder for folder in inside if not disk.lexists(self._seen.directory_path(folder))]
+        self._begin(self._directory_changes(new))
+
+    def downloads_begin(self, files: Sequence[tuple[KeyEntry, Path]], recorded_modes: Mapping[str, int]) -> None:
+        """Write the versions, with their hashes, that are about to appear at these paths."""
+        changes = {}
+        for entry, path in files:
+            stored = entry.version, entry.size, entry.hash, entry.mtime_ns, entry.mode
+            mode = recorded_modes.get(entry.key, 0)
+            changes[entry.key] = BegunChange(
+                ChangeKind.DOWNLOAD, self._relative(path), *stored, mode, self._marks_shared
+            )
+        self._begin(changes)
+
+    def _directory_changes(self, folders: Iterable[str]) -> dict[str, BegunChange]:
+        changes = {
+            folder_key(folder): BegunChange(ChangeKind.DIRECTORY, self._relative(self._seen.directory_path(folder)))
+            for folder in folders
+            if is_below(folder, self._seen.root.key)
+        }
+        self._begun_directories.update(changes)
+        return changes
+
+    def _relative(self, path: Path | str) -> str:
+        """Return `path` below the synced directory. `relative_to` would slow down the download of small files."""
+        return str(path if isinstance(path, Path) else Path(path)).removeprefix(self._path_prefix)
+
+    def _begin(self, changes: Mapping[str, BegunChange]) -> None:
+        if changes and not self._may_be_wrong_disk:
+            self._sync_base.begin_changes(changes)
 
     # -- results
 
@@ -137,17 +218,63 @@ class Recorder:
     def forget(self, *keys: str) -> None:
         self.forgotten += keys
 
-    def renaming(self, key: str, old_key: str, old_path: str) -> None:
-        """Record that the local file of `old_key` is about to get the name of `key`."""
-        self._renaming[key] = old_key, old_path
-
-    def renamed(self, key: str) -> None:
-        """Record that the local file of `key` has left its old name.
+    def renamed(self, step: Step) -> None:
+        """Record that the local file of a RENAME_FILE has left its old name.
 
         The old key must leave the sync base. If that key were stored again with the same content, its entry would make
         the file look deleted by the user.
         """
-        self.forget(self._renaming.pop(key)[0])
+        assert step.source is not None
+        self.forget(step.source.step.pair.key)
+
+    def committed(self, key: str) -> None:
+        """Have the result for `key` saved soon: its entry, or else that it is forgotten. The cluster has changed it."""
+        if self._seen.is_two_way and not self._may_be_wrong_disk:
+            self._progress[key] = self._synced.get(key)
+            self._has_progress.set()
+
+    @contextlib.asynccontextmanager
+    async def saving(self, client: Client | None) -> AsyncIterator[None]:
+        """Save the results of the block, even if it is interrupted. With a `client`, the checkpoint follows them."""
+        progress = asyncio.create_task(self._save_progress(client))
+        has_ended = False
+
+        async def save() -> None:
+            progress.cancel()
+            await asyncio.wait([progress])
+            await asyncio.to_thread(self.save)
+            if has_ended and self._begun_directories:
+                await asyncio.to_thread(self._sync_base.end_changes, self._begun_directories)
+
+        try:
+            try:
+                yield
+                has_ended = True
+            finally:
+                await finish_future(save())
+        except asyncio.CancelledError:
+            if client is not None and self._synced:
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self.advance_checkpoint(client), _LAST_REQUEST_S)
+            raise
+        if client is not None:
+            await self.advance_checkpoint(client)
+
+    async def _save_progress(self, client: Client | None) -> None:
+        while await self._has_progress.wait():
+            await asyncio.sleep(PROGRESS_DELAY_S)
+            self._has_progress.clear()
+            results, self._progress = self._progress, {}
+            if client is not None:
+                await self.advance_checkpoint(client)
+            entries = {key: row for key, row in results.items() if row is not None}
+            await finish_future(asyncio.to_thread(self._sync_base.write, entries, results.keys() - entries.keys()))
+
+    async def cover_downloads(self, client: Client) -> None:
+        """Advance the checkpoint before a plan's downloads, or their purge would look like a loss after a kill."""
+        assert self._plan is not None
+        if self._seen.new_files.stored or any(step.intended in _WRITES for step in self._plan.steps):
+            await self.advance_checkpoint(client)
 
     async def advance_checkpoint(self, client: Client) -> None:
         """Tell the node that the cluster has had all versions that are saved, if that is certain."""
@@ -163,9 +290,6 @@ class Recorder:
         """
         seen, sync_base, plan = self._seen, self._sync_base, self._plan
         with disk.batch():
-            for key, (_, old_path) in list(self._renaming.items()):
-                if disk.is_absent(old_path):  # the pass was interrupted before it could report the rename
-                    self.renamed(key)
             for entry, path, mode in self._downloaded:
                 with contextlib.suppress(OSError):
                     row = downloaded_entry(entry, path)
@@ -176,7 +300,6 @@ class Recorder:
         sync_base.write_directory_identities(identities, self.removed_directories, replace=False)
         kept, obsolete = self._preserved, list[str]()
         if plan is not None:
-            sync_base.write_mounts(plan.mounts)
             kept = seen.excluded | kept
             # A file that was deleted elsewhere must still be deleted on an unmounted disk later.
             obsolete = [key for key in seen.obsolete_keys if not is_at_or_below(key, plan.missing_disks)]

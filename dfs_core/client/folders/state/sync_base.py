@@ -24,6 +24,8 @@ from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.state.state_file import StateFile, default_path, remove_database
 from dfs_core.client.folders.state.sync_base_rows import (
     NEVER_SHARED_NS,
+    BegunChange,
+    ChangeKind,
     ExcludedPath,
     GuardRecord,
     JournalOwner,
@@ -67,6 +69,11 @@ CREATE TABLE IF NOT EXISTS identity (id BLOB);
 CREATE TABLE IF NOT EXISTS mounts (path BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent (key BLOB PRIMARY KEY, size INTEGER, mtime_ns INTEGER, mode INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent_hashes (key BLOB PRIMARY KEY, hash TEXT) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS uploads_start (number INTEGER);
+CREATE TABLE IF NOT EXISTS begun (
+    key BLOB PRIMARY KEY, kind INTEGER, path BLOB, version INTEGER, size INTEGER, hash TEXT, stored_mtime_ns INTEGER,
+    stored_mode INTEGER, recorded_mode INTEGER, shared INTEGER
+) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS agreed (
     key BLOB PRIMARY KEY, version INTEGER, size INTEGER, mtime_ns INTEGER, ctime_ns INTEGER, mode INTEGER
 ) WITHOUT ROWID
@@ -168,17 +175,37 @@ class SyncBase:
         query = "SELECT 1 FROM agreed WHERE key > ? AND key < ? AND version AND mode & ? != ? LIMIT 1"
         return bool(list(self._state_file.read(query, *_range(folder)[1:], 0o170000, stat.S_IFDIR)))
 
-    def record_uploads(self, entries: Mapping[str, SyncBaseEntry]) -> None:
+    def begin_changes(self, changes: Mapping[str, BegunChange]) -> None:
+        """Record changes that are about to be made. `write` and `end_changes` clear the records."""
+        rows = ((key.encode(), int(one.kind), os.fsencode(one.path), *one[2:]) for key, one in changes.items())
+        self._state_file.write(("INSERT OR REPLACE INTO begun VALUES (?)", rows))
+
+    def begun_changes(self) -> dict[str, BegunChange]:
+        """Return by key the changes whose outcome was never recorded."""
+        return {
+            key.decode(): BegunChange(ChangeKind(kind), os.fsdecode(path), *others)
+            for key, kind, path, *others in self._state_file.read("SELECT * FROM begun")
+        }
+
+    def end_changes(self, keys: Iterable[str]) -> None:
+        self._state_file.write((_delete_from("begun"), ((key.encode(),) for key in keys)))
+
+    def uploads_start(self) -> int:
+        """Return a version number that precedes those of the last `record_uploads`, or 0 if none is known."""
+        return sum(number for (number,) in self._state_file.read("SELECT number FROM uploads_start"))
+
+    def record_uploads(self, entries: Mapping[str, SyncBaseEntry], start: int) -> None:
         """Record the uploads that are about to be committed. `write` clears each record once the outcome is known.
 
         If an upload succeeds but its response is lost, the next run uses the record to recognise the new version as its
-        own, even if the local file has changed again.
+        own, even if the local file has changed again. `start` is for `uploads_start`.
         """
         sent = ((key.encode(), row.size, row.mtime_ns, row.mode) for key, row in entries.items())
         hashes = ((key.encode(), row.hash) for key, row in entries.items())
         self._state_file.write(
             ("INSERT OR REPLACE INTO sent VALUES (?)", sent),
             ("INSERT OR REPLACE INTO sent_hashes VALUES (?)", hashes),
+            ("INSERT OR REPLACE INTO uploads_start (rowid, number) VALUES (1, ?)", [(start,)]),
         )
 
     def begin_uploads(self, keys: Iterable[str]) -> None:
@@ -219,7 +246,7 @@ class SyncBase:
     def write(self, entries: Mapping[str, SyncBaseEntry], deleted_keys: Iterable[str] = ()) -> None:
         """Save `entries` and delete the entries of `deleted_keys`, in one transaction.
 
-        Any records of pending uploads for these keys are cleared. If the database fails, the changes are saved when
+        Any records of begun changes for these keys are cleared. If the database fails, the changes are saved when
         this process next opens it.
         """
         with _unsaved_lock:
@@ -233,11 +260,8 @@ class SyncBase:
         gone = [(key.encode(),) for key in deleted_keys]
         settled = [*gone, *((key.encode(),) for key in entries)]
         self._state_file.write(
-            ("DELETE FROM sent WHERE key = ?", settled),
-            ("DELETE FROM sent_hashes WHERE key = ?", settled),
-            ("DELETE FROM agreed WHERE key = ?", gone),
-            ("DELETE FROM stored WHERE key = ?", gone),
-            ("DELETE FROM inodes WHERE key = ?", gone),
+            *((_delete_from(table), settled) for table in ("sent", "sent_hashes", "begun")),
+            *((_delete_from(table), gone) for table in ("agreed", "stored", "inodes")),
             (_ADD_INODES, _inode_rows(entries)),
             ("INSERT OR REPLACE INTO stored VALUES (?)", _stored_rows(entries)),
             (
@@ -424,12 +448,13 @@ class SyncBase:
         self._state_file.write(*[(change.format(*names), values) for names in self._state_file.read(columns)])
 
     def clear_shared(self) -> None:
-        """Forget which files both sides had, and clear the recorded mounts and pending uploads.
+        """Forget which files both sides had, and clear the recorded mounts and the begun changes.
 
         This is done when a folder is added to the synced folders. A file that disappeared from one side while the
         folder was not being synced is then copied back, instead of being removed on the other side.
         """
-        changes = "UPDATE agreed SET version = -abs(version)", "DELETE FROM mounts", "DELETE FROM sent"
+        deletions = (f"DELETE FROM {table}" for table in ("mounts", "sent", "begun"))
+        changes = "UPDATE agreed SET version = -abs(version)", *deletions
         self._state_file.write(*((change, [()]) for change in changes))
 
     def mounts(self) -> set[Path]:
@@ -531,6 +556,10 @@ def delete_unused_bases(*, keep: int) -> None:
             mark.unlink()  # fails if a sync has begun to use the base
             remove_database(mark.with_name(SYNC_BASE_NAME))
             mark.parent.rmdir()
+
+
+def _delete_from(table: str) -> str:
+    return f"DELETE FROM {table} WHERE key IN (VALUES (?))"
 
 
 def _stored_rows(entries: Mapping[str, SyncBaseEntry]) -> Iterator[tuple[object, ...]]:

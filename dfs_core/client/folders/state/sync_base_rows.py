@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import stat
+from enum import IntEnum
 from typing import NamedTuple
 
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, KnownFile
@@ -125,6 +126,32 @@ class SyncBaseEntry(KnownFile):
     def was_unconfirmed(self) -> bool:
         """Whether the file was already missing on one side at the last run, and its deletion awaits confirmation."""
         return self.ctime_ns in (UNCONFIRMED_NS, NEVER_SHARED_NS)
+
+
+class ChangeKind(IntEnum):
+    """The kinds of `BegunChange`. The numbers are stored."""
+
+    DOWNLOAD = 1  # the path gets the content of a version, also by a rename or a local copy
+    DELETION = 2  # the local file is deleted or renamed
+    DIRECTORY = 3  # the directory is created, or loses files
+    REMOVAL = 4  # the key is removed or renamed in the cluster
+
+
+class BegunChange(NamedTuple):
+    """A change that a pass was about to make (see `record.begun_changes`). `path` is relative to the synced directory.
+
+    The other fields describe the stored version and its future entry. For `recorded_mode`, see `StepModes.recorded`.
+    """
+
+    kind: ChangeKind
+    path: str = ""
+    version: int = 0
+    size: int = 0
+    hash: str = ""
+    stored_mtime_ns: int = 0
+    stored_mode: int = 0
+    recorded_mode: int = 0
+    shared: bool = False
 
 
 class GuardRecord(NamedTuple):
