@@ -29,6 +29,7 @@ from typing import NamedTuple
 import msgspec
 
 from dfs_core.disk import presence
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.machine.directory_state import MARKER_NAME as MARKER_NAME
 from dfs_core.machine.directory_state import State, state_on_disk
@@ -336,7 +337,7 @@ def read_cluster(root: Path) -> bytes | None:
     """
     path = root / CLUSTER_NAME
     try:
-        return path.read_bytes()
+        return read_whole(path)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from dfs_core.autolock.slots import KeySlots, PassphraseSlot
+from dfs_core.disk.whole_files import FileTooLarge, read_rest
 from dfs_core.errors import FileUnusable, InvalidInput
 
 CHARACTERS_MIN = 12  # a thief can guess without a limit
@@ -33,11 +34,11 @@ def read_key_file(path: Path) -> str:
     """Return the passphrase that a key file stands for. Any bytes will do. Raises FileUnusable if it cannot be read."""
     try:
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:  # a pipe would block
-            content = file.read(KEY_FILE_BYTES_MAX + 1) or b""
+            content = read_rest(file, KEY_FILE_BYTES_MAX)
+    except FileTooLarge:
+        raise FileUnusable(str(path), f"a key file has at most {KEY_FILE_BYTES_MAX:,} bytes") from None
     except OSError as error:
         raise FileUnusable(str(path), f"the key file cannot be read: {error.strerror}") from error
-    if len(content) > KEY_FILE_BYTES_MAX:
-        raise FileUnusable(str(path), f"a key file has at most {KEY_FILE_BYTES_MAX:,} bytes")
     return passphrase_of_key_file(content)
 
 

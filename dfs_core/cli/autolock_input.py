@@ -14,6 +14,7 @@ import click
 from dfs_core.cli.options import PATH
 from dfs_core.cli.secret_prompt import ask_hidden
 from dfs_core.cli.terminal import say, saying_if_slow
+from dfs_core.disk.whole_files import FileTooLarge, read_whole
 from dfs_core.errors import FileUnusable, InvalidInput
 
 _FILE_BYTES_MAX = 4096
@@ -65,12 +66,12 @@ def _read_passphrase(path: Path) -> str:
     from dfs_core.util.typed_text import decode
 
     try:
-        with saying_if_slow(f"waiting for the content of {path}"), path.open("rb") as file:
-            content = file.read(_FILE_BYTES_MAX + 1)
+        with saying_if_slow(f"waiting for the content of {path}"):
+            content = read_whole(path, _FILE_BYTES_MAX)
+    except FileTooLarge:
+        raise FileUnusable(str(path), "it is too large for a passphrase; did you mean --key-file?") from None
     except OSError as error:
         raise FileUnusable(str(path), f"cannot be read: {error.strerror}") from error
-    if len(content) > _FILE_BYTES_MAX:
-        raise FileUnusable(str(path), "it is too large for a passphrase; did you mean --key-file?")
     return check_passphrase(decode(content).strip())
 
 

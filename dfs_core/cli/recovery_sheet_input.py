@@ -11,10 +11,13 @@ from typing import TYPE_CHECKING
 from dfs_core.cli.secret_prompt import ask_for_sheet, read_piped
 from dfs_core.cli.terminal import say, saying_if_slow
 from dfs_core.disk import presence
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.errors import FileUnusable, InvalidInput
 
 if TYPE_CHECKING:
     from dfs_core.crypto.recovery import RecoverySheet
+
+SHEET_BYTES_MAX = 8 << 20  # a sheet may be a picture
 
 
 def read_sheet_file(path: Path | None) -> RecoverySheet:
@@ -25,7 +28,7 @@ def read_sheet_file(path: Path | None) -> RecoverySheet:
         return read_sheet(())
     try:
         with saying_if_slow(f"waiting for the content of {path}"):
-            return RecoverySheet.read(path.read_bytes())
+            return RecoverySheet.read(read_whole(path, SHEET_BYTES_MAX))
     except OSError as error:
         name = "the sheet" if has_code_prefix(str(path)) else str(path)  # do not echo a secret
         raise FileUnusable(name, f"cannot be read: {error.strerror}") from error
@@ -43,7 +46,7 @@ def read_sheet(words: Sequence[str]) -> RecoverySheet:
             say("type or paste the recovery sheet, then press Enter")
             given: str | bytes = ask_for_sheet("")
         else:
-            given = read_piped("the recovery sheet")
+            given = read_piped("the recovery sheet", SHEET_BYTES_MAX)
         if not given.strip():
             raise InvalidInput("no recovery sheet was given: type it on a terminal, or add '< FILE' to the command")
         return RecoverySheet.parse(given) if isinstance(given, str) else RecoverySheet.read(given)

@@ -6,6 +6,7 @@ import re
 from typing import BinaryIO
 
 from dfs_core.cli.terminal import say
+from dfs_core.disk.whole_files import FileTooLarge, read_rest
 from dfs_core.errors import InvalidInput
 from dfs_core.util.typed_text import TypingMistake, check_plain_text, decode, describe_character, unquoted
 
@@ -19,11 +20,12 @@ def read_secret(file: BinaryIO) -> str:
 
     Quotes around the secret are removed. Raises InvalidInput if the file does not have exactly one valid secret.
     """
-    data = file.read(_BYTES_MAX + 1)
-    if len(data) > _BYTES_MAX:
-        raise InvalidInput(f"the secret file has more than {_BYTES_MAX:,} bytes: give a file with only the secret")
     try:
-        return _secret_in(decode(data))
+        return _secret_in(decode(read_rest(file, _BYTES_MAX)))
+    except FileTooLarge:
+        raise InvalidInput(
+            f"the secret file has more than {_BYTES_MAX:,} bytes: give a file with only the secret"
+        ) from None
     except TypingMistake as mistake:
         raise InvalidInput(f"the secret file, {mistake}") from None
 

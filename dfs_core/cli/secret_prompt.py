@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from dfs_core.cli.terminal import say, saying_if_slow
+from dfs_core.disk.whole_files import read_rest
 from dfs_core.errors import InvalidInput
 
 _PASTE_GAP_S = 0.3  # a line that follows another within this time belongs to the same paste
@@ -18,11 +19,15 @@ _NEXT_LINE = "next line of the code, or Enter: "
 _CORRECTION = "type only the wrong or missing group or line, or Enter to give up: "
 
 
-def read_piped(expected: str, size_max: int = -1) -> bytes:
-    """Return the standard input, which is no terminal. `expected` names its content, in case the pipe stays open."""
+def read_piped(expected: str, size_max: int) -> bytes:
+    """Return the standard input, which is no terminal. `expected` names its content, in case the pipe stays open.
+
+    Raises FileTooLarge if it has more than `size_max` bytes.
+    """
     with saying_if_slow(f"waiting for {expected} on standard input; end it with Ctrl-D"):
-        content: str | bytes = getattr(sys.stdin, "buffer", sys.stdin).read(size_max)
-    return content.encode(errors="replace") if isinstance(content, str) else content
+        if buffer := getattr(sys.stdin, "buffer", None):
+            return read_rest(buffer, size_max)
+        return sys.stdin.read(size_max).encode(errors="replace")  # a program has replaced the input with a text
 
 
 def ask_hidden(question: str) -> str:

@@ -19,11 +19,13 @@ from typing import TextIO
 
 import click
 
+from dfs_core.disk.whole_files import read_lines
 from dfs_core.errors import InvalidInput
 from dfs_core.util.format import escaped
 from dfs_core.util.sudo import with_sudo
 
 _REMOVE_LINE = "\r\x1b[2K"
+_INPUT_BYTES_MAX = 256 * 1024
 _NO_TERMINAL = "this command needs a confirmation and there is no terminal: add --yes"
 _LONG_WAIT_S = 3.0
 
@@ -160,14 +162,15 @@ def read_text(question: str) -> str:
     _discard_typed_ahead()
     sys.stderr.write(question)
     sys.stderr.flush()
-    return sys.stdin.readline().strip()
+    return sys.stdin.readline(_INPUT_BYTES_MAX).strip()
 
 
 def input_lines() -> Iterator[str]:
     """Yield the lines of a short standard input as they arrive, in any encoding in which people save text."""
     from dfs_core.util.typed_text import decode_lines
 
-    lines = getattr(sys.stdin, "buffer", None) or map(str.encode, sys.stdin)
+    buffer = getattr(sys.stdin, "buffer", None)
+    lines = read_lines(buffer, _INPUT_BYTES_MAX) if buffer else map(str.encode, sys.stdin)
     return decode_lines(islice(lines, 1000))  # endless blank lines must end too
 
 

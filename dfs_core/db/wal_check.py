@@ -20,6 +20,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dfs_core.disk.damage_tolerant_open import data_end, open_file
+from dfs_core.disk.whole_files import read_whole_text
 
 _HEADER_BYTES, _FRAME_BYTES = 32, 24  # `_FRAME_BYTES` is the frame header, without the page
 _CLOCK_ERROR_S = 60.0
@@ -133,7 +134,7 @@ def written_since_boot(path: Path, just_changed: Path) -> bool:
     the system does not report its boot time.
     """
     try:
-        lines = Path("/proc/stat").read_text().splitlines()
+        lines = read_whole_text(Path("/proc/stat")).splitlines()
     except OSError:
         return False
     boot_time = next((float(line.split()[1]) for line in lines if line.startswith("btime ")), float("inf"))

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from dfs_core.disk.path_spelling import disk_spelling
+from dfs_core.disk.whole_files import read_whole, read_whole_text
 
 TABLE = Path("/proc/self/mountinfo")
 UUIDS = Path("/dev/disk/by-uuid")  # symlinks to block devices, named by file system UUID
@@ -131,7 +132,7 @@ def is_in_lost_mount() -> bool:
         return False
     try:
         here = _mount_id("/proc/self/cwd")
-        kinds = {int(line.split()[0]): _parse(line).kind for line in TABLE.read_bytes().splitlines()}
+        kinds = {int(line.split()[0]): _parse(line).kind for line in read_whole(TABLE).splitlines()}
         return kinds.get(here, DFS_KIND) == DFS_KIND and here != _mount_id("/")  # the table omits a chroot's mount
     except (OSError, ValueError, IndexError):  # this is not Linux
         return False
@@ -141,7 +142,7 @@ def _mount_id(path: str) -> int:
     """Return the number under which the mount table lists, or has listed, the mount of `path`."""
     descriptor = os.open(path, getattr(os, "O_PATH", os.O_RDONLY))  # O_PATH sends no request to the file system
     try:
-        return int(Path(f"/proc/self/fdinfo/{descriptor}").read_text().partition("mnt_id:")[2].split()[0])
+        return int(read_whole_text(Path(f"/proc/self/fdinfo/{descriptor}")).partition("mnt_id:")[2].split()[0])
     finally:
         os.close(descriptor)
 
@@ -185,7 +186,7 @@ def silent_directories(folder: Path, mounts: Iterable[Mount]) -> dict[Path, str]
 def boot_id() -> str:
     """Return the kernel's unique id for the current boot, which containers share with their host, or "" if unknown."""
     try:
-        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+        return read_whole_text(Path("/proc/sys/kernel/random/boot_id")).strip()
     except OSError:
         return ""
 
@@ -292,7 +293,7 @@ def _uuids() -> dict[str, str]:
 def _linux_table() -> list[Mount] | None:
     """Parse the kernel's mount table (see proc(5)). Returns None if this system has none."""
     try:
-        return [_parse(line) for line in TABLE.read_bytes().splitlines()]
+        return [_parse(line) for line in read_whole(TABLE).splitlines()]
     except (OSError, ValueError, IndexError):
         return None
 

@@ -15,6 +15,7 @@ from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
+from dfs_core.disk.whole_files import read_whole_text
 from dfs_core.errors import InvalidInput
 from dfs_core.util.machine_addresses import connected_subnets
 
@@ -48,7 +49,7 @@ def interface_for(address: str) -> tuple[str, IPv4Network]:
 def _default_route_metrics() -> dict[str, float]:
     """Return the lowest metric of each interface that has a default route."""
     metrics: dict[str, float] = {}
-    for line in Path("/proc/net/route").read_text().splitlines()[1:]:
+    for line in read_whole_text(Path("/proc/net/route")).splitlines()[1:]:
         name, *_, metric, mask = line.split()[:8]
         if not int(mask, 16):
             metrics[name] = min(int(metric), metrics.get(name, math.inf))

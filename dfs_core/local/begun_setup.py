@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.errors import ConfigError
 from dfs_core.machine.directory_state import State, state_on_disk
 from dfs_core.machine.system_node import system_node
@@ -35,7 +36,7 @@ def begin_setup(setup: BegunSetup) -> None:
 
 def begun_setup() -> BegunSetup | None:
     with suppress(ConfigError, OSError, ValueError, msgspec.DecodeError):
-        return msgspec.json.decode((home() / _NAME).read_bytes(), type=BegunSetup)
+        return msgspec.json.decode(read_whole(home() / _NAME), type=BegunSetup)
     return None
 
 

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from dfs_core.disk.mounts import mount_of
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.errors import StoreError
 from dfs_core.machine.node_record import system_path
 
@@ -92,7 +93,7 @@ def _is_mounted(path: Path) -> bool:
 def _fstab_mount_points() -> set[Path]:
     points = set()
     with suppress(OSError):
-        for line in system_path("/etc/fstab").read_bytes().splitlines():
+        for line in read_whole(system_path("/etc/fstab")).splitlines():
             words = line.split()
             if len(words) > 1 and not words[0].startswith(b"#") and words[1].startswith(b"/"):
                 point = re.sub(rb"\\([0-3][0-7]{2})", lambda found: bytes([int(found[1], 8)]), words[1])

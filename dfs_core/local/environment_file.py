@@ -12,10 +12,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from dfs_core.disk.whole_files import TYPED_BYTES_MAX, FileTooLarge, read_whole
 from dfs_core.errors import ConfigError
 from dfs_core.util.typed_text import TypingMistake, check_plain_text, decode, encoding_of, unquoted
 
-_BYTES_MAX = 1 << 20
 _SKIPPED = re.compile(r"(?:\s+|[#;].*)*")
 _NAME = re.compile(r"(export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)[ \t]*=[ \t]*")
 _QUOTED = re.compile(r"""(?:"((?:[^"\\]|\\[\s\S])*)"|'([^']*+)')[^\S\n]*+(#.*)?$""", re.MULTILINE)
@@ -66,11 +66,10 @@ def check_for_systemd(path: Path) -> None:
 
 
 def _read(path: Path) -> bytes:
-    with path.open("rb") as file:
-        data = file.read(_BYTES_MAX + 1)
-    if len(data) > _BYTES_MAX:
-        raise ConfigError(f"{path} has more than {_BYTES_MAX:,} bytes: give a file with NAME=VALUE lines")
-    return data
+    try:
+        return read_whole(path, TYPED_BYTES_MAX)
+    except FileTooLarge as error:
+        raise ConfigError(f"{path}: {error.strerror}; give a file with NAME=VALUE lines") from None
 
 
 def _parse(data: bytes) -> Iterator[_Variable]:

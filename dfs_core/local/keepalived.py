@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dfs_core.disk.file_replacement import Flush, replacing
+from dfs_core.disk.whole_files import read_whole_text
 from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
 from dfs_core.local.service_host import run_program
 from dfs_core.local.unit_file import address_unit_text
@@ -275,7 +276,7 @@ def _our_text(path: Path) -> str:
     """Return the content of a file, or "" if it is missing. Raises InvalidInput if dfs has not written it."""
     if not os.path.lexists(path):
         return ""
-    if path.is_symlink() or MADE_BY not in (text := path.read_text(errors="replace")):
+    if path.is_symlink() or MADE_BY not in (text := read_whole_text(path)):
         raise InvalidInput(f"{path} was not written by dfs: move it away first")
     return text
 

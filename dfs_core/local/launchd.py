@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from xml.parsers.expat import ExpatError
 
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.errors import InvalidInput, NodeFailed
 from dfs_core.local.environment_file import read_variables
 from dfs_core.local.service_host import (
@@ -116,7 +117,7 @@ class LaunchdJob:
     def installed_plan(self) -> ServicePlan | None:
         """Return the plan of the installed job, or None if there is none or it does not run a node."""
         with suppress(OSError, ValueError, KeyError, IndexError, ExpatError):
-            job = plistlib.loads(self.path.read_bytes())
+            job = plistlib.loads(read_whole(self.path))
             words = [word for word in job["ProgramArguments"] if word != "--launchd"]
             data_dir, *options = words[words.index("--data-dir") + 1 :]
             source = job.get("EnvironmentVariables", {}).get(_ENVIRONMENT_SOURCE)

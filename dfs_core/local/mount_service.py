@@ -14,6 +14,7 @@ from pathlib import Path
 from blake3 import blake3
 
 from dfs_core.client.connections.tied_cluster import cluster_at
+from dfs_core.disk.whole_files import read_whole_text
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.local import state
 from dfs_core.local.service_host import delete_service_file, write_service_file
@@ -112,5 +113,5 @@ def installed_mounts() -> dict[Path, MountPlan]:
 def _plans(*, system: bool) -> Iterator[MountPlan]:
     for path in sorted(unit_directory(system).glob(f"{_PREFIX}*.service")):
         with suppress(OSError, UnicodeDecodeError):
-            if plan := mount_plan_in(path.read_text(encoding="utf-8")):
+            if plan := mount_plan_in(read_whole_text(path)):
                 yield plan

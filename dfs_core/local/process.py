@@ -22,6 +22,7 @@ from typing import BinaryIO, NamedTuple, NoReturn, TypeVar
 import msgspec
 
 from dfs_core.disk.mounts import boot_id
+from dfs_core.disk.whole_files import read_whole, read_whole_text
 from dfs_core.errors import NodeFailed
 from dfs_core.limits import NODE_LOG_BYTES_MAX, NODE_START_TIMEOUT_S
 from dfs_core.local.stall_timeout import last_write_ns, stall_timeout
@@ -50,7 +51,7 @@ def start_mark(pid: int) -> str | None:
         started = _start_by_ps(pid, TZ="UTC")  # in local time, the mark would change with the machine's time zone
         return started and started + _IN_UTC
     try:
-        stat_line = PROC.joinpath(str(pid), "stat").read_text()
+        stat_line = read_whole_text(PROC.joinpath(str(pid), "stat"))
     except (FileNotFoundError, ProcessLookupError):
         return None
     # The second field is the command's name in parentheses, which may contain spaces and parentheses.
@@ -256,7 +257,7 @@ def open_log(folder: Path) -> BinaryIO:
 def read_ready(folder: Path) -> Ready | None:
     """Return the ready line that the node in `folder` has printed, or None if it is missing or incomplete."""
     try:
-        text = folder.joinpath(READY_NAME).read_bytes()
+        text = read_whole(folder.joinpath(READY_NAME))
     except FileNotFoundError:
         return None
     line, newline, _ = text.partition(b"\n")
@@ -274,7 +275,7 @@ def log_tail(folder: Path, lines: int) -> list[str]:
         with folder.joinpath(LOG_NAME).open("rb") as file:
             size = file.seek(0, os.SEEK_END)
             file.seek(max(0, size - 256 * 1024))
-            text = file.read()
+            text = file.read(256 * 1024)
     except FileNotFoundError:
         return []
     return text.decode(errors="replace").splitlines()[-lines:] if lines > 0 else []

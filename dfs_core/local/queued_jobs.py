@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.disk.file_replacement import Flush, replace_file
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.paths import home
 from dfs_core.util.format import format_wall, shell_line
 
@@ -93,7 +94,7 @@ def load_job(path: Path) -> Job | None:
     Uses `json` because file names that are not UTF-8 contain lone surrogates, which msgspec's JSON decoder rejects.
     """
     try:
-        return msgspec.convert(json.loads(path.read_bytes()), type=Job)
+        return msgspec.convert(json.loads(read_whole(path)), type=Job)
     except (FileNotFoundError, ValueError):
         return None
 

@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
+from dfs_core.disk.whole_files import read_whole_text
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.local.service_plan import MADE_BY
 
@@ -46,7 +47,7 @@ def delete_service_file(path: Path) -> None:
 
 
 def check_ours(path: Path) -> None:
-    if MADE_BY not in path.read_text(errors="replace"):
+    if MADE_BY not in read_whole_text(path):
         raise InvalidInput(f"{path} was not written by dfs: move it away first, or choose another --unit")
 
 

@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 
 from dfs_core.disk.mounts import mount_of
+from dfs_core.disk.whole_files import read_whole, read_whole_text
 
 
 def unencrypted_swap(root: Path = Path("/")) -> list[str]:
@@ -14,7 +15,7 @@ def unencrypted_swap(root: Path = Path("/")) -> list[str]:
     `root` contains proc/ and sys/. The list is empty on macOS, which always encrypts its swap.
     """
     try:
-        entries = [line.split()[:2] for line in (root / "proc/swaps").read_text(errors="replace").splitlines()[1:]]
+        entries = [line.split()[:2] for line in read_whole_text(root / "proc/swaps").splitlines()[1:]]
     except OSError:
         return []
     found = []
@@ -35,6 +36,6 @@ def _is_safe(devices: Path, name: str) -> bool:
         below = [entry.name for entry in (devices / name / "slaves").iterdir()]
         if below and all(_is_safe(devices, each) for each in below):
             return True
-        return (devices / name / "dm/uuid").read_bytes().startswith(b"CRYPT-")
+        return read_whole(devices / name / "dm/uuid").startswith(b"CRYPT-")
     except OSError:
         return False

@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from dfs_core.disk.whole_files import read_whole_text
 from dfs_core.errors import NodeFailed
 from dfs_core.local.data_disk import mount_points
 from dfs_core.local.service_host import (
@@ -71,7 +72,7 @@ class SystemdUnit:
 
     def is_outdated(self) -> bool:
         """Return whether a release before 0.10.0 wrote the unit file."""
-        text = self._own.read_text(errors="replace") if self._own.exists() else ""
+        text = read_whole_text(self._own) if self._own.exists() else ""
         return MADE_BY in text and "\nType=notify\n" not in text
 
     def text(self, plan: Plan) -> str:
@@ -85,7 +86,7 @@ class SystemdUnit:
     def _installed_text(self) -> str:
         with suppress(OSError, UnicodeDecodeError):
             if self.is_installed():
-                return "\n".join(path.read_text() for path in (self.path, self._drop_in) if path.exists())
+                return "\n".join(read_whole_text(path) for path in (self.path, self._drop_in) if path.exists())
         return ""
 
     def _missing_file(self) -> str:
@@ -135,7 +136,7 @@ class SystemdUnit:
         """Let the system service write to these directories, besides those of its plan, from its next start on."""
         plan = self.installed_plan()
         needed = {*(plan.mounts if plan else ()), *(point for disk in disks for point in mount_points(disk))}
-        before = wanted_units(self._disks_drop_in.read_text()) if self._disks_drop_in.exists() else set()
+        before = wanted_units(read_whole_text(self._disks_drop_in)) if self._disks_drop_in.exists() else set()
         for holder in sorted(before - {disk_holder_unit(self.name, point) for point in needed}):
             run_program(self._command("stop", holder))  # systemd leaves it running once its template is deleted
         self._write_disks(disks, plan)

@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.disk.file_replacement import Flush, replacing
+from dfs_core.disk.whole_files import read_whole, read_whole_text
 from dfs_core.errors import ConfigError
 
 RECORD_NAME = "node.json"
@@ -66,7 +67,7 @@ def is_disabled(service_file: Path, *, system: bool) -> bool:
     """Return whether `service_file` is a systemd unit that can start at boot, but is not enabled."""
     with suppress(OSError, ValueError, IndexError):
         units = system_path("/etc/systemd/system") if system else _service_files(system)[0].parent
-        is_unit = service_file.suffix == ".service" and "\nWantedBy=" in service_file.read_text()
+        is_unit = service_file.suffix == ".service" and "\nWantedBy=" in read_whole_text(service_file)
         return is_unit and not is_enabled(units, service_file.name)
     return False
 
@@ -78,7 +79,7 @@ def system_record_path() -> Path:
 def read_record(path: Path) -> RecordedNode | None:
     """Return the record in the file `path`, or None if there is none. Raises ConfigError if it cannot be read."""
     try:
-        record = msgspec.json.decode(path.read_bytes(), type=RecordedNode)
+        record = msgspec.json.decode(read_whole(path), type=RecordedNode)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
@@ -119,7 +120,7 @@ def record_of_service(*, system: bool) -> RecordedNode | None:
     """Derive a record from the file of the service named dfs. Returns None if there is no such service."""
     for path in _service_files(system):
         with suppress(OSError, ValueError, LookupError):
-            data_dir, user = (_read_job if path.suffix == ".plist" else _read_unit)(path.read_text())
+            data_dir, user = (_read_job if path.suffix == ".plist" else _read_unit)(read_whole_text(path))
             return RecordedNode(data_dir, DEFAULT_SERVICE, str(path), (user or "root") if system else "")
     return None
 

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from blake3 import blake3
 
+from dfs_core.disk.whole_files import read_rest
 from dfs_core.mount.disk_cache import DiskCache, has_room, make_directory, on_disk
 
 _HASH_BYTES = 32
@@ -63,7 +64,7 @@ class KeptCache(DiskCache):
     def _read(self, name: str) -> bytes | None:
         try:
             with open(self._path(name), "rb", buffering=0) as file:
-                digest, value = file.read(_HASH_BYTES), file.read()
+                digest, value = file.read(_HASH_BYTES), read_rest(file)
                 with contextlib.suppress(OSError):
                     os.utime(file.fileno())
         except OSError:

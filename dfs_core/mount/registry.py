@@ -14,6 +14,7 @@ from blake3 import blake3
 
 from dfs_core.client import ConfigError
 from dfs_core.disk.mounts import Mount, dfs_mounts
+from dfs_core.disk.whole_files import read_whole_text
 from dfs_core.paths import home
 
 _REMOTE = " remote"  # follows the process id of a mount that connects as an operator
@@ -41,7 +42,7 @@ def forget(directory: Path) -> None:
 def pid_of(directory: Path) -> int:
     """Return the id of the process that last mounted `directory` and has not ended cleanly, or 0."""
     try:
-        return int(_pid_file(directory).read_text().removesuffix(_REMOTE))
+        return int(read_whole_text(_pid_file(directory)).removesuffix(_REMOTE))
     except (OSError, ValueError, ConfigError):
         return 0
 
@@ -49,7 +50,7 @@ def pid_of(directory: Path) -> int:
 def uses_remote_node(directory: Path) -> bool:
     """Return whether the mount on `directory` connects as an operator, and so needs no node on this machine."""
     try:
-        return _pid_file(directory).read_text().endswith(_REMOTE)
+        return read_whole_text(_pid_file(directory)).endswith(_REMOTE)
     except (OSError, ValueError, ConfigError):
         return False
 

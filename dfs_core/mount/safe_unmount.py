@@ -9,6 +9,7 @@ from pathlib import Path
 
 from dfs_core.client import ConfigError, DfsError, InvalidInput, NotAllowed
 from dfs_core.disk.mounts import DFS_KIND, Mount, mount_table
+from dfs_core.disk.whole_files import read_whole, read_whole_text
 from dfs_core.mount import mount_point, registry
 from dfs_core.util.format import shell_word, tilde
 
@@ -72,7 +73,7 @@ def _users_of(mount: Mount) -> list[str]:
         with suppress(OSError):  # it has ended, or belongs to another user
             for how, path in _paths_of(process):
                 if path.is_relative_to(mount.path):
-                    name = (process / "comm").read_text(errors="replace").strip()
+                    name = read_whole_text(process / "comm").strip()
                     users.append(f"{name} (process {process.name}, {how} {tilde(str(path))})")
                     break
     return users
@@ -83,6 +84,6 @@ def _paths_of(process: Path) -> Iterator[tuple[str, Path]]:
     for descriptor in (process / "fd").iterdir():
         with suppress(FileNotFoundError):  # it was just closed
             yield "reading", descriptor.readlink()
-    for line in (process / "maps").read_bytes().splitlines():  # programs, libraries and other mapped files
+    for line in read_whole(process / "maps").splitlines():  # programs, libraries and other mapped files
         for name in line.split(maxsplit=5)[5:]:
             yield "reading", Path(os.fsdecode(name))

@@ -247,7 +247,7 @@ def ask_for_code() -> str:
     """Read lines from the terminal until they have a valid code, or two are empty."""
     report.say("Type or paste the code. If nothing happens after its last line, it is mistyped: press Enter twice.")
     text = ""
-    while not text.endswith("\n\n\n"):
+    while not text.endswith("\n\n\n") and len(text) < READ_BYTES_MAX:
         line = sys.stdin.readline(READ_BYTES_MAX)
         if not line:
             break

@@ -18,6 +18,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address
 
+from dfs_core.disk.whole_files import read_whole_text
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.machine.node_record import system_path
 from dfs_core.model.address_holding import (
@@ -205,7 +206,7 @@ def _interface_of(request: str, address: str) -> str:
     found = re.search(rf"\n{INTERFACE_HEADER}([\w.-]+)", request, re.ASCII)
     if not found:  # release 0.15.0 has written the configuration
         with suppress(OSError):
-            config = system_path(CONFIG_FILE).read_text(errors="replace")
+            config = read_whole_text(system_path(CONFIG_FILE))
             found = re.search(rf" {re.escape(address)}/32 dev ([\w.-]+)", config, re.ASCII)
     return found[1] if found else ""
 

@@ -7,6 +7,7 @@ is noticed. Settings of the whole cluster are not here but in the catalog.
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from collections.abc import Mapping
@@ -16,8 +17,9 @@ from pathlib import Path
 from typing import Any, Literal, get_args
 
 from dfs_core.autolock import encrypted_setting
-from dfs_core.disk.damage_tolerant_open import read_small
+from dfs_core.disk.damage_tolerant_open import SMALL_BYTES_MAX, read_small
 from dfs_core.disk.io_error_classification import read_or_empty
+from dfs_core.disk.whole_files import FileTooLarge
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.limits import MIB, ZONE_BYTES_MAX
 from dfs_core.model.ids import as_list
@@ -28,7 +30,7 @@ from dfs_core.paths import expand_path
 from dfs_core.problems.macos_privacy import file_error_text
 from dfs_core.store.objects.object_url import ObjectUrl
 from dfs_core.util.host_names import certified_host, plain_http_host
-from dfs_core.util.typed_text import TypingMistake, decode, encoding_of
+from dfs_core.util.typed_text import TypingMistake, decode, encode, encoding_of
 from dfs_core.util.typed_toml import line_numbers, parse_toml
 
 Mdns = Literal["auto", "on", "off"]
@@ -221,7 +223,7 @@ def merged_config(data_dir: Path, values: Mapping[str, object]) -> str:
 def edited_config(data_dir: Path, name: str, value: str) -> str:
     """Return the text of node.toml with one setting changed, and with the owner's comments and other lines.
 
-    An empty `value` removes the setting.
+    An empty `value` removes the setting. Raises ConfigError unless the result can be loaded again with that change.
     """
     path = data_dir / CONFIG_NAME
     return with_setting(path, _read_text(path), name, value)
@@ -234,10 +236,12 @@ def with_setting(path: Path, text: str, name: str, value: str) -> str:
     at = line_numbers(text).get((name,), len(lines) + 1) - 1
     lines[at : at + 1] = [f"{name} = {_toml(value)}"] if value else []
     edited = "\n".join(lines) + "\n"
-    with suppress(ConfigError):  # the old value may span several lines
-        if text.strip() and edited.strip() and _parse(path, edited) == wanted:
-            return edited
-    return render_config(wanted)
+    for result in (edited if text.strip() else "", render_config(wanted)):  # the old value may span several lines
+        content = encode(result)
+        with suppress(ConfigError):
+            if result.strip() and len(content) < SMALL_BYTES_MAX and _parse(path, decode(content)) == wanted:
+                return result
+    raise ConfigError(f"{path}: {name} cannot be saved: its value, or that of another setting, is not plain text")
 
 
 def has_setting(data_dir: Path, name: str) -> bool:
@@ -256,7 +260,7 @@ def _toml(value: object) -> str:
     if isinstance(value, list):
         return "[" + ", ".join(_toml(item) for item in value) + "]"
     if isinstance(value, str):
-        return '"' + value.replace("\\", "\\\\").replace('"', '\\"') + '"'
+        return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
     return str(value)
 
 
@@ -280,6 +284,8 @@ def read_config_and_backup(data_dir: Path) -> tuple[bytes, bytes]:
     try:
         with suppress(FileNotFoundError, NotADirectoryError):
             content = _strip_trailing_zeros(read_or_empty(path))
+        if len(content) == SMALL_BYTES_MAX and content.strip(b"\0"):  # saving this would cut the file off
+            raise FileTooLarge(SMALL_BYTES_MAX - 1, path)
     except OSError as error:
         raise ConfigError(f"{path}: {file_error_text(error)}") from error
     for name in (CONFIG_BACKUP, LEGACY_BACKUP_NAME):

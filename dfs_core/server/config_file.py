@@ -18,11 +18,12 @@ from dfs_core.server.config import (
     CONFIG_NAME,
     LEGACY_BACKUP_NAME,
     backup_if_config_lost,
+    edited_config,
     read_config_and_backup,
     with_setting,
 )
 from dfs_core.store.data_dir import DataDir
-from dfs_core.util.typed_text import TypingMistake, decode
+from dfs_core.util.typed_text import TypingMistake, decode, encode
 from dfs_core.util.typed_toml import parse_toml
 
 _log = logging.getLogger(__name__)
@@ -31,10 +32,19 @@ _SECRET_SETTING = "s3_events"
 
 def save_config(directory: DataDir, text: str) -> bytes:
     """Durably replace node.toml, and return its content. Raises StoreError on failure."""
-    content = _protected(directory, text.encode())
+    content = _protected(directory, encode(text))
     with directory.erasing_replaced(CONFIG_NAME):
         directory.replace_document(CONFIG_NAME, content)
     return content
+
+
+def save_setting(directory: DataDir, name: str, value: str) -> None:
+    """Durably change one setting in node.toml. Raises a DfsError, and leaves the file unchanged, on failure."""
+    content = save_config(directory, edited_config(directory.path, name, value))
+    try:
+        directory.write_backup_copy(CONFIG_NAME, content)  # an older backup could bring a stopped service back
+    except StoreError as error:  # the setting is saved, and the next start updates the backup
+        _log.warning("could not update the backup of node.toml: %s", error)
 
 
 def back_up_config(directory: DataDir) -> None:
@@ -82,5 +92,5 @@ def _converted(path: Path, content: bytes, convert: Callable[[Path, str], str | 
         text = decode(content)
         value = parse_toml(text).get(_SECRET_SETTING)
         if isinstance(value, str) and (converted := convert(path, value)) and converted != value:
-            return with_setting(path, text, _SECRET_SETTING, converted).encode()
+            return encode(with_setting(path, text, _SECRET_SETTING, converted))
     return content

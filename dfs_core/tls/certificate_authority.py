@@ -33,6 +33,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from dfs_core.autolock.encrypted_file import from_stored, to_stored
 from dfs_core.disk.file_replacement import Flush, replace_private_file
 from dfs_core.disk.fsync import fsync_path
+from dfs_core.disk.whole_files import read_whole, read_whole_text
 from dfs_core.tls.tls_keys import load_key
 from dfs_core.util.host_names import is_address
 
@@ -209,8 +210,8 @@ def _load(directory: Path) -> Authority:
     key = load_pem_private_key(signer, None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise TypeError("its key is of another kind")
-    root = x509.load_pem_x509_certificate((directory / _ROOT).read_bytes())
-    hosts = tuple((directory / _HOSTS).read_text(encoding="ascii").split())
+    root = x509.load_pem_x509_certificate(read_whole(directory / _ROOT))
+    hosts = tuple(read_whole_text(directory / _HOSTS).split())
     if _constraints(hosts) != root.extensions.get_extension_for_class(x509.NameConstraints).value:
         raise ValueError(f"the file {_HOSTS} was changed")
     return Authority(directory, hosts, root, x509.load_pem_x509_certificate(signer), key)
@@ -258,7 +259,7 @@ def _pem(key: ec.EllipticCurvePrivateKey, *chain: x509.Certificate) -> bytes:
 
 
 def _read(path: Path) -> bytes:
-    return from_stored(path, path.read_bytes())
+    return from_stored(path, read_whole(path))
 
 
 def _write(path: Path, content: bytes) -> None:

@@ -56,6 +56,11 @@ def decode(data: bytes) -> str:
     return _LINE_END.sub("\n", text).removeprefix("\ufeff").replace("\n\ufeff", "\n")
 
 
+def encode(text: str) -> bytes:
+    """Return a decoded text as UTF-8, with its undecoded bytes, such as those of a comment, as they were."""
+    return text.encode(errors="surrogateescape")
+
+
 def decode_lines(parts: Iterable[bytes]) -> Iterator[str]:
     """Yield the lines of a short input as its parts arrive, for a reader that must not wait for its end."""
     data, count = b"", 0

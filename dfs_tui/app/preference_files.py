@@ -7,10 +7,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dfs_core.disk.file_replacement import Flush, replace_private_file
+from dfs_core.disk.whole_files import TYPED_BYTES_MAX, read_whole
 from dfs_core.util.typed_text import decode
 from dfs_tui.cluster.local_fs import expand_home
-
-BYTES_MAX = 1 << 20
 
 
 def state_path() -> Path | None:
@@ -50,12 +49,10 @@ def _resolve_path(variable: str, name: str, default_dir: Callable[[], Path]) -> 
 def read(path: Path) -> str | None:
     """Return the text of the file, or None if it does not exist.
 
-    Raises OSError if it cannot be read, and ValueError if it is too large.
+    Raises OSError if it cannot be read or is too large.
     """
     try:
-        if path.stat().st_size > BYTES_MAX:
-            raise ValueError("the file is too large")
-        return decode(path.read_bytes())
+        return decode(read_whole(path, TYPED_BYTES_MAX))
     except (FileNotFoundError, NotADirectoryError):
         return None
 

@@ -32,6 +32,7 @@ from dfs_tui.widgets import format as fmt
 
 FORMAT = 2  # dfs 0.3 and older wrote format 1
 BYTES_MAX = 1 << 28
+_HEADER_LENGTH_MAX = 4096
 CLOSE_S = 10.0
 READ_AHEAD = 200  # events
 _RETIRED_KIND = '"kind": "TransferPrioritised"'  # in recordings before 0.12.0
@@ -105,7 +106,7 @@ def read(path: Path) -> Iterator[tuple[float, float, SourceEvent]]:
         if path.stat().st_size > BYTES_MAX + (1 << 20):
             raise SourceError(f"{path} exceeds the maximum size of a recording")
         with path.open(encoding="utf-8", newline="\n") as lines:
-            first = next(lines, "")
+            first = lines.readline(_HEADER_LENGTH_MAX)
             if not is_recording(path):
                 raise SourceError(f"{path} is not a dashboard recording; make one with 'dfs-tui --record FILE'")
             old = first.startswith('{"dfs_recording": 1,')

@@ -21,6 +21,7 @@ from dfs_core.client.sync_service.config import (
 )
 from dfs_core.client.sync_service.state import current_state, with_answer
 from dfs_core.client.sync_service.status_text import new_name
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.paths import Route, default_node, default_route, operator_dir, own_node
 from dfs_core.util.format import shell_line, tilde
 from dfs_tui.cluster.connect import is_remote
@@ -234,7 +235,7 @@ def _version(path: Path) -> Version:
     """Read one version of a file in a conflict. Does blocking I/O."""
     try:
         stat = path.stat()
-        data = path.read_bytes() if stat.st_size <= TEXT_BYTES_MAX else b"\0"
+        data = read_whole(path) if stat.st_size <= TEXT_BYTES_MAX else b"\0"
     except OSError:
         return Version(path.name, -1, 0.0, None)
     try:

@@ -19,11 +19,14 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client.progress.job_progress import Job
+from dfs_core.disk.whole_files import read_rest
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload_history import NOT_OWN, UploadHistory
 from dfs_tui.transfers.upload_plan import Conflict, PlannedFile, PlannedUpload
 
 Work = UploadRequest | list[DownloadRequest] | None  # None if the user must start the job again
+
+_BYTES_MAX = 1 << 30  # a job may have a million files
 
 
 class RecordedJob(NamedTuple):
@@ -63,7 +66,7 @@ class JobRecord:
         fields: dict[str, Any] = {}
         history = UploadHistory()
         is_of_0_11 = False
-        for line in self._file.read().splitlines():
+        for line in read_rest(self._file, _BYTES_MAX).splitlines():
             with suppress(ValueError, TypeError, LookupError):
                 added = dict(json.loads(line))
                 fields |= added

@@ -135,3 +135,15 @@ async def test_foreign_names_stop_nothing(storage, service, tmp_path, caplog):
         await connected(world)
         await succeeds(world, "get", "-r", "/", tmp_path / "got")
         assert files_in(tmp_path / "got") == FILES
+
+
+@pytest.mark.usefixtures("service")
+async def test_foreign_names_stop_no_rejoin(tmp_path):
+    async with World.running(tmp_path) as world:
+        vault = await world.join()
+        await world.end(vault)
+        for directory in [Path(each) for each, _, _ in os.walk(vault.data_dir)]:
+            litter(directory, NAMES + STRANGE_NAMES, BESIDE_A_FILE)
+        await succeeds(world, "recovery", "rejoin", await world.node.invite("vault", 600), "--yes", folder="n2")
+        await world.start("n2")
+        await connected(world)

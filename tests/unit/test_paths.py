@@ -174,9 +174,9 @@ def test_for_a_stopped_local_node_the_advice_is_local_up(own_home):
         assert meant_node(socket.parent).advice == f"start it with 'dfs-core {command}'"
 
 
-@pytest.mark.parametrize("method", ["stat", "read_bytes"])
+@pytest.mark.parametrize("method", ["stat", "open"])
 def test_a_directory_of_another_user_is_reported_as_such(monkeypatch, method):
-    def closed(path: Path) -> object:
+    def closed(path: Path, *_: object) -> object:
         raise PermissionError(13, "Permission denied", str(path))
 
     monkeypatch.setattr(Path, method, closed)

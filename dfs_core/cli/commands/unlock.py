@@ -15,6 +15,7 @@ from dfs_core.cli.options import NODE, PATH, node_options, not_empty
 from dfs_core.cli.run import NodeSelector, connected, run_async, with_client
 from dfs_core.cli.secret_prompt import ask_for_sheet, read_piped
 from dfs_core.cli.terminal import out, printable, say, saying_if_slow
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.errors import FileUnusable, InvalidInput, NodeLocked, NodeNotRunning, PeerUnreachable, StoreError
 
 if TYPE_CHECKING:
@@ -209,8 +210,8 @@ def _read_secret(file: Path | None) -> _Secret:
     """Return the passphrase, the key file or the sheet from `file`, a terminal or standard input."""
     if file is not None:
         try:
-            with saying_if_slow(f"waiting for the content of {file}"), file.open("rb") as opened:
-                secret = _decode(opened.read(_INPUT_BYTES_MAX))
+            with saying_if_slow(f"waiting for the content of {file}"):
+                secret = _decode(read_whole(file, _INPUT_BYTES_MAX))
         except OSError as error:
             raise FileUnusable(str(file), f"cannot be read: {error.strerror}") from error
     elif sys.stdin.isatty():

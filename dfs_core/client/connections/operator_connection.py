@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from dfs_core.client.connections.connection import first_link
 from dfs_core.crypto.identity import Identity
 from dfs_core.disk.file_replacement import Flush, replace_file
+from dfs_core.disk.whole_files import read_rest, read_whole
 from dfs_core.encoding.control_messages import ListPeers, PeerStatus
 from dfs_core.encoding.message_base import Reply, RequestFor
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, decode_operator, encode_operator
@@ -62,11 +63,11 @@ class Operator:
         """
         key = folder / IDENTITY_PATH
         try:
-            record = decode_operator((folder / OPERATOR_NAME).read_bytes())
+            record = decode_operator(read_whole(folder / OPERATOR_NAME))
             with key.open("rb") as file:
                 if stat.S_IMODE(os.fstat(file.fileno()).st_mode) & 0o077:
                     raise ConfigError(f"{key} is readable by other users: run 'chmod 600 {key}'")
-                return cls(folder, Identity.from_pem(file.read()), record)
+                return cls(folder, Identity.from_pem(read_rest(file)), record)
         except OSError as error:
             problem = f"{folder} is not an operator directory ({error.strerror or error})"
             advice = "create one with 'dfs-core join' and an invitation from 'dfs-core invite --role operator'"

@@ -11,6 +11,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.errors import DfsError
 from dfs_core.machine.directory_state import MARKER_NAME
 from dfs_core.machine.system_node import is_administrator, system_node_in
@@ -48,5 +49,5 @@ def cluster_in(directory: Path) -> str:
         if (system := system_node_in(directory)) and not is_administrator(system, os.getuid()):
             return system.cluster
         path = directory / MARKER_NAME
-        return str(Marker.decode(path.read_bytes(), path).cluster)
+        return str(Marker.decode(read_whole(path), path).cluster)
     return ""

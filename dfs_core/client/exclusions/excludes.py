@@ -23,6 +23,7 @@ from dfs_core.client.exclusions.ignore_file_syntax import anchor_dot, parse_igno
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, to_nfc
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.symlink_following import open_followed
+from dfs_core.disk.whole_files import read_rest
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.util.typed_text import TypingMistake
 
@@ -298,11 +299,9 @@ def _read_patterns(path: str) -> Sequence[Pattern]:
     """Return the patterns of an ignore file, the last one first. Raises FileUnusable if they cannot be used."""
     try:
         with os.fdopen(open_followed(path, within_root=True), "rb") as file:
-            data = file.read(IGNORE_BYTES_MAX + 1)
+            data = read_rest(file, IGNORE_BYTES_MAX)
     except OSError as error:
         raise FileUnusable(path, error.strerror or str(error)) from error
-    if len(data) > IGNORE_BYTES_MAX:
-        raise FileUnusable(path, f"is too large: it has more than {IGNORE_BYTES_MAX:,} bytes of patterns")
     try:
         return parse_ignore_file(data, os.path.dirname(path))[::-1]
     except TypingMistake as mistake:

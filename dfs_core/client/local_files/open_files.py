@@ -16,6 +16,7 @@ from pathlib import Path
 
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.disk.mounts import is_network, mount_of
+from dfs_core.disk.whole_files import read_whole_text
 from dfs_core.errors import FileUnusable
 
 PROC = "/proc"
@@ -53,7 +54,7 @@ def program_with_open_file(path: Path, *, writing: bool = False) -> str:
     """Describe a program that has the file open and that this user may inspect, or return "" if there is none."""
     for process in _processes_with_open_file(path, writing=writing):
         with contextlib.suppress(OSError):
-            return f"{Path(PROC, process, 'comm').read_text(errors='replace').strip()} (process {process})"
+            return f"{read_whole_text(Path(PROC, process, 'comm')).strip()} (process {process})"
     return ""
 
 

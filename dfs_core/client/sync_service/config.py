@@ -21,6 +21,7 @@ import dfs_core
 from dfs_core.disk import presence
 from dfs_core.disk.file_replacement import Flush, replace_file
 from dfs_core.disk.fsync import fsync_path
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.errors import ConfigError, InvalidInput, NotFound
 from dfs_core.machine.system_node import system_node_in
 from dfs_core.paths import home
@@ -106,7 +107,7 @@ def load_folders(config_dir: Path | None = None) -> list[SyncedFolder]:
     """
     path = (config_dir or default_config_dir()) / LIST_NAME
     try:
-        return msgspec.convert(json.loads(path.read_bytes()), type=list[SyncedFolder])
+        return msgspec.convert(json.loads(read_whole(path)), type=list[SyncedFolder])
     except FileNotFoundError:
         return []
     except OSError as error:
@@ -185,7 +186,7 @@ def daemon_pid(config_dir: Path | None = None) -> int:
         ((config_dir or default_config_dir()) / PID_FILE_NAME).open() as lock,
     ):
         if not _try_lock(lock.fileno(), fcntl.LOCK_SH):
-            return int(lock.read())
+            return int(lock.read(32))
     return 0
 
 
@@ -194,7 +195,7 @@ def daemon_is_outdated(config_dir: Path | None = None) -> bool:
     if not (pid := daemon_pid(config_dir)):
         return False
     with contextlib.suppress(OSError, ValueError, LookupError, TypeError):  # releases before 0.10.0 write no such file
-        recorded = json.loads(((config_dir or default_config_dir()) / _PROGRAM_FILE_NAME).read_bytes())
+        recorded = json.loads(read_whole((config_dir or default_config_dir()) / _PROGRAM_FILE_NAME))
         return bool(recorded != _program_identity(pid, recorded["module"]))
     return True
 

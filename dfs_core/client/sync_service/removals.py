@@ -19,6 +19,7 @@ from blake3 import blake3
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, daemon_pid, load_folders, replace_json_file
 from dfs_core.client.sync_service.connections import SharedClient, connect
 from dfs_core.disk import presence
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.encoding.synced_folder_messages import ReportFolderRemoved
 from dfs_core.errors import ConfigError, DfsError, NotAdmitted
 
@@ -101,7 +102,7 @@ def _is_deleted(node: NodeTarget) -> bool:
 
 def _read(path: Path) -> _Marker | None:
     with contextlib.suppress(OSError, ValueError):
-        return msgspec.convert(json.loads(path.read_bytes()), type=_Marker)
+        return msgspec.convert(json.loads(read_whole(path)), type=_Marker)
     return None
 
 

@@ -20,6 +20,7 @@ from dfs_core.client.sync_service.config import (
     replace_json_file,
     with_request,
 )
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.errors import ConfigError
 from dfs_core.paths import Route, default_route
 from dfs_core.problems.advice import RENEW_SYNC
@@ -112,7 +113,7 @@ def read_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderSt
     """
     with contextlib.suppress(OSError, ValueError):
         state = msgspec.convert(
-            json.loads(_path(folder.id, config_dir or default_config_dir()).read_bytes()), type=FolderState
+            json.loads(read_whole(_path(folder.id, config_dir or default_config_dir()))), type=FolderState
         )
         has_followed = any(question.renamed_to == folder.key for question in state.questions)
         return msgspec.structs.replace(state, state="starting", questions=()) if has_followed else state

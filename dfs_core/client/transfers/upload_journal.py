@@ -15,6 +15,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.client.tree import STATE_DIR
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.encoding.delta_messages import SectionStored
 from dfs_core.errors import DfsError
 from dfs_core.limits import CHUNK_BYTES_MAX
@@ -34,7 +35,7 @@ class UploadJournal:
             self._path = directory / blake3(cluster + key.encode()).hexdigest(16)
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             _delete_old(directory)
-            for line in self._path.read_bytes().splitlines():
+            for line in read_whole(self._path).splitlines():
                 with suppress(msgspec.DecodeError, UnicodeDecodeError):
                     section = msgspec.json.decode(line, type=SectionStored)
                     if 0 < section.length <= CHUNK_BYTES_MAX:

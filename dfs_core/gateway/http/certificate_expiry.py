@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from cryptography import x509
 
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.problems.advice import RENEW_CERTIFICATE, REPLACE_AUTHORITY
 from dfs_core.problems.node_kinds import GATEWAY_CERTIFICATE
 from dfs_core.problems.problem import ERROR, WARNING, Problem
@@ -59,7 +60,7 @@ def validities_in(file: Path) -> list[Validity]:
     Returns nothing if the file cannot be parsed, although OpenSSL may accept it.
     """
     try:
-        leaf, *others = x509.load_pem_x509_certificates(file.read_bytes())
+        leaf, *others = x509.load_pem_x509_certificates(read_whole(file))
         issuers = {each.subject: each for each in sorted(others, key=lambda each: each.not_valid_after_utc)}
         chain = [leaf]
         while chain[-1].issuer != chain[-1].subject and chain[-1].issuer in issuers:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.gateway.http.urls import Reach, reach_of, with_host
 
 
@@ -31,7 +32,7 @@ def hosts_in(certificate: Path) -> list[str]:
     from cryptography import x509  # imported late: most gateways do not need it
 
     try:
-        extensions = x509.load_pem_x509_certificate(certificate.read_bytes()).extensions
+        extensions = x509.load_pem_x509_certificate(read_whole(certificate)).extensions
         names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (OSError, ValueError, x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
         return []

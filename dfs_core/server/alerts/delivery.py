@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import IO, Any
 from urllib.parse import parse_qs, unquote_to_bytes, urlsplit
 
+from dfs_core.disk.whole_files import read_whole_text
 from dfs_core.errors import InvalidInput
 from dfs_core.model.alerts import STILL_WRONG
 from dfs_core.util.service_words import BODY_BYTES_MAX, quoted, refusal_of, secrets_in
@@ -226,7 +227,7 @@ def _mail(address: str, text: str, title: str) -> str:
 def _privileges_hint() -> str:
     """Return a hint to append to a command's error if this process runs with NoNewPrivileges, otherwise ""."""
     try:
-        is_limited = "NoNewPrivs:\t1" in Path("/proc/self/status").read_text()
+        is_limited = "NoNewPrivs:\t1" in read_whole_text(Path("/proc/self/status"))
     except OSError:  # the file exists only on Linux
         return ""
     if not is_limited:

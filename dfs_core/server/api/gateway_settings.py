@@ -10,9 +10,8 @@ import os
 
 from dfs_core.encoding.admin_messages import DriveSet, SetDrive
 from dfs_core.encoding.gateway_messages import GetS3, S3Setting, SetDriveUrl, SetS3
-from dfs_core.errors import ConfigError, DfsError
-from dfs_core.server.config import CONFIG_NAME, edited_config
-from dfs_core.server.config_file import save_config
+from dfs_core.errors import ConfigError
+from dfs_core.server.config_file import save_setting
 from dfs_core.server.dispatch import answers
 from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.store.data_dir import DataDir
@@ -62,11 +61,7 @@ class GatewaySettingsApi:
             previous = process.config
             await process.change(service, setting, value)
             try:
-                await asyncio.to_thread(self._save, setting, value)
-            except DfsError:
+                await asyncio.to_thread(save_setting, self._data_dir, setting, value)
+            except Exception:
                 await process.apply(previous)
                 raise
-
-    def _save(self, setting: str, value: str) -> None:
-        content = save_config(self._data_dir, edited_config(self._data_dir.path, setting, value))
-        self._data_dir.write_backup_copy(CONFIG_NAME, content)  # an older backup could bring a stopped service back

@@ -25,8 +25,8 @@ from dfs_core.encoding.marker_format import Marker
 from dfs_core.encoding.peer_messages import MemberRecord
 from dfs_core.errors import InvalidInput
 from dfs_core.server.autolock.conversion import turn_off, turn_on
-from dfs_core.server.config import CONFIG_NAME, edited_config, has_setting
-from dfs_core.server.config_file import save_config
+from dfs_core.server.config import edited_config, has_setting
+from dfs_core.server.config_file import save_setting
 from dfs_core.server.creation.locked_creation import ONLY_FULL_NODES
 from dfs_core.server.databases.db_repair import STATE_NAME
 from dfs_core.server.databases.db_upgrade import upgrade_databases
@@ -97,7 +97,10 @@ class AutolockChange:
 
     def apply(self, directory: DataDir) -> None:
         """Make the change. Repeating it finishes an interrupted one. Raises like `conversion.turn_on`."""
-        old_key = key_of(directory.path)
+        old_key, key_file = key_of(directory.path), str(self.passphrases.key_file or "")
+        changes_setting = bool(key_file) or (self.secrets is None and has_setting(directory.path, "key_file"))
+        if changes_setting:
+            edited_config(directory.path, "key_file", key_file)  # so that a file that cannot be saved changes no key
         if self.secrets is None:
             if old_key is not None:
                 turn_off(directory)
@@ -106,8 +109,8 @@ class AutolockChange:
             turn_on(directory, disk_key, self._with_new_slots(KeySlots(id_of(disk_key)), disk_key))
         else:
             directory.update_slots(lambda slots: self._with_new_slots(slots, old_key))
-        if self.passphrases.key_file or self.secrets is None:
-            _save_key_file(directory, str(self.passphrases.key_file or ""))
+        if changes_setting:
+            save_setting(directory, "key_file", key_file)
 
     def _with_new_slots(self, slots: KeySlots, disk_key: bytes) -> KeySlots:
         assert self.secrets is not None
@@ -116,9 +119,3 @@ class AutolockChange:
         if slots.open_with_secrets(self.secrets.epochs) is None:
             sheets = (SheetSlot.new(disk_key, epoch, self.secrets.epochs[epoch]),)
         return replace(slots, sheets=sheets, passphrases=self.passphrases.slots_for(disk_key, slots.passphrases))
-
-
-def _save_key_file(directory: DataDir, path: str) -> None:
-    if path or has_setting(directory.path, "key_file"):
-        content = save_config(directory, edited_config(directory.path, "key_file", path))
-        directory.write_backup_copy(CONFIG_NAME, content)

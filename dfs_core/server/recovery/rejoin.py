@@ -31,6 +31,7 @@ from dfs_core.disk import presence
 from dfs_core.disk.file_replacement import Flush, replace_file
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.disk.io_error_classification import translate_os_errors
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAllowed
 from dfs_core.machine.rejection_mark import REJOINING_NAME, rejection_reason
@@ -140,7 +141,7 @@ def _finished_with(directory: DataDir, invitation: Invitation) -> Path | None:
         return None
     for former in former_directories(directory.path)[-1:]:
         with suppress(OSError):
-            if (former / _INVITATION_NAME).read_bytes() == invitation.secret_hash:
+            if read_whole(former / _INVITATION_NAME) == invitation.secret_hash:
                 return former
     return None
 

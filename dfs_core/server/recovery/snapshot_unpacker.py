@@ -27,6 +27,7 @@ from msgspec import msgpack
 
 from dfs_core.catalog.untrusted_snapshot import check_untrusted, copy_database, delete_catalog
 from dfs_core.disk.io_error_classification import translate_os_errors
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.errors import StoreFull
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.replication.snapshot_content import (
@@ -183,7 +184,7 @@ class _Download:
 
 def _read_chunk(directory: Path, address: Address) -> bytes | None:
     with suppress(OSError):
-        sealed = (directory / str(address)).read_bytes()
+        sealed = read_whole(directory / str(address))
         if Address.of(sealed) == address:
             return sealed
     return None

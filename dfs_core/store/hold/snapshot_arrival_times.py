@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from dfs_core.disk import presence
 from dfs_core.disk.file_replacement import Flush, replace_file
+from dfs_core.disk.whole_files import read_whole_text
 from dfs_core.model.ids import Address
 
 _ROOT = re.compile(r"[0-9a-f]{64}")
@@ -78,7 +79,7 @@ class ArrivalFiles:
                     found[Address.parse(entry.name)] = RootArrival(info.st_size, info.st_mtime)
         places: dict[str, int] = {}
         with suppress(OSError):
-            places = {name: at for at, name in enumerate(_ROOT.findall(self._order.read_text("ascii", "replace")))}
+            places = {name: at for at, name in enumerate(_ROOT.findall(read_whole_text(self._order)))}
         return dict(sorted(found.items(), key=lambda item: (places.get(str(item[0]), -1), item[1].wall_s)))
 
     def append_to_order(self, root: Address) -> None:

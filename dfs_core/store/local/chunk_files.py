@@ -47,6 +47,7 @@ from dfs_core.disk.io_error_classification import (
     translate_os_errors,
 )
 from dfs_core.disk.mounts import disk_id, is_in_pool
+from dfs_core.disk.whole_files import read_whole
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address
@@ -443,7 +444,7 @@ class ChunkFiles:
         """Read the file of `write_probe`, and delete it."""
         path = f"{self._directory}/{_PROBE_NAME}"
         with translate_os_errors(self._directory):
-            data = Path(path).read_bytes()
+            data = read_whole(path)
             self._disk.unlink(path)
         return data
 

@@ -16,7 +16,6 @@ import configparser
 import os
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
 from importlib.metadata import PackageNotFoundError, version
@@ -24,6 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from dfs_core.disk.whole_files import TYPED_BYTES_MAX, FileTooLarge, read_whole
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.util.installation import how_to_install
 from dfs_core.util.typed_text import TypingMistake, check_plain_text, decode
@@ -228,10 +228,13 @@ def _aws_file(kind: str, environment: Mapping[str, str]) -> configparser.RawConf
     path = environment.get(variable) or str(Path(environment.get("HOME") or "/nonexistent", ".aws", kind))
     file = configparser.RawConfigParser()
     try:
-        with suppress(OSError):
-            text = decode(Path(path).read_bytes())
-            check_plain_text(text)
-            file.read_string(text)
+        text = decode(read_whole(path, TYPED_BYTES_MAX))
+        check_plain_text(text)
+        file.read_string(text)
+    except FileTooLarge as error:
+        raise ConfigError(f"{path} is not a valid AWS {kind} file: {error.strerror}") from None
+    except OSError:
+        pass
     except TypingMistake as mistake:
         raise ConfigError(f"{path} is not a valid AWS {kind} file: {mistake}") from None
     except configparser.Error as error:  # the error would quote the line, which may hold a secret

@@ -5,14 +5,13 @@ import socket
 import time
 from contextlib import contextmanager
 from functools import partial
-from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import patch
 
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.db import page_checksums
 from dfs_core.encoding.peer_messages import NodeReport
-from dfs_core.local import disk_checks
+from dfs_core.local import disk_checks, swap
 from dfs_core.model import folder_records
 from dfs_core.problems import advice
 from dfs_core.server.members import surplus_copy_grace
@@ -270,12 +269,12 @@ async def slow_disk(world, monkeypatch):
 
 @row("unencrypted_swap", advice.ENCRYPT_SWAP)
 async def swap_partition(world, monkeypatch):
-    answer_for(monkeypatch, Path, "read_text", "/proc/swaps", "Filename Type\n/dev/sdz2 partition\n")
+    answer_for(monkeypatch, swap, "read_whole_text", "/proc/swaps", "Filename Type\n/dev/sdz2 partition\n")
     _, output = await world.run("doctor")
     assert "/dev/sdz2" not in output, "without autolock, the disk has the keys anyway"
     await turn_on_autolock(world)
     yield Caused()
-    answer_for(monkeypatch, Path, "read_text", "/proc/swaps", "Filename Type\n/dev/zram0 partition\n")
+    answer_for(monkeypatch, swap, "read_whole_text", "/proc/swaps", "Filename Type\n/dev/zram0 partition\n")
 
 
 @row("no_page_checksums", advice.INSTALL_APSW)

@@ -51,6 +51,16 @@ async def test_a_client_starts_and_stops_the_drive_of_a_node_without_interruptin
             await client.set_drive(f"127.0.0.1:{port}")
         assert (file.read_text(), (await client.status()).alarms) == (original, [])
 
+        file.write_text(f"{original}hold = ")
+        with pytest.raises(ConfigError, match=r"node\.toml, line"):
+            await client.set_drive(f"127.0.0.1:{port + 1}")
+        await eventually(partial(drives, client), lambda found: not found)
+        file.write_bytes(f"# für Anna\n{original}".encode("cp1252"))
+        await client.set_drive(f"127.0.0.1:{port + 1}")
+        assert file.read_text("cp1252") == f'# für Anna\n{original}drive = "127.0.0.1:{port + 1}"\n'
+        await client.set_drive("")
+        file.write_text(original)
+
         drive = await client.set_drive(f"127.0.0.1:{port + 1}")
         assert drive == RunningDrive(f"http://127.0.0.1:{port + 1}", by_node=True)
         assert await client.set_drive(f"127.0.0.1:{port + 1}") == drive

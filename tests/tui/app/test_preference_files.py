@@ -5,6 +5,7 @@ from unittest import mock
 
 import pytest
 
+from dfs_core.disk.whole_files import TYPED_BYTES_MAX
 from dfs_tui.app import preference_files
 
 
@@ -31,8 +32,8 @@ def test_a_missing_state_file_is_none_and_a_written_one_round_trips(tmp_path):
 
 def test_an_oversized_state_file_is_ignored(tmp_path):
     path = tmp_path / "f"
-    path.write_bytes(b"x" * (preference_files.BYTES_MAX + 1))
-    with pytest.raises(ValueError, match="too large"):
+    path.write_bytes(b"x" * (TYPED_BYTES_MAX + 1))
+    with pytest.raises(OSError, match="too large"):
         preference_files.read(path)
 
 

@@ -15,6 +15,7 @@ from dfs_core.client.folders.plan.steps import Plan, Prerequisite, Step, SyncAct
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.symlink_following import open_followed
 from dfs_core.client.tree import FOLDER_MODE
+from dfs_core.disk.whole_files import read_rest
 from dfs_core.errors import Refused
 
 _RECORDS_MAX = 20  # the number of earlier records that a folder entry keeps
@@ -87,7 +88,7 @@ class IgnoreFiles:
 def _keep_copy(path: str) -> str:
     """Make a kept copy of the ignore file at `path`, and return the path of the copy. Does blocking I/O."""
     with os.fdopen(open_followed(path, within_root=True), "rb") as source:
-        return write_kept_copy(path, source.read())
+        return write_kept_copy(path, read_rest(source))
 
 
 def _state(path: str) -> object:

@@ -199,7 +199,7 @@ def require_sound(copy: Path, path: Path) -> None:
 def _names_super_journal(journal: Path) -> bool:
     with contextlib.suppress(FileNotFoundError), journal.open("rb") as file:
         file.seek(max(0, journal.stat().st_size - len(JOURNAL_MAGIC)))
-        return file.read() == JOURNAL_MAGIC
+        return file.read(len(JOURNAL_MAGIC)) == JOURNAL_MAGIC
     return False
 
 
