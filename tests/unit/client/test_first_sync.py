@@ -15,7 +15,6 @@ import pytest_asyncio
 
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.execute.executor import Executor
-from dfs_core.client.folders.retrieve import _TreeDownloader
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.sync_service.add import examine, new_synced_folder
@@ -166,7 +165,7 @@ async def test_what_an_interrupted_download_has_not_restored_is_no_deletion(worl
     shutil.rmtree(folder / "Music")
     key = world.key(f"k/{restored}").rstrip("/")
     with (
-        patch.object(_TreeDownloader, "download", side_effect=asyncio.CancelledError),
+        patch("dfs_core.client.folders.retrieve.run_concurrently", side_effect=asyncio.CancelledError),
         pytest.raises(asyncio.CancelledError),
     ):
         await run_command(world.client, "retrieve", folder / restored, key)
