@@ -70,12 +70,12 @@ class Household:
         script = self.filled_in(script).replace("bisync", f"bisync {bisync_option}")
         return ended_well(["sh", "-ec", script], self._environment(f"{self.home}/bin:{os.defpath}"), self.home)
 
-    def scheduled_job_succeeds(self):
+    def scheduled_job_succeeds(self, **variables):
         """Run the page's job as launchd does: in the root directory, and without the user's variables."""
         job = plistlib.loads(blocks(PAGE, "dfs-laptop.plist").encode(), fmt=plistlib.FMT_XML)
         logs = self.home / "Library/Logs"
         logs.mkdir(parents=True, exist_ok=True)
-        environment = self._environment("/usr/bin:/bin:/usr/sbin:/sbin")
+        environment = self._environment("/usr/bin:/bin:/usr/sbin:/sbin") | variables
         ended = subprocess.run(job["ProgramArguments"], env=environment, cwd="/", timeout=100, check=False)
         print((logs / "dfs-laptop.log").read_text())
         return ended.returncode == 0
@@ -173,11 +173,33 @@ def test_the_filter_and_the_dfsignore_exclude_the_same_litter(household):
     assert household.stored() == from_laptop | from_linux | {".dfsignore"}
 
 
+@pytest.mark.needs("rclone-new")
+def test_a_failed_run_of_the_script_causes_no_conflict_with_earlier_changes(household, cli):
+    cli.ok("mkdir", "-p", "last-run")
+    lines = blocks(PAGE, "dfs-laptop.sh").splitlines()
+    script = "\n".join(line for line in lines if not line.startswith("restic"))
+    (household.home / "dfs-laptop.sh").write_text(household.filled_in(script))
+    for name in ("letter", "bills", "notes"):
+        write(household.documents / name, name, DATE)
+    household.on_laptop(SET_UP)
+    write(household.documents / "letter", "at nine", DATE + 10)
+    write(household.documents / "draft", "draft", DATE + 10)
+    assert household.scheduled_job_succeeds()
+
+    write(household.documents / "video", "video", DATE + 20)
+    assert not household.scheduled_job_succeeds(RCLONE_MAX_TRANSFER="1B")  # its upload breaks off
+    write(household.documents / "letter", "at nine and at eleven", DATE + 30)
+    (household.documents / "draft").unlink()
+    assert household.scheduled_job_succeeds()
+
+    assert texts(household.documents).keys() == household.stored() == {"letter", "bills", "notes", "video"}
+
+
 @pytest.fixture
 def restic_setup(household, cli):
     """Create the repository and save the script, as the page says. Yields the commands that set restic's variables."""
     for folder in ("restic", "last-run"):
-        cli.ok("mkdir", folder)
+        cli.ok("mkdir", "-p", folder)
     key_id, secret = create_access(cli, "backup", "--no-delete", "--bucket", "restic")
     (household.home / "bin/restic").symlink_to(found("restic"))
     with serving(cli, "s3", household.home / "gateway.crt") as url:
