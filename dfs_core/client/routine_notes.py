@@ -11,7 +11,13 @@ class Routine(str):
     __slots__ = ()
 
 
-class SpecialFileSkipped(Routine):
+class Skipped(Routine):
+    """The note about a file that is never transferred, so that the two sides stay different."""
+
+    __slots__ = ()
+
+
+class SpecialFileSkipped(Skipped):
     """The note about a socket, pipe or device, which a summary can count instead."""
 
     __slots__ = ()

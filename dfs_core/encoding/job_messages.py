@@ -27,18 +27,18 @@ class JobProblem(msgspec.Struct, frozen=True):
 
 
 class Job(msgspec.Struct, frozen=True):
-    """The transfers that a user has asked for at once: one drop, one command, or one pass of a synced folder.
+    """The transfers that a user has asked for at once: one drop, one command, or one direction of a sync pass.
 
     Each of its `files` is done, has failed, or has not been reached. A job is "done" only if all of them are. It is
     "stopped" if its client has gone without reporting an outcome.
     """
 
     id: str
-    direction: str  # store | retrieve
+    direction: str  # store | retrieve | both (only a sync)
     name: str  # the key or folder in the cluster
     place: str = ""  # the local path
     source: str = ""  # the program, and its machine if that is not the node's; set by the node
-    syncs: bool = False  # files may also travel in the other direction
+    syncs: bool = False  # the job belongs to a sync
     state: str = "active"  # queued | active | paused | done | failed | cancelled | stopped | refused
     files: int = -1  # -1 until they have been counted
     size: int = -1

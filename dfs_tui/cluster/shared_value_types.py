@@ -96,10 +96,11 @@ class LocalNode(msgspec.Struct, frozen=True):
 
 
 class Direction(StrEnum):
-    """The kind of a transfer: an upload (STORE), a download (RETRIEVE) or a repair."""
+    """The kind of a transfer: an upload (STORE), a download (RETRIEVE), a two-way sync (BOTH) or a repair."""
 
     STORE = "store"
     RETRIEVE = "retrieve"
+    BOTH = "both"
     REPAIR = "repair"
 
 

@@ -44,6 +44,7 @@ def version_cells(key: str, version: KeyEntry, names: Mapping[str, str], glyphs:
 
 TEXT_BYTES_MAX = 256 << 10  # longer files are not compared line by line
 LINES_MAX = 2000
+_NOT_TEXT = "a version is not text: not compared line by line"
 
 
 class Comparison(msgspec.Struct, frozen=True):
@@ -70,20 +71,23 @@ def compare(key: str, old: KeyEntry, before: bytes | None, new: KeyEntry, after:
 
     `before` and `after` are the contents of `old` and `new`: None if too large to read, and empty for a tombstone.
     """
+    return Comparison(key, old, new, *line_diff(before, after))
+
+
+def line_diff(before: bytes | None, after: bytes | None) -> tuple[tuple[str, ...] | None, str]:
+    """Return the `text` and `why` of a `Comparison` of two contents. None stands for one that is too large to read."""
     if before is None or after is None:
-        return Comparison(
-            key, old, new, None, f"a version is over {fmt.size(TEXT_BYTES_MAX)}: not compared line by line"
-        )
+        return None, f"a version is over {fmt.size(TEXT_BYTES_MAX)}: not compared line by line"
     try:
         old_lines, new_lines = (data.decode("utf-8").splitlines() for data in (before, after))
     except UnicodeDecodeError:
-        return Comparison(key, old, new, None, "a version is not text: not compared line by line")
-    if any("\0" in line for line in (*old_lines, *new_lines)):
-        return Comparison(key, old, new, None, "a version is not text: not compared line by line")
+        return None, _NOT_TEXT
+    if b"\0" in before or b"\0" in after:
+        return None, _NOT_TEXT
     found = list(difflib.unified_diff(old_lines, new_lines, n=3, lineterm=""))[2:]
-    return Comparison(
-        key, old, new, tuple(found[:LINES_MAX]), "" if len(found) <= LINES_MAX else "the diff is truncated"
-    )
+    if not found and before != after:
+        return (), "only the line endings differ"
+    return tuple(found[:LINES_MAX]), "" if len(found) <= LINES_MAX else "the diff is truncated"
 
 
 def comparison_lines(found: Comparison, glyphs_into: str) -> list[Cell]:

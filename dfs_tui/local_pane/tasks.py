@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import is_folder_key, key_part
 from dfs_core.client.progress.error_text import plain_message
-from dfs_core.client.progress.jobs import RunningJob
+from dfs_core.client.progress.jobs import RunningJob, sync_job
 from dfs_core.client.texts.change_preview_text import SYNC_ACTION_WORDS
 from dfs_core.client.texts.permission_text import permission_refusal
 from dfs_core.client.transfers.upload_scope import track_uploads
@@ -347,7 +347,7 @@ async def synchronise(
     """
     from dfs_core.client.folders.sync import Unconfirmed
 
-    job = RunningJob("retrieve" if request.direction == "down" else "store", pair.key, fmt.tilde(pair.path), syncs=True)
+    job = sync_job(request.direction, pair.key, fmt.tilde(pair.path))
     job.set_total(sum(sizes.values()), max(len(sizes), 1))
     own = OwnJob(
         "",
@@ -364,6 +364,7 @@ async def synchronise(
         client.jobs.add(job, SOURCE)
         watcher.begin()
         synchroniser = await asyncio.to_thread(_synchroniser, client, pair, request, watcher, answer=answer)
+        synchroniser.on_direction = job.turn
         try:
             with track_uploads(watcher.sending):
                 await synchroniser.run()

@@ -16,7 +16,7 @@ def state_section(one: FolderWithState, width: int) -> Section:
     state = one.state
     pending = f"{fmt.plural(state.pending_files, 'file')}, {fmt.size(state.pending_bytes)}"
     fields = (
-        ("state", summary(state)),
+        ("state", summary(state, one.folder.direction)),
         ("since", _when(state.since_ms, "")),
         ("last run", _when(state.run_ms, "never")),
         ("compared", _when(state.compared_ms, "never")),

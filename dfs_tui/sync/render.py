@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from difflib import SequenceMatcher
+from itertools import groupby, zip_longest
+from os.path import commonprefix
 from typing import NamedTuple
 
 from dfs_core.client.sync_service.status_text import STOPPED, stored_copy_age, summary
+from dfs_tui.files.version_list_and_diff import line_diff
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.sync.state import FolderIssue, FolderWithState
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Glyphs, Row, Tone, cell
 
-LINES_MAX = 5000  # lines compared per version
+_EQUAL_START_MAX = 20  # characters; a longer equal start of two lines could push their difference out of view
 FOLDER_COLUMNS = (
     Column("folder", "FOLDER", 16, flex=2),
     Column("key", "IN CLUSTER", 10, flex=1, priority=1),
@@ -30,7 +32,13 @@ ISSUE_COLUMNS = (
 VERSION_COLUMNS = (Column("current", "", 20, flex=1), Column("copy", "", 20, flex=1))
 _TONES: dict[str, Tone] = {"same": "good", "working": "accent", "waits": "bad", "trouble": "warn", "stopped": "bad"}
 _SIGNS = {"same": "done", "working": "starting", "waits": "attention", "trouble": "suspect", "stopped": "stopped"}
-_KINDS: dict[str, Tone] = {"question": "bad", "conflict": "warn", "problem": "warn", "pending": "accent"}
+_KINDS: dict[str, Tone] = {
+    "question": "bad",
+    "conflict": "warn",
+    "problem": "warn",
+    "pending": "accent",
+    "left out": "dim",
+}
 
 
 def folder_cells(one: FolderWithState, glyphs: Glyphs) -> Row:
@@ -40,7 +48,7 @@ def folder_cells(one: FolderWithState, glyphs: Glyphs) -> Row:
     return {
         "folder": cell(fmt.printable(fmt.tilde(folder.path)), "strong"),
         "key": cell(fmt.printable(f"{folder.key}/")),
-        "state": cell(f"{sign} {summary(state)}", _TONES.get(state.state, "dim")),
+        "state": cell(f"{sign} {summary(state, folder.direction)}", _TONES.get(state.state, "dim")),
         "run": cell(fmt.when(state.run_ms / 1000) if state.run_ms else "never", "dim"),
         "files": cell(fmt.count(state.files)),
         "excluded": cell(fmt.count(state.excluded) if state.excluded else ""),
@@ -56,7 +64,7 @@ def issue_cells(issue: FolderIssue) -> Row:
         text += f"; {stored_copy_age(issue.at_ms)}"
     return {
         "what": cell(issue.what, "dim" if is_done else _KINDS[issue.kind]),
-        ">text" if issue.kind in ("question", "problem") else "text": cell(text, "dim" if is_done else ""),
+        ">text" if issue.kind in ("question", "problem", "left out") else "text": cell(text, "dim" if is_done else ""),
         "at": cell(fmt.when(issue.at_ms / 1000) if is_done else "", "dim"),
     }
 
@@ -84,48 +92,55 @@ def stopped_text(*, changeable: bool) -> str:
 class Version(NamedTuple):
     """One of the two versions of a file in a conflict.
 
-    `text` is None if the file cannot be shown as text. `size` is -1 if the file is missing or unreadable.
+    `content` is None if the file is too large to compare. `size` is -1 if the file is missing or unreadable.
     """
 
     name: str
     size: int
     wall_s: float
-    text: str | None
+    content: bytes | None
 
 
-def side_by_side(current: Version, copy: Version) -> Iterator[Row]:
-    """Yield table rows that show both versions side by side, with matching lines aligned."""
-
-    def row(left: Cell, right: Cell) -> Row:
-        return {"current": left, "copy": right}
-
+def side_by_side(current: Version, copy: Version, glyphs: Glyphs) -> Iterator[Row]:
+    """Yield table rows that show the diff of History's comparison, with the lines of each version on its side."""
     both = current, copy
-    yield row(*(cell(fmt.printable(one.name), "strong") for one in both))
-    yield row(*(cell(_describe(one), "dim") for one in both))
-    yield row(EMPTY_CELL, EMPTY_CELL)
-    if current.text is None or copy.text is None:
-        yield row(
-            *(cell("cannot be shown as text" if one.text is None and one.size >= 0 else "", "dim") for one in both)
-        )
-        return
-    old, new = (one.text.splitlines()[:LINES_MAX] for one in both if one.text is not None)
-    for how, start, end, first, last in SequenceMatcher(None, old, new).get_opcodes():
-        tone: Tone = "dim" if how == "equal" else "accent"
-        for number in range(max(end - start, last - first)):
-            yield row(
-                _line(old, start + number, end, tone),
-                _line(new, first + number, last, tone),
-            )
-    rest = [max(len((one.text or "").splitlines()) - LINES_MAX, 0) for one in both]
-    if any(rest):
-        yield row(*(cell(f"{fmt.plural(lines, 'more line')} not compared" if lines else "", "warn") for lines in rest))
+    yield _row(*(cell(fmt.printable(one.name), "strong") for one in both))
+    yield _row(*(cell(_describe(one), "dim") for one in both))
+    diff, why = line_diff(current.content, copy.content)
+    places = sum(line.startswith("@") for line in diff or ())
+    if why:
+        yield {">current": cell(why, "warn")}
+    elif places:
+        yield {">current": cell(f"The versions differ in {fmt.plural(places, 'place')}.", "warn")}
+    else:
+        yield {">current": cell("The contents are identical.", "good")}
+    for is_change, group in groupby(diff or (), lambda line: line[0] in "-+"):
+        lines = [*group]
+        if is_change:
+            old, new = ([line[1:].expandtabs() for line in lines if line[0] == sign] for sign in "-+")
+            yield from (_changed_row(*pair, glyphs) for pair in zip_longest(old, new, fillvalue=""))
+            continue
+        for line in lines:
+            if line[0] == " ":
+                yield _row(*[cell(fmt.printable(line[1:].expandtabs()), "dim")] * 2)
+            else:  # as in "@@ -12,7 +12,8 @@"
+                yield _row(EMPTY_CELL, EMPTY_CELL)
+                starts = (max(int(span[1:].partition(",")[0]), 1) for span in line.split()[1:3])
+                yield _row(*(cell(f"from line {fmt.count(start)}:", "strong") for start in starts))
+
+
+def _row(left: Cell, right: Cell) -> Row:
+    return {"current": left, "copy": right}
+
+
+def _changed_row(old: str, new: str, glyphs: Glyphs) -> Row:
+    equal = len(commonprefix([old, new]))  # noqa: RUF071 - these are no paths
+    if equal > _EQUAL_START_MAX:
+        old, new = (glyphs.ellipsis + line[equal - _EQUAL_START_MAX :] for line in (old, new))
+    return _row(cell(fmt.printable(old), "accent"), cell(fmt.printable(new), "accent"))
 
 
 def _describe(version: Version) -> str:
     if version.size < 0:
         return "no longer exists"
     return f"{fmt.size(version.size)}, modified {fmt.when(version.wall_s)}"
-
-
-def _line(lines: Sequence[str], at: int, end: int, tone: Tone) -> Cell:
-    return cell(fmt.printable(lines[at].expandtabs()), tone) if at < end else EMPTY_CELL

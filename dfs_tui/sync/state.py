@@ -12,7 +12,7 @@ from dfs_core.client.sync_service.state import FolderState, Question
 from dfs_tui.sync.advice import is_left_behind, with_keys
 from dfs_tui.widgets import format as fmt
 
-Kind = Literal["question", "conflict", "problem", "pending", "recent"]
+Kind = Literal["question", "conflict", "problem", "pending", "left out", "recent"]
 
 
 class FolderWithState(NamedTuple):
@@ -32,7 +32,7 @@ class FolderChoices(NamedTuple):
 
 
 class FolderIssue(NamedTuple):
-    """One row in a folder's detail table: a question, a conflict, a problem, or a pending or recent change.
+    """One row in a folder's detail table: a question, a conflict, a problem, an omission or a change.
 
     `what` is a short label; for a change, it is the action as `dfs-core sync` names it. `path` is the path of the
     conflict copy, for conflicts only. For a pending upload, `at_ms` is the time of the stored copy.
@@ -70,6 +70,8 @@ def issues_of(one: FolderWithState) -> Iterator[FolderIssue]:
     for left in state.pending:
         size = f" ({fmt.size(left.size)})" if left.size else ""
         yield FolderIssue("pending", left.act, left.name + size, at_ms=left.stored_ms)
+    for text in state.left_out:
+        yield FolderIssue("left out", "left out", text)
     for done in state.recent:
         yield FolderIssue("recent", done.act, done.name, at_ms=done.at_ms)
 

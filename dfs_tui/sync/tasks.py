@@ -28,6 +28,7 @@ from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.local_fs import expand_home, with_deadline
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.files.version_list_and_diff import TEXT_BYTES_MAX
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.sync.advice import with_keys
 from dfs_tui.sync.render import Version
@@ -40,7 +41,6 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 READ_S, SERVICE_S = 5.0, 60.0
-TEXT_BYTES_MAX = 1 << 20
 CHOICES = {
     "current": "keep the original and delete the conflict copy",
     "copy": "replace the original with the conflict copy",
@@ -235,14 +235,10 @@ def _version(path: Path) -> Version:
     """Read one version of a file in a conflict. Does blocking I/O."""
     try:
         stat = path.stat()
-        data = read_whole(path) if stat.st_size <= TEXT_BYTES_MAX else b"\0"
+        content = read_whole(path) if stat.st_size <= TEXT_BYTES_MAX else None
     except OSError:
-        return Version(path.name, -1, 0.0, None)
-    try:
-        text = None if b"\0" in data else data.decode("utf-8")
-    except UnicodeDecodeError:
-        text = None
-    return Version(path.name, stat.st_size, stat.st_mtime, text)
+        return Version(path.name, -1, 0.0, b"")
+    return Version(path.name, stat.st_size, stat.st_mtime, content)
 
 
 async def resolve(bridge: Bridge, copy: str, kept: ConflictChoice) -> None:

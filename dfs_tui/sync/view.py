@@ -112,7 +112,7 @@ class ConflictDialog(ListDialog[str], Question[str]):
         table = VirtualTable("versions", VERSION_COLUMNS)
         super().__init__(f"Two versions of {current.name}", table, glyphs, below=self._below, keys="")
         self._only_downloads = only_downloads
-        self._rows = list(side_by_side(current, copy))
+        self._rows = list(side_by_side(current, copy, glyphs))
 
     def on_mount(self) -> None:
         self.table.set_rows([str(number) for number in range(len(self._rows))], lambda row: self._rows[int(row)])

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.progress.job_progress import Job
 from dfs_core.client.progress.jobs import RunningJob
+from dfs_tui.cluster.shared_value_types import Direction
 from dfs_tui.files.undo import UndoStep
 from dfs_tui.transfers.job_records import JobRecord, Work
 from dfs_tui.transfers.pause_gate import PauseGate
@@ -105,7 +106,8 @@ class OwnJob:
     def is_covered_by(self, other: OwnJob) -> bool:
         """Return whether `other` does all of this job's work, because the user has started the same again."""
         mine, new = self.state, other.state
-        is_same = (mine.direction, mine.name, mine.place) == (new.direction, new.name, new.place)
+        is_same_way = mine.direction == new.direction or (mine.syncs and new.direction == Direction.BOTH)
+        is_same = is_same_way and (mine.name, mine.place) == (new.name, new.place)
         if isinstance(self.work, UploadRequest) and isinstance(other.work, UploadRequest):
             old_plan = self.work.plan
             new_plan = other.work.plan

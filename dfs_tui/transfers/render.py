@@ -101,7 +101,7 @@ def transfer_cells(
 def _name_cell(transfer: TransferRow, node: str, width: int, glyphs: Glyphs) -> Cell:
     """Return an arrow for the direction, the transfer's name, and its node. A `width` of 0 means unlimited."""
     arrows = {Direction.STORE: glyphs.store, Direction.RETRIEVE: glyphs.retrieve, Direction.REPAIR: glyphs.repair}
-    arrow = f"{arrows[transfer.direction]} "
+    arrow = f"{arrows.get(transfer.direction, glyphs.both_ways)} "
     name = fmt.printable(transfer.name)
     via = f" via {fmt.clip_middle(node, NODE_CELLS, glyphs.ellipsis)}" if node else ""
     if width:
@@ -365,7 +365,7 @@ def transfer_lines(
         if job.current and transfer.state is TransferState.ACTIVE:
             lines.append(_field("now", fmt.printable(job.current)))
     if transfer.place:
-        label = "to" if transfer.direction is Direction.RETRIEVE else "from"
+        label = {Direction.RETRIEVE: "to", Direction.BOTH: "with"}.get(transfer.direction, "from")
         lines.append(_field(label, fmt.printable(transfer.place)))
     tone: Tone = "bad" if transfer.state is TransferState.FAILED else ""
     lines.append(_field("state", transfer.state, tone))

@@ -195,6 +195,7 @@ class Glyphs:
     no_copy: str  # a missing copy
     store: str
     retrieve: str
+    both_ways: str
     repair: str
     done: str
     mark: str
@@ -222,7 +223,7 @@ class Glyphs:
 UNICODE = Glyphs(
     up="●", starting="◌", suspect="◌", down="✖", stopped="○", leaving="◐", attention="▲", leader="★",
     cursor="▸", full="▰", rest="▱", durable="▬", sent="▭", copy="●", no_copy="○",
-    store="↑", retrieve="↓", repair="⟳", done="✓",
+    store="↑", retrieve="↓", both_ways="↕", repair="⟳", done="✓",
     mark="✔", chunk="▇", queued="·", ellipsis="…", dash="—", dot="·", into="→",
     crumb="▸", sort_up="▲", sort_down="▼", rose="▲", fell="▼", sparks="▁▂▃▄▅▆▇█", box="round",
     linked="•", arrows="◄►▲▼",
@@ -230,7 +231,7 @@ UNICODE = Glyphs(
 ASCII = Glyphs(
     up="*", starting=":", suspect="?", down="X", stopped="o", leaving="%", attention="!", leader="L",
     cursor=">", full="#", rest="-", durable="=", sent=">", copy="#", no_copy=".",
-    store="^", retrieve="v", repair="~", done="+",
+    store="^", retrieve="v", both_ways="|", repair="~", done="+",
     mark="*", chunk="#", queued=".", ellipsis="..", dash="-", dot="-", into="->",
     crumb=">", sort_up="^", sort_down="v", rose="+", fell="-", sparks="_.:-=+*#", box="ascii",
     linked="+", arrows="<>^v",

@@ -751,14 +751,17 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "pending_files": "number of files that are not in sync yet",
         "pending_bytes": "bytes that still have to be uploaded or downloaded for the pending files",
         "pending": (
-            "the first few pending files: `act` (as for `sync`), `name` (relative to the folder), `size`, and for an"
-            " upload `stored_ms`, when the cluster got its current version, or 0"
+            "the first few pending files: `act` (as for `sync`, or `held` until you answer), `name` (relative to the"
+            " folder), `size`, and for an upload `stored_ms`, when the cluster got its current version, or 0"
         ),
         "excluded": "number of files and directories that patterns exclude",
         "conflicts": "paths of conflict copies, which are made when both sides have changed a file",
         "questions": "the changes that wait for your confirmation (fields in a separate table)",
         "problem": "why the folder cannot be synced now",
-        "problems": "files that cannot be synced now, with the reasons",
+        "problems": "the first 200 files that cannot be synced now, with the reasons",
+        "failed_files": "number of files that cannot be synced now",
+        "left_out_files": "number of files that are never synced although no pattern excludes them, such as sockets",
+        "left_out": "the first 200 of those files, with the reasons",
         "notes": "remarks about the whole folder, such as directories that cannot be watched for changes",
         "recent": "the most recent sync actions, each with its time (`at_ms`), its kind (`act`) and the file's `name`",
         "wish_ms": "when you made the last request that the sync service has carried out, such as a confirmation",

@@ -208,7 +208,7 @@ def list_(of_all: bool, as_json: bool, where: NodeSelector) -> int:
         say("there are no synced folders; add one, for example with 'dfs-core folder add ~/Documents'")
     else:
         rows = [
-            (tilde(synced.path), f"{synced.key}/", _when(state.run_ms), summary(state))
+            (tilde(synced.path), f"{synced.key}/", _when(state.run_ms), summary(state, synced.direction))
             for synced, state in folder_states
         ]
         notes = [[*details(synced, state)] for synced, state in folder_states]

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.sqlite_files import live_journals
 from dfs_core.client.local_files.symlink_following import target_of
-from dfs_core.client.routine_notes import Routine, SpecialFileSkipped
+from dfs_core.client.routine_notes import Routine, Skipped, SpecialFileSkipped
 from dfs_core.client.tree import Problem, SpecialFile
 from dfs_core.util.format import counted
 
@@ -25,7 +25,7 @@ class Note(NamedTuple):
 
 
 def own_data_note(path: str) -> Note:
-    return Note(path, Routine(f"skipped because it belongs to dfs itself: {path}"))
+    return Note(path, Skipped(f"skipped because it belongs to dfs itself: {path}"))
 
 
 def failures(problems: Iterable[Problem]) -> list[Problem]:

@@ -91,11 +91,6 @@ class Scheduler:
     def batches(self) -> list[Batch]:
         return [*self._queue.in_flight]
 
-    @property
-    def moved_bytes(self) -> int:
-        """The number of bytes that the transfers in flight have moved so far."""
-        return sum(batch.moved_bytes for batch in self._queue.in_flight)
-
     async def drain(self) -> None:
         await self._queue.drain()
 

@@ -48,11 +48,12 @@ class SyncLoop:
     def __init__(self, sync: Synchroniser, changes: PendingChanges, owner: LoopOwner) -> None:
         self._sync, self._changes, self._owner = sync, changes, owner
         self.scheduler = Scheduler(sync.client, changes, sync.transfer, changes.debounce_s)
-        self._jobs = SyncJobs(sync, self.scheduler)
+        self.jobs = SyncJobs(sync, self.scheduler)
         self.scheduler.on_progress, changes.on_skip = self._transfers_changed, owner.transfers_changed
         self.failed: dict[str, Problem] = {}  # the files that could not be synced, by key
         self._retries = 0
         self._retry_timer: asyncio.TimerHandle | None = None
+        self.has_run = False  # a run has ended
         self.is_running = False  # true from the start of a run until its owner has reported its results
 
     @property
@@ -63,7 +64,7 @@ class SyncLoop:
     async def run(self) -> NoReturn:
         """Sync until cancelled, or until an error affects the whole folder."""
         try:
-            with self._attached(), self._jobs.attached():
+            with self._attached(), self.jobs.attached():
                 await self._run()
         finally:
             await self.scheduler.close()
@@ -100,20 +101,20 @@ class SyncLoop:
         self.failed = {key: one for key, one in self.failed.items() if keys and not is_at_or_below(key, keys)}
         self._changes.has_skipped &= bool(keys)
         self.is_running, self._sync.comparison, question = True, None, None
-        self._jobs.pass_begins()
+        self.jobs.pass_begins()
         try:
             await self._sync.run(keys, self._changes.changed_keys)
         except Unconfirmed as error:
             question = error
-        self._jobs.pass_ended()
+        self.jobs.pass_ended()
         if not self.failed and self.scheduler.is_idle:
             self._retries = 0
         has_question = await self._owner.run_ended(question, whole=not keys)
-        self.is_running = False
+        self.is_running, self.has_run = False, True
         return has_question
 
     def _transfers_changed(self) -> None:
-        self._jobs.transfers_changed()
+        self.jobs.transfers_changed()
         self._owner.transfers_changed()
 
     def _record_failure(self, problem: Problem) -> None:

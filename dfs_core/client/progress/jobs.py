@@ -26,16 +26,18 @@ from collections.abc import Callable, Mapping
 from dfs_core.client.progress.error_text import plain_message
 from dfs_core.encoding.job_messages import PROBLEMS_MAX, REFUSED, RUNNING, Job, JobProblem
 
+BOTH = "both"
+
 
 class RunningJob:
     """The counters of a job; see `Job` for their meaning. Counting is cheap, because it happens for every file."""
 
     def __init__(self, direction: str = "", name: str = "", place: str = "", *, syncs: bool = False) -> None:
         self.id = os.urandom(8).hex()
-        self.direction = direction  # "store" or "retrieve"
+        self.direction = direction  # "store" or "retrieve"; see also `sync_job`
         self.name = name  # the key or folder in the cluster
         self.place = place  # the local path
-        self.syncs = syncs  # files may also travel in the other direction
+        self.syncs = syncs  # the job belongs to a sync
         self.state = "active"
         self.error = ""
         self.is_command = False  # the job is a command line, which the user can repeat to continue the job
@@ -51,6 +53,7 @@ class RunningJob:
         self.carried: set[str] = set()  # the keys in `done` that this attempt has not reached yet
         self._in_progress: dict[str, None] = {}  # a set of keys, in the order in which they were started
         self._last_key = ""
+        self._directions: set[str] = set()  # those of `turn`
         self._began = time.monotonic()
 
     @property
@@ -68,6 +71,11 @@ class RunningJob:
 
     def add_to_total(self, size: int, files: int) -> None:
         self.set_total(max(self.size, 0) + size, max(self.files, 0) + files)
+
+    def turn(self, direction: str) -> None:
+        """Note that the following transfers of a sync have this direction."""
+        self.direction = direction
+        self._directions.add(direction)
 
     def continue_from(self, done: Mapping[str, int], bytes_done: int = 0) -> None:
         """Begin with the counts of an earlier attempt. `done` has the sizes of its finished files by key."""
@@ -163,6 +171,8 @@ class RunningJob:
 
     def end(self, error: BaseException | str | None = None) -> None:
         """Decide the outcome. Without an `error`, the job must have reached all its files."""
+        if len(self._directions) > 1:
+            self.direction = BOTH
         if error is None:
             self._complete()
         elif isinstance(error, BrokenPipeError):  # the reader of the output wants no more, as `head` does
@@ -223,6 +233,15 @@ class RunningJob:
             is_command=self.is_command,
             serial=time.time_ns() // 1000,  # in µs; tells the receiver which of two snapshots is newer
         )
+
+
+def sync_job(way: str, name: str, place: str) -> RunningJob:
+    """Return the job of one run of a sync that goes "up", "down" or "both" ways.
+
+    A two-way sync has the direction of its running transfers (`RunningJob.turn`). It has BOTH before the first
+    transfer, and at its end if it has both uploaded and downloaded.
+    """
+    return RunningJob({"up": "store", "down": "retrieve"}.get(way, BOTH), name, place, syncs=True)
 
 
 def unread_text(folders: int) -> str:

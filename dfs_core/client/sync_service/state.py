@@ -59,7 +59,7 @@ class Question(msgspec.Struct, frozen=True):
 
 
 class PendingFile(msgspec.Struct, frozen=True):
-    """A file that is not in sync yet. `act` is the planned action, such as "store" or "retrieve"."""
+    """A file that is not in sync yet. `act` is the planned action, such as "store", or else "held"."""
 
     act: str
     name: str  # path relative to the synced folder
@@ -103,6 +103,9 @@ class FolderState(msgspec.Struct, frozen=True):
     unwatched: int = 0  # the number of directories in which changes are noticed only by polling
     cause: str = ""  # this and `advice` are the parts of `problem`
     advice: str = ""
+    failed_files: int = 0  # `problems` has only the first LISTED_MAX
+    left_out_files: int = 0  # the number of files that are never synced, although no pattern excludes them
+    left_out: tuple[str, ...] = ()  # the notes on the first LISTED_MAX of them
 
 
 def read_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:

@@ -16,6 +16,7 @@ STOPPED = "the sync service is not running: 'dfs-core folder resume' starts it"
 UNDO_EFFECT = "get the cluster's versions back, and delete again any deleted files that have returned"
 DELETE_RETURNED = "delete these files on this machine; the cluster's history keeps their content"
 _NAMES_SHOWN = 3
+_IN_SYNC_TEXTS = {"up": "everything is uploaded", "down": "everything is downloaded"}
 _STATE_TEXTS = {
     "starting": "comparing",
     "waits": "needs your confirmation",
@@ -30,22 +31,32 @@ def new_name(questions: Sequence[Question]) -> str:
     return next((question.renamed_to for question in questions if question.renamed_to), "")
 
 
-def summary(state: FolderState) -> str:
-    """Return the status of a synced folder in a few words, such as "3 files left, 2.00 MiB"."""
+def summary(state: FolderState, direction: str = "both") -> str:
+    """Return the status of a synced folder in a few words, such as "3 files left, 2.00 MiB".
+
+    `direction` is that of the folder. With only one direction, the destination may have more files than the source.
+    """
     if state.state == "working" and not state.pending_files:
         return _STATE_TEXTS["starting"]
     if state.state == "working":
         return f"{counted(state.pending_files, 'file')} left, {format_size(state.pending_bytes)}"
     if state.state == "trouble" and state.problems and not state.problem:
-        return f"{counted(len(state.problems), 'file')} not synced; will retry"
+        return f"{counted(_failed_files(state), 'file')} not synced; will retry"
     if state.state == "waits" and (target := new_name(state.questions)):
         return f"renamed to {target}/"
     if state.state != "same":
         return _STATE_TEXTS[state.state]
     when = " at the last check" if state.unwatched else ""
-    if state.conflicts:
-        return f"in sync{when}, except {counted(len(state.conflicts), 'conflict')}"
-    return f"in sync{when}" if when else "both sides are the same"
+    exceptions = [counted(len(state.conflicts), "conflict")] if state.conflicts else []
+    if state.left_out_files:
+        exceptions.append(f"{state.left_out_files:,} left out")
+    if exceptions:
+        return f"in sync{when}, except {' and '.join(exceptions)}"
+    return f"in sync{when}" if when else _IN_SYNC_TEXTS.get(direction, "both sides are the same")
+
+
+def _failed_files(state: FolderState) -> int:
+    return max(state.failed_files, len(state.problems))  # the sync service of 0.17.0 does not count them
 
 
 def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
@@ -74,9 +85,8 @@ def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
         else:
             yield f"to bring the files back: 'dfs-core folder resume {argument} --undo'"
     yield from filter(None, (state.problem, *state.notes))
-    yield from state.problems[:_NAMES_SHOWN]
-    if len(state.problems) > _NAMES_SHOWN:
-        yield f"and {len(state.problems) - _NAMES_SHOWN:,} more files; 'dfs-core folder list --json' names them"
+    yield from _first_lines(state.problems, _failed_files(state), "")
+    yield from _first_lines(state.left_out, state.left_out_files, " left out")
     outdated = sorted((one.stored_ms, one.name) for one in state.pending if one.stored_ms)
     for stored_ms, name in outdated[:_NAMES_SHOWN]:
         yield f"{name}: {stored_copy_age(stored_ms)}"
@@ -98,6 +108,14 @@ def effect_of_staying(folder: SyncedFolder) -> str:
 def deletes_here(folder: SyncedFolder) -> bool:
     """Return whether the folder deletes the local files that the cluster no longer has."""
     return folder.delete and folder.direction != "up"
+
+
+def _first_lines(lines: Sequence[str], total: int, what: str) -> Iterator[str]:
+    """Yield the first of `lines`, which are about `total` files, and a line that counts the others."""
+    yield from lines[:_NAMES_SHOWN]
+    if total > _NAMES_SHOWN:
+        named = "them" if total == len(lines) else f"the first {len(lines)}"
+        yield f"and {counted(total - _NAMES_SHOWN, 'more file')}{what}; 'dfs-core folder list --json' names {named}"
 
 
 def stored_copy_age(stored_ms: int) -> str:

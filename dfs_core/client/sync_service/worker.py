@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import os
 import sys
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -27,7 +27,7 @@ from dfs_core.client.filename_key_mapping import is_folder_key, original_name
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.pending_changes import PendingChanges
-from dfs_core.client.folders.plan.steps import Step, SyncAction, basic_steps, transfer_size
+from dfs_core.client.folders.plan.steps import Step
 from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_loop import SyncLoop
@@ -39,6 +39,7 @@ from dfs_core.client.local_files.sqlite_files import database_key
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, now_ms
 from dfs_core.client.sync_service.conflicts import is_side_file
 from dfs_core.client.sync_service.connections import Connections
+from dfs_core.client.sync_service.file_tally import FileTally
 from dfs_core.client.sync_service.pass_results import (
     DIRECTORY_MISSING,
     RENAMED,
@@ -49,7 +50,7 @@ from dfs_core.client.sync_service.pass_results import (
 )
 from dfs_core.client.sync_service.renamed_folder import FolderRenamed, MoveUnfinished, RenameGuard
 from dfs_core.client.sync_service.reporter import host_name
-from dfs_core.client.sync_service.state import LISTED_MAX, FolderState, PendingFile, Question, RecentAction
+from dfs_core.client.sync_service.state import LISTED_MAX, FolderState, Question, RecentAction
 from dfs_core.client.transfers.rate_limit import limited_rate
 from dfs_core.client.tree import Problem, is_folder
 from dfs_core.encoding.control_messages import WatchedFolder
@@ -75,7 +76,6 @@ LEADER_CHECK_S = 30.0  # a node that has lost its majority sends no events, and 
 # Errors that occur while nodes restart or elect a leader, or while the folder is being moved.
 _TRANSIENT_ERRORS = (NodeNotRunning, NoMajority, NotEnoughCopies, OutcomeUnknown, PeerError, MoveUnfinished)
 _RECENT_MAX = 20
-_PENDING_ACTIONS = (SyncAction.STORE, SyncAction.RETRIEVE, SyncAction.REMOVE, SyncAction.DELETE, SyncAction.CONFLICT)
 
 
 class FolderWorker:
@@ -91,7 +91,7 @@ class FolderWorker:
         log: Callable[[str], None],
     ) -> None:
         """`on_state_change` is called whenever the result of `current_state` changes. `log` receives log lines."""
-        self.state = state  # without the pending files; see `current_state`
+        self.state = state  # without the figures of `FileTally`; see `current_state`
         self._folder, self._connections, self._on_state_change, self._log = folder, connections, on_state_change, log
         self._on_result = on_result
         self._confirmation = DeleteConfirmation(folder.wish.about)
@@ -103,15 +103,11 @@ class FolderWorker:
         self._failures = 0
         self._root = folder.key  # the key prefix as spelled in the cluster
         self._root_paths = {""}  # the paths with which `noted` refers to the whole folder
-        self._bytes_left = 0  # bytes that the current run still has to upload or download
-        self._pending: dict[str, PendingFile] = {}  # the files of the current run, and those that failed, by key
+        self._tally = FileTally(state.files)
         self._unconfirmed: list[Unconfirmed] = []  # confirmations that the current run needs
         self._ignore_file_notes: dict[str, set[str]] = {}  # by path; they end with the next version of the file
         self._exclusion_notes: Collection[str] = ()  # the notes that come from `Synchroniser.exclusions`
         self._conflict_copies: set[str] = set()  # paths of conflict copies that this run made, downloaded or renamed
-        self._replaced: set[str] = set()  # keys of planned steps whose file counts in `state.files` already
-        self._replaced_count = 0  # their number in the last plan
-        self._file_count_change = self._change_at_plan = 0  # not in `state.files` yet; the value at the last plan
         self._registration: FolderAnnouncement | None = None
 
     def submit_request(self, folder: SyncedFolder) -> None:
@@ -171,7 +167,7 @@ class FolderWorker:
         renames = RenameGuard(sync, self._folder)
         sync.before_plan = renames.check_pass
         await self._wait_while_renamed(renames, connection.client)
-        sync.on_plan, sync.on_batch = partial(self._on_plan, sync), self._on_batch
+        sync.on_plan, sync.on_batch = partial(self._on_plan, sync), self._tally.batch_begins
         watched_folder = WatchedFolder(self._folder.path, sync.root.key, self._folder.direction, now_ms())
         self._registration = FolderAnnouncement(connection.client, watched_folder)
         tasks = [asyncio.create_task(self._registration.run())]
@@ -190,8 +186,8 @@ class FolderWorker:
     def _ask_about_rename(self, question: Question) -> None:
         if question not in self.state.questions:
             self._log(question.text)
-        self._pending, self._bytes_left = {}, 0
-        self._set(state="waits", questions=(question,), problem="", problems=())
+        self._tally = FileTally(self.current_state().files)  # the earlier plans were for the old name
+        self._set(state="waits", questions=(question,), problem="", problems=(), failed_files=0)
         self._on_result(RENAMED)
 
     async def _wait_while_renamed(self, renames: RenameGuard, client: Client) -> None:
@@ -295,6 +291,8 @@ class FolderWorker:
         self._request = self._pending_request() if whole else FolderRequest()
         self._sync.options = self._options(self._request)
         self._unconfirmed.clear()
+        self._forget_finished()
+        self._tally.comparison_begins()
         return bool(self._request.at_ms) and self._request.act != "run"
 
     async def run_ended(self, question: Unconfirmed | None, *, whole: bool) -> bool:
@@ -308,14 +306,11 @@ class FolderWorker:
                 self._log(f"{one.path}: {one.text}")
         conflicts = set(comparison.conflicts if comparison is not None else ())
         if comparison is not None and whole:
-            files = comparison.same + self._replaced_count - self._change_at_plan
-            self._set(compared_ms=now_ms(), files=files, excluded=comparison.excluded)
+            self._set(compared_ms=now_ms(), excluded=comparison.excluded)
         else:
             conflicts.update(self.state.conflicts)
         conflicts, self._conflict_copies = conflicts | self._conflict_copies, set()
         existing = await asyncio.to_thread(existing_conflict_copies, self._folder.path, conflicts)
-        self._pending = {key: one for key, one in self._pending.items() if key in self._loop.failed}
-        self._bytes_left = sum(one.size for one in self._pending.values())
         if not self._loop.scheduler.has_transfers:  # otherwise the error of a transfer may come back
             self._failures = 0
         self._show_exclusions(tuple(self._sync.exclusions.values()))
@@ -336,15 +331,17 @@ class FolderWorker:
 
     def _report(self, questions: tuple[Question, ...], conflicts: Collection[str], **changes: Any) -> None:
         """Update the folder's state while no run is in progress. This is the only way to the status "same"."""
-        assert self._loop is not None and self._changes is not None
-        loop, count, self._file_count_change = self._loop, self._file_count_change, 0
+        assert self._loop is not None and self._changes is not None and self._sync is not None
+        loop = self._loop
         new_copies = {path for path in self._conflict_copies if not database_key(path)}  # a journal is no conflict
         self._set(
             state="waits" if questions else "working" if not loop.is_idle else "trouble" if loop.failed else "same",
-            files=self.state.files + count,
             questions=questions,
             conflicts=tuple(sorted(new_copies.union(conflicts))),
             problems=tuple(map(_problem_text, islice(loop.failed.values(), LISTED_MAX))),
+            failed_files=len(loop.failed),
+            left_out=tuple(islice(self._sync.left_out.values(), LISTED_MAX)),
+            left_out_files=len(self._sync.left_out),
             unwatched=max(self._changes.unwatched, int(self._changes.has_skipped)),
             **changes,
         )
@@ -356,38 +353,17 @@ class FolderWorker:
 
     def _on_plan(self, sync: Synchroniser, steps: Sequence[Step]) -> None:
         self._root = sync.root.key
-        steps = list(basic_steps(steps))
-        self._pending = self._pending_files(steps)
-        planned = [step for step in steps if step.pair.key in self._pending]
-        replaced = {one.pair.key for one in planned if None not in one.pair or (one.base and one.base.shared)}
-        self._replaced = self._replaced.difference(self._pending) | replaced
-        self._replaced_count, self._change_at_plan = len(replaced), self._file_count_change
-        if self._pending:
+        self._tally.planned(sync.planned, steps)
+        if self._tally.has_work:
             self._set(state="working", problem="")
-
-    def _on_batch(self, steps: Sequence[Step]) -> None:
-        self._pending |= self._pending_files(steps)
-
-    def _pending_files(self, steps: Iterable[Step]) -> dict[str, PendingFile]:
-        return {
-            step.pair.key: PendingFile(step.action, self._name(step.pair.key), transfer_size(step), _stored_ms(step))
-            for step in steps
-            if step.action in _PENDING_ACTIONS and not step.is_folder
-        }
+        self._on_state_change()
 
     def synced(self, done: SyncOutcome, sent: int) -> None:
         if outdated := self._ignore_file_notes.pop(done.path, None):
             self._set(notes=tuple(note for note in self.state.notes if note not in outdated))
         if is_folder_key(done.key):
             return
-        for key in (done.key, done.other):
-            self._pending.pop(key, None)
-        if done.act in ("store", "retrieve"):
-            self._file_count_change += done.key not in self._replaced
-        elif done.act in ("remove", "delete"):
-            self._file_count_change -= 1
-        if done.act != "conflict":  # its download follows
-            self._replaced -= {done.key, done.other}
+        self._tally.done(done)
         self._conflict_copies.update(path for path in (done.path, done.other) if original_name(Path(path).name))
         name = self._name(done.key)
         if done.act == "conflict":
@@ -411,10 +387,9 @@ class FolderWorker:
             self._set(notes=(str(text), *self.state.notes))  # msgspec encodes no subclass of str
 
     def begins(self, total: int, files: int) -> None:
-        self._bytes_left = total
+        """Do nothing. The files and bytes that are left are known from the plan."""
 
     def moved(self, count: int) -> None:
-        self._bytes_left -= count
         self._on_state_change()
 
     # -- state
@@ -435,15 +410,17 @@ class FolderWorker:
 
     def current_state(self) -> FolderState:
         """Return the folder's state, including the files and bytes that are still pending."""
-        pending, bytes_left = self._pending, max(0, self._bytes_left)
-        if self._loop is not None:
-            later = self._pending_files(self._loop.scheduler.pending())
-            pending = later | pending
-            sizes = (one.size for one in later.values() if one.act != SyncAction.REMOVE)
-            bytes_left += max(0, sum(sizes) - self._loop.scheduler.moved_bytes)
-        listed = tuple(islice(pending.values(), LISTED_MAX))
-        count = len(pending) + (self._sync.new_files.file_count if self._sync is not None else 0)
-        return msgspec.structs.replace(self.state, pending_files=count, pending_bytes=bytes_left, pending=listed)
+        loop = self._loop
+        if loop is not None and not loop.is_running:
+            self._forget_finished()
+        return self._tally.applied_to(self.state, loop.jobs.partial_bytes if loop is not None else 0)
+
+    def _forget_finished(self) -> None:
+        """Keep only the pending files that have failed or are still to come. No run may be in progress."""
+        assert self._loop is not None
+        scheduler = self._loop.scheduler
+        if scheduler.error is None and self._loop.has_run:  # after an error, the queue is empty but not done
+            self._tally.keep_only({*self._loop.failed, *(step.pair.key for step in scheduler.pending())})
 
     def _name(self, key: str) -> str:
         """Return the path of `key` relative to the synced folder."""
@@ -458,11 +435,6 @@ def _check_privacy_settings(folder: Path) -> None:
     except OSError as error:
         if macos_privacy.disk_advice(error):
             raise FileUnusable(str(folder), macos_privacy.file_error_text(error)) from error
-
-
-def _stored_ms(step: Step) -> int:
-    entry = step.pair.entry
-    return entry.stored_ms if entry is not None and step.action is SyncAction.STORE else 0
 
 
 def _problem_text(problem: Problem) -> str:

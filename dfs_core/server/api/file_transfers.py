@@ -236,7 +236,7 @@ class Transfers:
         `cancel_text` is the error that the client receives if someone else cancels its transfer. `is_traffic` is false
         if the bytes do not travel between the client and the node.
         """
-        origin = self.jobs.origin(exchange.link, key) if listed else NO_ORIGIN
+        origin = self.jobs.origin(exchange.link, key, direction) if listed else NO_ORIGIN
         transfer = self.begin(direction, key, total, listed=listed, origin=origin)
         if is_traffic:
             transfer.add_to_meter = partial(self.count_traffic, exchange.link, direction, key, listed=listed)
@@ -254,7 +254,7 @@ class Transfers:
         name = _batch_name(keys)
         file_keys = [key for key in keys if not key.endswith(FOLDER_PART)]  # a folder's entry is not a file
         last_key = file_keys[-1] if file_keys else keys[-1]  # stands for the batch in the traffic meter
-        origin = self.jobs.origin(exchange.link, name)
+        origin = self.jobs.origin(exchange.link, name, direction)
         transfer = self.begin(direction, name, total, origin=origin, files=max(len(file_keys), 1))
         transfer.add_to_meter = partial(self.count_traffic, exchange.link, direction, last_key, listed=True)
         async with _ending_on_error(transfer, exchange, cancel_text):

@@ -202,7 +202,7 @@ class Jobs:
             return ""
         return self._source_of(link)
 
-    def origin(self, link: Link, key: str) -> Origin:
+    def origin(self, link: Link, key: str, direction: str) -> Origin:
         """Return the program and the job to which a transfer of `key` on `link` belongs.
 
         The job is "" if the client has no jobs, and UNLISTED_JOB if it has not reported that job to this node.
@@ -212,6 +212,7 @@ class Jobs:
         jobs = [job for job, job_link in self._running.values() if job_link is link]
         if len(jobs) > 1:  # a job is named after the key or folder that it transfers
             jobs = [job for job in jobs if key.startswith(job.name)]
+            jobs.sort(key=lambda job: job.direction != direction)
         return Origin(self._source_of(link), jobs[0].id if jobs else UNLISTED_JOB)
 
     @contextmanager
@@ -233,7 +234,8 @@ class Jobs:
 
 def _work_of(job: Job) -> tuple[str, ...]:
     """Return the fields that stay the same when a job is repeated, such as by each pass of a synced folder."""
-    return job.node, job.source, job.direction, job.name, job.place
+    is_turning = job.syncs and job.is_command  # a synced folder has a job for each direction instead
+    return job.node, job.source, "" if is_turning else job.direction, job.name, job.place
 
 
 def _shorten_for_peers(job: Job) -> Job:

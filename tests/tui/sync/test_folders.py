@@ -33,6 +33,8 @@ from dfs_tui.sync.tasks import node_target
 from tests.tui.app_driver import dashboard
 from tests.tui.real_node import dashboard_of, dialog_text
 
+CLAUSES = "".join(f"clause {number}\n" for number in range(200))
+CONTRACT = f"{CLAUSES}{'whereas ' * 30}the fee is 4000\n{CLAUSES}"
 ASKED = Question("/srv/letters", "is empty, as if a disk were not mounted", "remove 3 files from letters/", 3)
 
 
@@ -99,6 +101,30 @@ async def test_what_is_pending_and_each_conflict_are_shown_with_both_versions_si
         await drive.press("left", "y")
         await drive.until(lambda: not copy.exists())
     assert (home / "letters/tea.txt").read_text() == "tea\nmilk\nsugar\n"
+
+
+@pytest.mark.parametrize(
+    ("mine", "shown"),
+    [
+        (CONTRACT.replace("4000", "3000"), ("differ in 1 place", "from line 198", "fee is 3000", "fee is 4000")),
+        (CONTRACT.replace("\n", "\r\n"), ("only the line endings differ",)),
+        (CONTRACT, ("The contents are identical",)),
+        ("\0", ("not text",)),
+    ],
+    ids=["one word", "line endings", "nothing", "binary"],
+)
+@pytest.mark.slow
+async def test_the_conflict_dialog_opens_with_the_difference_in_view(home, mine, shown):
+    copy = home / "letters/contract.conflict-20261224-180000-laptop.txt"
+    copy.parent.mkdir()
+    copy.write_text(mine)
+    (home / "letters/contract.txt").write_text(CONTRACT)
+    keep(home / "letters", state="same", conflicts=(str(copy),))
+    async with dashboard(size=(80, 24)) as drive:
+        await drive.sees("3 Sync ▲1")
+        await drive.press("3", "enter", "enter")
+        await drive.sees("Keep both")
+        assert [text for text in shown if text not in drive.text] == []
 
 
 def test_a_new_folder_uses_the_cluster_on_screen(home, monkeypatch):

@@ -98,7 +98,7 @@ async def test_a_file_takes_little_memory_before_and_after_its_batch(world, fold
     own = [tracemalloc.Filter(inclusive=True, filename_pattern="*/client/folders/*")]
 
     def measure(_):
-        if sync.new_files.file_count in (359, 0):  # at the first and the last batch
+        if sync.planned.new_files.file_count in (359, 0):  # at the first and the last batch
             held.append(sum(trace.size for trace in tracemalloc.take_snapshot().filter_traces(own).traces))
 
     sync.on_batch = measure

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 from dfs_core.client.api.client import Client
-from dfs_core.client.folders.observe.new_files import PackedFiles
+from dfs_core.client.folders.observe.new_files import NewFiles, PackedFiles
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.batches import next_batch
 from dfs_core.client.folders.plan.steps import HoldReason, Step
@@ -15,6 +15,9 @@ from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.room_refusals import RoomRefusals
 from dfs_core.client.folders.sync_reports import PassReport
 from dfs_core.client.local_files.found_files import Found
+
+# Receives the transfers before they begin: those of the pass, those left to the scheduler, and the packed ones.
+TransfersHook = Callable[[Sequence[Step], Sequence[Step], NewFiles], None]
 
 
 @dataclass
@@ -32,6 +35,8 @@ class Execution:
     refusals: RoomRefusals
     on_batch: Callable[[Sequence[Step]], None] = lambda steps: None  # called before the steps of a batch
     removed_locally: list[Found] = field(default_factory=list)  # local files that were deleted or renamed
+    on_transfers: TransfersHook = lambda in_pass, later, new_files: None
+    on_direction: Callable[[str], None] = lambda direction: None  # called before the downloads, and the uploads
 
 
 async def in_batches(

@@ -122,20 +122,28 @@ class Executor:
         steps = await resolve_name_clashes(run, await delete_files(run, steps), planned)
         room = QuotaRoom(run)
         steps = await room.remove_early(steps, schedule.waiting_uploads() if schedule is not None else ())
+        later: list[Step] = []
         if schedule is not None:
             steps, later = schedule.split(run.seen, steps, self._readonly_keys)
             self._later += later
         down = [step for step in steps if step.action in DOWNLOADS]
         up = [step for step in steps if step.action is SyncAction.STORE]
         new = run.seen.new_files
-        size = sum(map(transfer_size, down + up)) + new.local.total_bytes + new.stored.total_bytes
-        watcher.begins(size, sum(not step.is_folder for step in down + up) + new.file_count)
+        transfers = [step for step in down + up if not step.is_folder and step.action is not SyncAction.RENAME_FILE]
+        run.on_transfers(transfers, later, new)
+        size = sum(map(transfer_size, transfers + later)) + new.local.total_bytes + new.stored.total_bytes
+        watcher.begins(size, len(transfers + later) + new.file_count)
+        actions = {step.action for step in transfers}
+        if new.stored or SyncAction.RETRIEVE in actions:
+            run.on_direction("retrieve")
         await downloads.run(down)
         await in_batches(run, new.stored, lambda part, batch: Downloads(part, watcher.moved).run(batch))
         await remove_empty(run)  # directories that renames have left empty
         removals = [step for step in steps if step.action is SyncAction.REMOVE]
         # After the uploads, a later pass would take the ignore file of a replaced directory for one deleted on purpose.
         await remove_keys(run, [step for step in removals if is_ignore_file(step.pair.key)])
+        if new.local or SyncAction.STORE in actions:
+            run.on_direction("store")
         over_quota = await self._upload(run, up, last=room.expected_refusals)
         await in_batches(run, new.local, self._upload)
         removals = [step for step in removals if not is_ignore_file(step.pair.key)]

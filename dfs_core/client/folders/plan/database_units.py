@@ -43,7 +43,7 @@ from dfs_core.client.folders.sync_reports import per_file_errors
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.local_files.found_files import Found
-from dfs_core.client.routine_notes import Routine
+from dfs_core.client.routine_notes import Skipped
 from dfs_core.client.tree import Problem, Walked
 from dfs_core.client.units.sqlite.snapshot import snapshot_hash
 from dfs_core.encoding.control_messages import KeyEntry
@@ -128,7 +128,7 @@ class DatabaseUnits:
             )
             self._seen.problems.append(Problem(str(path), FileUnusable(str(path), text)))
         else:
-            text = Routine(f"skipped {path}: an SQLite journal without its database")
+            text = Skipped(f"skipped {path}: an SQLite journal without its database")
             self._seen.omissions.append(Note(str(path), text))
 
     def _locate(self, groups: dict[str, _Group]) -> dict[str, Path]:

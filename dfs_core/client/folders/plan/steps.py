@@ -240,7 +240,7 @@ class Plan:
     unsaved_rules: dict[str, str] = field(default_factory=dict)  # by path: notices of rules that get no kept copy
     origins: dict[str, str] = field(default_factory=dict)  # for the sync base; see `KeptRules.origins`
     changing_rules: list[str] = field(default_factory=list)  # paths of ignore files whose change needs another pass
-    withheld_links: Container[str] = ()  # keys of the stored symlinks that are not created here
+    withheld_links: dict[str, str] = field(default_factory=dict)  # by key: why a stored symlink is not created here
     directory_entries: dict[str, SyncBaseEntry] = field(default_factory=dict)  # for the sync base
     mounts: set[Path] = field(default_factory=set)  # for the sync base
     missing_disks: set[str] = field(default_factory=set)  # their key prefixes
