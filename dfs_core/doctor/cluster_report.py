@@ -57,11 +57,12 @@ def _snapshots(status: NodeStatus, problems: list[Problem]) -> Iterator[Result]:
     """Yield a line for each vault that lacks the current catalog snapshot, unless one of `problems` says so."""
     listed = {node for each in problems if each.kind == SNAPSHOT_STUCK.name for node in each.nodes}
     named = partial(with_labels, label={short_id(peer.node): peer.name for peer in status.peers}.get)
+    has_room = any(peer.node in status.vaults.snapshot_on and not (peer.full or peer.crowded) for peer in status.peers)
     for peer in status.peers:
         lag = snapshot_lag(status.vaults, peer.node)
         if not lag or short_id(peer.node) in listed:
             continue
-        if peer.full or peer.crowded:  # vaults do not list this
+        if not has_room:  # vaults do not list this
             yield stuck_snapshot(short_id(peer.node), lag).map(named)
         else:  # the chunks are on their way
             yield noted("snapshot", named(lag))

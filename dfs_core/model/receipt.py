@@ -19,7 +19,7 @@ class Receipt(msgspec.Struct, frozen=True):
     number: int  # of the snapshot
     taken_at: int  # the log index of its catalog
     taken_ms: int  # by the clock of the node that took it
-    revision: int  # of the layout that chose the vault's chunks
+    revision: int  # of the layout that chose the vault's chunks, or a hash if other vaults stand in for a full one
     vaults: list[bytes]  # the vaults that have all chunks together; empty if this vault alone has them
     chunks: int
     completed_ms: int = 0  # by the vault's clock

@@ -7,7 +7,8 @@ and only the parts that differ are sent. The leader therefore remembers nothing,
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import product
 
 from blake3 import blake3
@@ -22,6 +23,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.vault_relief import VaultRelief
 
 SLICE_CHUNKS = 32_768  # about as many addresses are in memory at a time, and so at most in one request
 SMALL_PART_CHUNKS = 6  # sending them costs no more than comparing again
@@ -39,26 +41,41 @@ class RestorePointOffers:
         """`collected_ms()` returns `Applier.collected_ms`."""
         self._catalog, self._peers, self._collected_ms = context.catalog, context.peers, collected_ms
 
-    async def send(self, vault: NodeId, snapshot: KeptSnapshot, layout: Layout) -> None:
-        """Offer `snapshot` with the chunks that `layout` places on `vault`.
+    async def send(
+        self, vaults: Sequence[NodeId], snapshot: KeptSnapshot, layout: Layout, full: Collection[NodeId] = ()
+    ) -> None:
+        """Offer `snapshot` to each of `vaults`, with the chunks that `layout` places there.
 
+        Other vaults stand in for those in `full`, as far as they can. `vaults` must then include all `sharing_vaults`.
         Raises SnapshotOutdated if a new snapshot is needed, and any error of a request.
         """
         note = await asyncio.to_thread(self._catalog.snapshot_note, snapshot)
         if note is None:
             raise SnapshotOutdated
-        whole, chunks, is_alone = blake3(), 0, True
+        hashes, counts, total = {vault: blake3() for vault in vaults}, Counter[NodeId](), 0
+        relief = VaultRelief(self._peers, layout, full)
         for prefix in _slices((await asyncio.to_thread(self._catalog.counts)).chunks):
             needed = await asyncio.to_thread(self._needed, snapshot, note, prefix)
-            placed = await asyncio.to_thread(self._placed_on, vault, layout, needed, prefix)
-            await self._send_differences(vault, prefix, placed)
-            whole.update(b"".join(placed))
-            chunks, is_alone = chunks + len(placed), is_alone and len(placed) == len(needed)
-        vaults = [] if is_alone else _sharing_vaults(layout)
-        offer = Receipt(
-            snapshot.root, snapshot.number, snapshot.taken_at, note.taken_ms, layout.revision, vaults, chunks
-        )
-        await self._peers.call(vault, OfferRestorePoint(offer, whole.digest()), timeout_s=TIMEOUT_S)
+            total += len(needed)
+            lists = {each: await asyncio.to_thread(self._placed_on, each, layout, needed, prefix) for each in vaults}
+            if full:
+                await relief.move_lacking(lists, await asyncio.to_thread(self._catalog.chunk_copies, *bounds(prefix)))
+            for vault, listed in lists.items():
+                await self._send_differences(vault, prefix, listed)
+                hashes[vault].update(b"".join(listed))
+                counts[vault] += len(listed)
+        for vault in vaults:
+            partners = [] if counts[vault] == total else sorted(each.digest for each in layout.sharing_vaults)
+            offer = Receipt(
+                snapshot.root,
+                snapshot.number,
+                snapshot.taken_at,
+                note.taken_ms,
+                relief.revision,
+                partners,
+                counts[vault],
+            )
+            await self._peers.call(vault, OfferRestorePoint(offer, hashes[vault].digest()), timeout_s=TIMEOUT_S)
 
     def _needed(self, snapshot: KeptSnapshot, note: SnapshotNote, prefix: str) -> list[bytes]:
         found = self._catalog.snapshot_chunks(snapshot, note, *bounds(prefix))
@@ -67,7 +84,7 @@ class RestorePointOffers:
         return found.addresses
 
     def _placed_on(self, vault: NodeId, layout: Layout, addresses: list[bytes], prefix: str) -> list[bytes]:
-        if _sharing_vaults(layout) == [vault.digest] and not layout.intermittent:
+        if layout.sharing_vaults == {vault} and not layout.intermittent:
             return addresses  # every chunk has a copy on a vault, and placement is slow
         copies = self._catalog.chunk_copies(*bounds(prefix))
         return [address for address in addresses if vault in holders(address, layout, copies.get(address, 0))]
@@ -103,9 +120,3 @@ def _slices(chunks: int) -> Iterator[str]:
     while chunks > SLICE_CHUNKS * len(DIGITS) ** length:
         length += 1
     return map("".join, product(DIGITS, repeat=length))
-
-
-def _sharing_vaults(layout: Layout) -> list[bytes]:
-    """Return the vaults that together have every chunk. Intermittent ones have only additional copies."""
-    vaults = [each.node for each in layout.storing() if each.role == "vault"]
-    return sorted(node.digest for node in [node for node in vaults if node not in layout.intermittent] or vaults)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from dfs_core.catalog.query import KeptSnapshot
 from dfs_core.encoding.commands import RecordReceipt
@@ -17,6 +18,7 @@ from dfs_core.errors import DfsError
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
 from dfs_core.model.receipt import Receipt, has_partners
+from dfs_core.model.space.fullness import is_full
 from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.log.changes import LogChanges
 from dfs_core.replication.log.node_context import FullContext
@@ -38,8 +40,17 @@ class _Vault:
     response: ReceiptsTold = field(default_factory=ReceiptsTold)  # to the last `AskReceipts`
     asked_in_state: tuple[int, int] | None = None  # the vault's boot and its count of changes; None to ask again
     last_superseding: object = None  # what was last sent in `SupersedeRestorePoints`, and in which period
+    last_joint_offer: object = None  # what `_offer_jointly` has last sent for this vault
+    joint_offer_at: float = 0.0
     failures: int = 0  # in a row
     retry_at: float = 0.0
+
+
+class _JointOffer(NamedTuple):
+    """The vaults whose offers are made together, so that the others stand in for those that are `full`."""
+
+    vaults: tuple[NodeId, ...] = ()
+    full: tuple[NodeId, ...] = ()
 
 
 def _new_vault(node: NodeId) -> _Vault:
@@ -56,6 +67,7 @@ class VaultReceipts:
         self._offers = offers
         self._changes = changes
         self._vaults: dict[NodeId, _Vault] = {}
+        self._joint = _JointOffer()
         self.outdated = b""  # the root of a snapshot that can no longer be offered
         context.tasks.add_source(self._tasks)
 
@@ -71,6 +83,7 @@ class VaultReceipts:
             await watch.wait(next_confirmation_at)
             layout = self._context.members.layout
             self._vaults = {node: self._vaults.get(node) or _new_vault(node) for node in self._vaults_to_serve(layout)}
+            self._joint = self._joint_offer(layout)
             await asyncio.gather(*(self._serve(node, vault, layout) for node, vault in self._vaults.items()))
             if any(vault.asked_in_state is None for vault in self._vaults.values()):
                 watch.check_soon()
@@ -80,6 +93,15 @@ class VaultReceipts:
         if not self._context.consensus.leads:
             return []
         return sorted(layout.vaults & self._peers.alive() & self._context.reports.keys())
+
+    def _joint_offer(self, layout: Layout) -> _JointOffer:
+        """Return no vaults unless one of several is full, and all that share the chunks can take an offer now."""
+        reports = {node: self._context.reports[node] for node in self._vaults if node in layout.storing_nodes}
+        working = {node: each for node, each in reports.items() if each.storage != FAILED}
+        full = tuple(node for node, each in working.items() if is_full(each.free, each.capacity, each.chunk_bytes))
+        if full and len(working) > 1 and layout.sharing_vaults <= working.keys():
+            return _JointOffer(tuple(working), full)
+        return _JointOffer()
 
     async def _serve(self, node: NodeId, vault: _Vault, layout: Layout) -> None:
         clock = self._context.clock
@@ -113,14 +135,39 @@ class VaultReceipts:
     async def _offer(self, node: NodeId, vault: _Vault, newest: KeptSnapshot, layout: Layout) -> None:
         if newest.root == self.outdated:
             return
-        last_offer = vault.response.last_offer
-        if last_offer and last_offer.offer == (newest.root, layout.revision):  # the vault has it already
+        if node in self._joint.vaults:
+            if node == min(self._joint.full):
+                await self._offer_jointly(vault, newest, layout)
             return
+        vault.last_joint_offer = None
+        last_offer = vault.response.last_offer
+        if not last_offer or last_offer.offer != (newest.root, layout.revision):
+            await self._send([node], newest, layout)
+
+    async def _offer_jointly(self, vault: _Vault, newest: KeptSnapshot, layout: Layout) -> None:
+        """Make the offers of all vaults at once, on behalf of the full `vault`.
+
+        They are repeated now and then until they are complete, because a chunk may reach another vault than planned.
+        """
+        subject, now = (newest.root, layout.revision, self._joint), self._context.clock.now()
+        if subject == vault.last_joint_offer:
+            if now < vault.joint_offer_at + RETRY_S_MAX:
+                return
+            recorded = (await asyncio.to_thread(self._catalog.receipts)).get(min(self._joint.full))
+            if recorded and recorded.root == newest.root:
+                return
+        await self._send(self._joint.vaults, newest, layout, self._joint.full)
+        vault.last_joint_offer, vault.joint_offer_at = subject, now
+
+    async def _send(
+        self, nodes: Sequence[NodeId], newest: KeptSnapshot, layout: Layout, full: Sequence[NodeId] = ()
+    ) -> None:
         try:
-            await self._offers.send(node, newest, layout)
+            await self._offers.send(nodes, newest, layout, full)
         except SnapshotOutdated:
             self.outdated = newest.root
-        vault.asked_in_state = None
+        for node in nodes:
+            self._vaults[node].asked_in_state = None
 
     async def _record(self, node: NodeId, vault: _Vault, snapshots: Sequence[KeptSnapshot]) -> None:
         """Record the vault's receipt if it has changed. Only then are its earlier restore points superseded."""

@@ -82,6 +82,12 @@ class Layout:
         )
 
     @cached_property
+    def sharing_vaults(self) -> frozenset[NodeId]:
+        """The vaults that together should have every chunk. Intermittent ones have only additional copies."""
+        vaults = frozenset(each.node for each in self._storing if each.role == "vault")
+        return vaults - self.intermittent or vaults
+
+    @cached_property
     def placement(self) -> str:
         """A key that is equal for layouts that place all chunks alike, whatever their addresses and operators.
 

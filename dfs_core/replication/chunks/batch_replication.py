@@ -119,9 +119,9 @@ class BatchReplication:
         They are tried in that case, because they may have freed space since their last report. `full` are the chunk's
         candidates whose disks are nearly full.
         """
-        has_room = self._manager.space.has_room
+        has_room, is_relieved = self._manager.space.has_room, self._manager.is_relieved
         without_copy = (node for node in full if chunk.address not in self._existing.get(node, ()))
-        without_room = [node for node in without_copy if not has_room(node, len(chunk.data))]
+        without_room = [node for node in without_copy if not has_room(node, len(chunk.data)) or is_relieved(node)]
         if len(without_room) <= spare_nodes:
             for node in without_room:
                 quorum.fail(node, StoreFull(f"{node.short} has reported no room for the chunk"))

@@ -355,6 +355,13 @@ class ChunkManager:
             for address in addresses
         }
 
+    def is_relieved(self, node: NodeId) -> bool:
+        """Return whether `node` is a full vault while another has room. It then gets no chunk, even if one fits."""
+        layout = self.layout()
+        if node not in layout.vaults or node not in (full := self.space.full_nodes()):
+            return False
+        return bool(layout.sharing_vaults.intersection(self.reachable()) - full)
+
     def check_enough_nodes(self, copies: int) -> None:
         """Raise NotEnoughCopies if fewer than `copies` storing nodes are reachable."""
         # Simulate sending an arbitrary chunk, to get the error that a real upload would get.

@@ -243,7 +243,7 @@ class ChunkMover:
 
     def _batch_bytes(self, holder: NodeId) -> int:
         """Return the maximum size of a batch: at most the free space of `holder`, and the bandwidth of one second."""
-        free_bytes = self._space.free_bytes(holder)
+        free_bytes = 0 if self._chunks.is_relieved(holder) else self._space.free_bytes(holder)
         return min(BATCH_BYTES, self._bandwidth.limit or BATCH_BYTES, BATCH_BYTES if free_bytes is None else free_bytes)
 
     def take_nodes_with_more_space(self) -> list[NodeId]:

@@ -164,7 +164,8 @@ class VaultSources:
         intact: list[Receipt] = []
         for source in self._sources:
             with suppress(DfsError):
-                intact += [each for each in await source.receipts() if each.is_intact]
+                # A vault may have completed the same offer twice, which is still only one part.
+                intact += {each.offer: each for each in await source.receipts() if each.is_intact}.values()
         return intact
 
     async def complete_roots(self) -> set[bytes]:

@@ -13,7 +13,7 @@ from dfs_core.client import Client
 from dfs_core.encoding.commands import DropSnapshot, SetMember
 from dfs_core.encoding.peer_messages import OfferRestorePoint, ReplaceListed, SupersedeRestorePoints
 from dfs_core.errors import Refused, StoreFull
-from dfs_core.limits import SNAPSHOTS_KEPT
+from dfs_core.limits import CHUNK_BYTES_MIN, SNAPSHOTS_KEPT
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
@@ -23,7 +23,7 @@ from dfs_core.server.maintenance import restore_points
 from dfs_core.server.recovery.restore import drill
 from dfs_core.store.hold.deletion_hold import CHECK_INTERVAL_S
 from dfs_core.store.hold.deletion_hold_index import HELD_NAME
-from dfs_core.store.hold.restore_point_index import read_receipts
+from dfs_core.store.hold.restore_point_index import RestorePointIndex, read_receipts
 from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance, advance_until
 
@@ -238,25 +238,55 @@ async def test_a_new_leader_keeps_the_snapshot_of_an_absent_vault_until_the_vaul
     await advance_until(lambda: len(parts.catalog.snapshots()) == SNAPSHOTS_KEPT)
 
 
-async def test_vaults_that_share_the_chunks_supersede_a_restore_point_only_together(cluster):
+async def add_sharing_vault(cluster):
     other = await cluster.add_vault()
     assert (await cluster.run("settings", "copies", "2"))[0] == 0
     for number in range(12):
         await cluster.full.store(f"{number}", Random(number).randbytes(5000))
-    worker = cluster.full.full.recovery.snapshot_worker
-    await worker.take()
+    await cluster.full.full.recovery.snapshot_worker.take()
     await advance_until(lambda: recorded(cluster) == [2, 2] and points(other) == [2])
+    return other
+
+
+async def store_a_chunk_for(cluster, vault):
+    """Store new files until the chunk of one belongs on `vault`, since placement is random. Return that chunk."""
+    layout = cluster.full.context.members.layout
+    for number in count():
+        await cluster.full.store(f"{number}", Random(f"new {number}").randbytes(5000))
+        (chunk,) = chunks_of(cluster, f"{number}")
+        if vault.node_id in holders(chunk.digest, layout):
+            break
+    return chunk
+
+
+async def test_vaults_that_share_the_chunks_supersede_a_restore_point_only_together(cluster):
+    other = await add_sharing_vault(cluster)
     assert sorted(other.hold.points.receipts[0].vaults) == sorted(
         each.node_id.digest for each in (cluster.vault, other)
     )
-    cluster.fill_vault()
-    layout = cluster.full.context.members.layout
-    for number in count():  # placement is random, and the full vault must miss a chunk
-        await cluster.full.store(f"{number}", Random(f"new {number}").randbytes(5000))
-        (chunk,) = chunks_of(cluster, f"{number}")
-        if cluster.vault.node_id in holders(chunk.digest, layout):
-            break
-    await worker.take()
+    await cluster.stop(cluster.vault)
+    await store_a_chunk_for(cluster, cluster.vault)
+    await cluster.full.full.recovery.snapshot_worker.take()
     await advance_until(lambda: points(other) == [3, 2])
     await advance(5)
-    assert (points(other), points(cluster.vault), recorded(cluster)) == ([3, 2], [2], [2, 2])
+    assert (points(other), recorded(cluster)) == ([3, 2], [2, 2])
+
+
+@pytest.mark.slow
+async def test_a_vault_with_room_stands_in_for_a_full_one(cluster):
+    full, other = cluster.vault, await add_sharing_vault(cluster)
+    used_bytes = sum(map(len, cluster.vault_chunks.values()))
+    # The vault is full, although a small chunk would fit. A tenth of its capacity is reserved for snapshots.
+    full.chunk_service.store.set_capacity((used_bytes + CHUNK_BYTES_MIN // 2) * 10 // 9)
+    await advance_until(lambda: full.node_id in cluster.full.chunk_service.without_space())
+    chunk = await store_a_chunk_for(cluster, full)
+    await cluster.full.full.recovery.snapshot_worker.take()
+
+    await advance_until(lambda: recorded(cluster) == [3, 3] and points(full) == points(other) == [3])
+
+    assert chunk not in cluster.vault_chunks
+    assert RestorePointIndex(other.hold.store.index).needed_among([chunk.digest])
+    await backup(cluster, lambda vaults: vaults.restorable and not vaults.newer)
+    assert await drilled(cluster, full, other) == (True, 3)
+    # A part of the usual division, as from a leader that took the vault for roomy, must not complete this one.
+    assert other.hold.points.receipts[0].revision != cluster.full.context.members.layout.revision
