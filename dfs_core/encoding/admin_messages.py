@@ -785,6 +785,7 @@ class MissingFilesFound(Message, frozen=True, tag="missing_files_found"):
     arrived_ms: int = 0
     vaults: list[str] = []
     after: str = ""
+    restored_ms: int = 0  # after a restore, the time of its snapshot; later changes are lost unnoticed
 
 
 class FindMissingFiles(ClientRequest, frozen=True, tag="find_missing_files"):

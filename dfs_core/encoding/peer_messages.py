@@ -871,6 +871,7 @@ class RecoveryKept(Message, frozen=True, tag="recovery_kept"):
     lost_disks: list[str] = []
     full_nodes: list[str] = []
     too_old: list[str] = []  # those of `full_nodes` that run, but are too old to connect
+    names: list[bytes] = []  # the signed name records that the node has saved
 
 
 class AskRecovery(Message, frozen=True, tag="ask_recovery"):

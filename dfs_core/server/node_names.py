@@ -8,7 +8,7 @@ to a node by its short id, and `NameRegistry.in_text` substitutes the name when 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from functools import lru_cache
 from pathlib import Path
@@ -167,8 +167,11 @@ class NameRegistry:
     def removed(self) -> list[tuple[str, str]]:
         """Return the id and a label of each removed member."""
         members = self._members.layout.members if self._members else ()
-        labels = labels_of({each.node: self._name(each.node) for each in members if not each.listed})
-        return [(str(node), label) for node, label in labels.items()]
+        return [*self.labels_among(each.node for each in members if not each.listed).items()]
+
+    def labels_among(self, nodes: Iterable[NodeId]) -> dict[str, str]:
+        """Return a label that is unique among `nodes` for each of them, by id. They need not be members."""
+        return {str(node): label for node, label in labels_of({each: self._name(each) for each in nodes}).items()}
 
     def _name(self, node: NodeId) -> str:
         return clean_name(self._records[node].name) if node in self._records else ""

@@ -25,7 +25,7 @@ from blake3 import blake3
 
 from dfs_core.autolock.encrypted_file import from_stored, to_stored
 from dfs_core.db import page_checksums
-from dfs_core.db.connection import record_damage, translate_errors
+from dfs_core.db.connection import open_readonly, record_damage, translate_errors
 from dfs_core.disk import fsync
 from dfs_core.disk.damage_tolerant_open import read_small
 from dfs_core.disk.file_replacement import Flush, replace_file
@@ -106,6 +106,20 @@ def was_used_by_older_release(path: Path) -> bool:
     query = "SELECT boot > ifnull((SELECT CAST(value AS INTEGER) FROM kept WHERE name = ?), 0) FROM life"
     with translate_errors(path), closing(page_checksums.connect(path, mode="ro", checked=False)) as connection:
         return bool(connection.execute(query, (_STARTED,)).get)
+
+
+def peek_document(data_dir: Path, name: str) -> bytes | None:
+    """Return a document without a backup, or None if it cannot be read. It is not verified. Changes nothing."""
+    try:
+        path = data_dir / "state.sqlite"
+        with (
+            closing(open_readonly(path, marker=MARKER, schema_version=SCHEMA_VERSION)) as connection,
+            translate_errors(path),
+        ):
+            row = connection.execute("SELECT value FROM kept WHERE name = ?", (name,)).fetchone()
+    except StoreError:
+        return None
+    return bytes(row[0]) if row else None
 
 
 class NodeState:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import InvalidInput, MissingFilesFound
-from dfs_core.client.texts.missing_files import THEFT_TIME, missing_summary
+from dfs_core.client.texts.missing_files import THEFT_TIME, missing_summary, restored_state_text
 from dfs_core.client.texts.timespec import last_ms, parse_moment
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.follow_up.plans import RECOVERY, THEFT, Plan
@@ -78,7 +78,7 @@ class MissingFiles(Controller):
             return f"{_summary(found)}: {names}", "bad"
         if found.unchecked:
             return f"{_TITLE}: {'; '.join(found.unchecked)}.", "warn"
-        return f"{_TITLE}: {missing_summary(found)}.", "good"
+        return f"{_TITLE}: {'; '.join(filter(None, (missing_summary(found), restored_state_text(found))))}.", "good"
 
     def ask_time(self, then: Callable[[], object], error: str = "") -> None:
         """Ask when the theft happened, compare the files with those of that time, and call `then`."""

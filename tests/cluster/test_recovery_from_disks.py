@@ -4,6 +4,7 @@ import asyncio
 import shutil
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 from random import Random
 
@@ -15,10 +16,12 @@ from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.limits import MIB
 from dfs_core.model.ids import Address
 from dfs_core.server import Node
+from dfs_core.server.node_names import NAMES_NAME
 from dfs_core.server.recovery.restore import SnapshotSummary, restore
 from dfs_core.store.disks import snapshot_copies
 from dfs_core.store.disks.disk_reader import SNAPSHOT_COPY_NAME
 from dfs_core.store.disks.multi_disk_store import MultiDiskStore
+from dfs_core.store.node_state import peek_document
 from dfs_core.store.vault_reader import open_vault_reader
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World
@@ -88,6 +91,30 @@ async def backed_up(world: World) -> Backup:
         roots.append(Address(world.node.full.catalog.snapshots()[-1].root))
         await advance_until(lambda: copied_roots() == roots[-1:] * 3)
     return Backup(world, vault, sorted(disks, key=lambda disk: not has(disk, roots[-1])), roots)
+
+
+async def test_a_restore_names_the_lost_machines_and_lift_dates_the_state(backup):
+    world = backup.world
+    await world.run("rename", str(world.node.node_id), "desk")
+    await advance_until(lambda: b"desk" in (peek_document(backup.vault.data_dir, NAMES_NAME) or b""))
+    await world.stop(world.node)
+
+    for name, source in (("from directory", backup.vault.data_dir), ("restored", backup.address)):
+        found = await backup.restore(name, source)
+        assert found.named(found.lost) == "desk", name
+
+    node = await world.start("restored")
+    await node.full.recovery.introducer.step()
+    await advance_until(lambda: bool(node.full.context.peers.alive()))
+    taken = f"{datetime.fromtimestamp(found.taken_ms // 1000):%Y-%m-%d %H:%M:%S}"
+    await world.run("dismiss", "lost_changes", node=node)
+    _, output = await world.run("recovery", "lift", "--yes", node=node)
+    assert f"state is from {taken}: later files, links and settings are gone" in output
+    assert "the recovery has removed desk:" in output
+    _, output = await advance_until(
+        lambda: world.run("recovery", "missing", node=node), lambda ended: "nothing is missing" in ended[1]
+    )
+    assert f"nothing is missing up to {taken}" in output
 
 
 async def test_a_missing_disk_is_named_and_costs_only_its_own_files(backup):

@@ -653,9 +653,9 @@ def _describe_snapshot(found: SnapshotSummary) -> Iterator[str]:
     if found.restore_point_ms and (found.earlier or found.lost_files):
         yield restore_point_text(found.restore_point_ms)
     if found.vaults:
-        yield f"{counted(len(found.vaults), 'node')} responded: {', '.join(map(short_id, found.vaults))}"
+        yield f"{counted(len(found.vaults), 'node')} responded: {found.named(found.vaults)}"
     if found.silent:
-        names = ", ".join(short_id(node) for node in found.silent)
+        names = found.named(found.silent)
         yield (
             f"these vaults did not respond, and may have the missing data: {names}. Start them, or name their new"
             " addresses or their data directories with --from, and run this again"
@@ -665,7 +665,7 @@ def _describe_snapshot(found: SnapshotSummary) -> Iterator[str]:
         yield "if there are more disks, name each of them with --from, and run this again"
     if found.lost_files and (found.missing_disks or found.from_single_disks):
         yield "if you go on, the lost files keep all their versions, and are readable again if a disk returns"
-    names = ", ".join(short_id(node) for node in found.lost)
+    names = found.named(found.lost)
     yield f"these full nodes did not respond and are removed from the cluster permanently: {names}"
 
 

@@ -20,7 +20,7 @@ from dfs_core.cli.terminal import confirmed, out, read_answer, say, say_all
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.operations.lost_files import LostFiles, is_deletion_paused
 from dfs_core.client.texts.cluster_review import access_key_lines, node_lines, operator_lines
-from dfs_core.client.texts.missing_files import missing_summary
+from dfs_core.client.texts.missing_files import missing_summary, restored_state_text
 from dfs_core.encoding.admin_messages import MissingFilesFound
 from dfs_core.errors import InvalidInput
 from dfs_core.model.members.member import require_permission
@@ -66,6 +66,7 @@ async def lift(client: Client, yes: bool) -> int:
 
 async def _lift_unattended(client: Client, *, yes: bool) -> None:
     missing, status = await _state_of_recovery(client)
+    _show_restored_state(missing)
     lost_file_warnings = _lost_file_warnings(status)
     warnings = [*lost_file_warnings, *_unchecked_warnings(status, missing)]
     _warn([*warnings, *map(_open_step_warning, _open_steps(status))])
@@ -88,6 +89,7 @@ async def _lift_with_owner(client: Client) -> int:
 
     if reviewed_steps:
         await _show_review(client, reviewed_steps, access_keys)
+    _show_restored_state(missing)
     _show_missing_files(missing)
     warnings = [*_lost_file_warnings(status), *_unchecked_warnings(status, missing)]
     warnings += map(_open_step_warning, other_steps)
@@ -135,6 +137,11 @@ async def _show_review(client: Client, steps: Sequence[Problem], access_keys: Se
         say(step.text)
     _show_list("members", [*await node_lines(client), *await operator_lines(client)])
     _show_list("access keys", access_keys or ["none"])
+
+
+def _show_restored_state(missing: MissingFilesFound) -> None:
+    if text := restored_state_text(missing):
+        say(text)
 
 
 def _show_missing_files(missing: MissingFilesFound) -> None:

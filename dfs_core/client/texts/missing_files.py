@@ -27,8 +27,15 @@ class LostFilesWritten(msgspec.Struct, frozen=True):
     restore_commands: list[str]
 
 
-def _arrival(found: MissingFilesFound) -> str:
-    return f"{datetime.fromtimestamp(found.arrived_ms // 1000):%Y-%m-%d %H:%M:%S}"
+def _time(wall_ms: int) -> str:
+    return f"{datetime.fromtimestamp(wall_ms // 1000):%Y-%m-%d %H:%M:%S}"
+
+
+def restored_state_text(found: MissingFilesFound) -> str:
+    """Return the line that says what a restore has lost without a trace, or "" if the recovery was no restore."""
+    if not found.restored_ms:
+        return ""
+    return f"the restored state is from {_time(found.restored_ms)}: later files, links and settings are gone"
 
 
 def missing_summary(found: MissingFilesFound, named: int | None = None) -> str:
@@ -37,14 +44,18 @@ def missing_summary(found: MissingFilesFound, named: int | None = None) -> str:
     `named` is the number of files that the user sees, if those are not `found.files`.
     """
     named = len(found.files) if named is None else named
-    since = f" since the snapshot of {_arrival(found)}" if found.arrived_ms else ""
+    since = f" since the snapshot of {_time(found.arrived_ms)}" if found.arrived_ms else ""
     if found.total:
         unnamed = f"; the first {named:,} are named" * (found.total > named)
         return f"{counted(found.total, 'file')} {'changed' if since else 'missing'}{since}{unnamed}"
-    return "not everything is checked, so files may be missing" if found.unchecked else f"nothing is missing{since}"
+    if found.unchecked:
+        return "not everything is checked, so files may be missing"
+    if found.restored_ms:
+        return f"nothing is missing up to {_time(found.restored_ms)}"
+    return f"nothing is missing{since}"
 
 
 def recovery_arguments(found: MissingFilesFound) -> list[str]:
     """Return the options of `recovery files` that select the snapshot with which the cluster was compared."""
     sources = [word for address in found.vaults for word in ("--from", address)]
-    return [*sources, "--at", f"{_arrival(found)}.{found.arrived_ms % 1000:03}"]
+    return [*sources, "--at", f"{_time(found.arrived_ms)}.{found.arrived_ms % 1000:03}"]

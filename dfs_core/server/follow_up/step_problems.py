@@ -73,8 +73,7 @@ def recovery_problems(steps: Sequence[Step], facts: Facts) -> Iterator[Problem]:
     """Yield the open steps after a recovery. They do not depend on each other."""
     if lost := _of(kinds.LOST_MACHINES, steps):
         node = short_id(min(lost[0].machines))
-        names = _names([each for each in lost if not each.is_restore])  # vaults do not keep the names
-        summary = f"the recovery has removed {names or 'the lost full nodes'}: does somebody else have such a machine?"
+        summary = f"the recovery has removed {_names(lost)}: does somebody else have such a machine?"
         yield kinds.LOST_MACHINES(summary, advice.REPORT_LOST(node=node), arguments=[node])
     if changes := _of(kinds.LOST_CHANGES, steps):
         yield _lost_changes(changes, facts)
@@ -104,7 +103,7 @@ def _lost_changes(steps: Sequence[Step], facts: Facts) -> Problem:
     details = f"{summary}: a revoked access key, a removed member, an old secret or shared address may be back"
     remedies = [advice.REPEAT_CHANGES()]
     if any(step.is_restore for step in steps):
-        details += ", and no backup is expected any more"
+        details += ", later files, links and settings are gone, and no backup is expected any more"
     if facts.has_gateway_users and any(step.machines for step in steps):
         summary += ", and stopped S3 and the drive"
         details += ". S3 and the drive (WebDAV and links) have stopped if a lost machine served them"

@@ -26,6 +26,7 @@ from dfs_core.server.node_names import NameRegistry
 from dfs_core.server.records.record_store import RecordStore
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.lost_file_list import has_same_content
+from dfs_core.server.recovery.restored_time import restored_time_ms
 from dfs_core.server.recovery.vault_comparison import SILENT, UNREADABLE, VaultComparison
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshot, VaultSnapshots
 from dfs_core.transport.exchange import Exchange
@@ -82,7 +83,7 @@ class MissingFilesApi:
         await self._records.synchronize()  # a node that has just joined lacks the findings and the open steps
         result = self._paged.get(request.before_ms) if request.after else None
         if result is None:
-            result = await self._since_theft(request.before_ms) if request.before_ms else self._after_recovery()
+            result = await self._since_theft(request.before_ms) if request.before_ms else await self._after_recovery()
         found, files = result
         page, after = files.page_after(request.after)
         self._paged = {request.before_ms: result} if after else {}
@@ -91,7 +92,7 @@ class MissingFilesApi:
     def _not_checked(self, vault: NodeId, why: object) -> str:
         return self._names.in_text(f"{vault.short} is not checked: {why}")
 
-    def _after_recovery(self) -> _Result:
+    async def _after_recovery(self) -> _Result:
         states: dict[str, str] = {}
         unnamed = 0
         findings = self._abandoned_files.findings().values()
@@ -103,7 +104,9 @@ class MissingFilesApi:
             unnamed += files.count - len(files.names)
         unchecked = [self._not_checked(vault, why) for vault, why in self._comparison.unchecked().items()]
         named = _FileList(MissingFile(*each) for each in sorted(states.items()))
-        return MissingFilesFound([], len(states) + unnamed, unchecked), named
+        generation = await asyncio.to_thread(self._context.catalog.generation)
+        restored_ms = restored_time_ms(self._records, generation.number)
+        return MissingFilesFound([], len(states) + unnamed, unchecked, restored_ms=restored_ms), named
 
     async def _since_theft(self, before_ms: int) -> _Result:
         await catch_up_or_fail(self._context.consensus)

@@ -16,6 +16,7 @@ from dfs_core.errors import NotAllowed, Refused
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.dispatch import answers
+from dfs_core.server.node_names import NameRegistry
 from dfs_core.server.recovery.running_full_nodes import connected_full_nodes, running_too_old
 from dfs_core.store.disks.node_disks import NodeDisks
 from dfs_core.transport.exchange import Exchange
@@ -28,13 +29,20 @@ class PointersApi:
     """
 
     def __init__(
-        self, context: NodeContext, pointers: PointerRegistry, *, arrivals: bool, disks: NodeDisks | None
+        self,
+        context: NodeContext,
+        pointers: PointerRegistry,
+        names: NameRegistry,
+        *,
+        arrivals: bool,
+        disks: NodeDisks | None,
     ) -> None:
         """`arrivals` is true on a vault with a deletion hold, which records when each snapshot arrived."""
         self._context = context
         self._members = context.members
         self._events = context.events
         self._pointers = pointers
+        self._names = names
         self._arrivals = arrivals
         self._disks = disks
         self._follows_log = isinstance(context, FullContext)  # a full node takes members only from its catalog
@@ -49,7 +57,8 @@ class PointersApi:
         pointers = [pointer.encode() for pointer in self._pointers.pointers]
         disks = self._disks.reports() if self._disks else []
         lost_disks = [disk.path for disk in disks if disk.is_lost]
-        await exchange.respond(RecoveryKept(pointers, self._arrivals, lost_disks, [*connected, *too_old], too_old))
+        full_nodes, names = [*connected, *too_old], self._names.to_save()
+        await exchange.respond(RecoveryKept(pointers, self._arrivals, lost_disks, full_nodes, too_old, names))
 
     @answers(Introduce)
     async def _accept_members(self, exchange: Exchange, request: Introduce) -> None:

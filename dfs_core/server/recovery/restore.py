@@ -24,7 +24,7 @@ import asyncio
 import logging
 import secrets as random_bytes
 import tempfile
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from itertools import islice
@@ -97,11 +97,13 @@ from dfs_core.server.follow_up.steps import save_after_recovery
 from dfs_core.server.members.addresses import check_listening, own_addresses
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.members.saved_releases import save_while_stopped
+from dfs_core.server.node_names import names_document
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from dfs_core.server.recovery.earlier_versions import EarlierVersion, EarlierVersionSearch, Replacements
 from dfs_core.server.recovery.keyring import Keyring, own_secret_names
 from dfs_core.server.recovery.locked_directories import key_from_sheet, work_directory
 from dfs_core.server.recovery.mass_removal import MassRemoval, find_mass_removal
+from dfs_core.server.recovery.restored_time import save_restored_time
 from dfs_core.server.recovery.running_full_nodes import cluster_still_runs, old_cluster_still_runs
 from dfs_core.server.recovery.snapshot_unpacker import DownloadProgress, SnapshotUnpacker, no_progress
 from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivors
@@ -343,6 +345,11 @@ class SnapshotSummary:
     unlisted: tuple[str, ...] = ()  # vaults that responded, but joined after the snapshot, and so must rejoin
     removal_unchecked: str = ""  # why it is unknown whether the last change was a mass removal
     too_old: Mapping[NodeId, str] = field(default_factory=dict)  # the vaults that need an upgrade, with their labels
+    names: Mapping[str, str] = field(default_factory=dict)  # the labels of the snapshot's members, by id
+
+    def named(self, nodes: Iterable[str]) -> str:
+        """Join the names of these members. A member whose name no vault knows has its short id."""
+        return ", ".join(self.names.get(node) or short_id(node) for node in nodes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -542,6 +549,7 @@ class InstalledSnapshot:
     generation: int
     is_chosen: bool  # the user picked this snapshot, and so discards the later ones
     replacements: Replacements  # not applied yet
+    name_records: list[bytes]
 
 
 async def restore_catalog(
@@ -586,7 +594,8 @@ async def restore_catalog(
         found = replace(found, stored=nodes, undecrypted=snapshots.later)
         index, term = max(survivors.revision, rescued.snapshot.index), rescued.snapshot.term
         is_chosen = request.at_ms is not None
-        return InstalledSnapshot(found, rescued, index, term, survivors.generation, is_chosen, replacements)
+        names = survivors.names.to_save()
+        return InstalledSnapshot(found, rescued, index, term, survivors.generation, is_chosen, replacements, names)
 
 
 def _open_vault(place: str | Path, sheet: RecoverySheet) -> DirectVaultSource:
@@ -662,6 +671,7 @@ async def _complete(
     return replace(
         found,
         keys=found.keys - sum(each.current and not is_hidden(each.key) for each in left_out),
+        names=remains.survivors.names.labels_among(each.node for each in layout.members if each.listed),
         silent=silent,
         unlisted=remains.unlisted_vaults(layout),
         too_old={vault.node: vault.label for vault in remains.survivors.vaults if vault.is_too_old},
@@ -809,8 +819,11 @@ def _write_new_log(
     drop_missing_versions(path / "catalog.sqlite", missing, copies, is_chosen=found.is_chosen)
     begin_log(path / "log.sqlite", index=base_index, term=term, founder=me.node, entries=entries)
     save_members(path, _members(layout, me, lost, base_index + 2, generation))
-    save_after_recovery(path, generation.number, layout, {node: short_id(node) for node in lost}, is_restore=True)
+    names = {node: found.snapshot.named([node]) for node in lost}
+    save_after_recovery(path, generation.number, layout, names, is_restore=True)
     with closing(NodeState(path / STATE_NAME)) as state:
+        save_restored_time(state, generation.number, found.snapshot.taken_ms or found.snapshot.newest_ms)
+        names_document(state).save(found.name_records)
         save_while_stopped(state, found.snapshot.too_old)
 
 

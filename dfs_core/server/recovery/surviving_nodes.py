@@ -35,10 +35,11 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.members.member import split_host_port
 from dfs_core.model.receipt import Receipt
 from dfs_core.server.config import MEMBERS_NAME
+from dfs_core.server.node_names import NAMES_NAME, NameRegistry
 from dfs_core.server.recovery.arrival_order import Arrival, chained
 from dfs_core.server.recovery.running_full_nodes import REDIAL_S
 from dfs_core.server.recovery.vault_sources import MissingDisk
-from dfs_core.store.node_state import saved_document
+from dfs_core.store.node_state import peek_document, saved_document
 from dfs_core.transport.hello import PROTOCOL_MIN, Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.mesh import fetch_bytes
@@ -98,7 +99,7 @@ class Survivor:
 
     @property
     def label(self) -> str:
-        """The node's short id and address. No release tells the holder of the sheet its name."""
+        """The node's short id and address. Releases before 0.18.0 send the holder of the sheet no names."""
         return f"{self.node.short} at {self.address}"
 
     @property
@@ -119,6 +120,7 @@ class Survivors:
         self._sheet = sheet
         self.found: list[Survivor] = []
         self._of_stopped: list[MembersKnown] = []
+        self.names = NameRegistry()  # the records are signed, so no node can rename another
         self.silent: dict[str, str] = {}  # the reason, for each address that did not respond
         self.unanswered: set[NodeId] = set()  # the nodes that failed to report which chunks they have
         self._reached_any = False  # whether a TLS handshake succeeded, after which a node can refuse the sheet
@@ -196,6 +198,8 @@ class Survivors:
                 why = str(error)
                 await link.close("the request failed")
                 continue
+            for record in kept.names:
+                self.names.receive(record)
             if any(link.peer == survivor.node for survivor in self.found):
                 await link.close("already connected at another address")
             else:
@@ -240,13 +244,16 @@ class Survivors:
         return [each for each in self.members if each.role == "vault" and each.state != "removed" and each.capacity]
 
     def include_stopped(self, data_dir: Path) -> None:
-        """Count the member list of a stopped vault for `revision` and `generation`. Does blocking I/O.
+        """Add a stopped vault's `names`, and count its member list for `revision` and `generation`. Does blocking I/O.
 
         The vault may have accepted an earlier restore that none of its snapshots shows, and would refuse a rival of it.
         """
         with suppress(msgspec.DecodeError):
             saved = saved_document(data_dir, MEMBERS_NAME) or b""
             self._of_stopped.append(msgspec.msgpack.decode(saved, type=MembersKnown))
+        with suppress(msgspec.DecodeError):
+            for record in msgspec.msgpack.decode(peek_document(data_dir, NAMES_NAME) or b"", type=list[bytes]):
+                self.names.receive(record)
 
     def _member_lists(self) -> list[MembersKnown]:
         return [*(each.known for each in self.found), *self._of_stopped]

@@ -74,7 +74,9 @@ def build_dispatcher(
         parts.problems,
         parts.network.transfers.jobs,
         parts.handlers.peer_api,
-        PointersApi(context, parts.network.pointers, arrivals=parts.storage.hold is not None, disks=info.disks),
+        PointersApi(
+            context, parts.network.pointers, info.names, arrivals=parts.storage.hold is not None, disks=info.disks
+        ),
         StatusApi(
             status=parts.reporting.status.status,
             events=context.events,

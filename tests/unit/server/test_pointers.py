@@ -16,6 +16,7 @@ from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.server.node_names import NameRegistry
 from dfs_core.server.recovery.pointers_api import PointersApi
 from dfs_core.store.node_state import NodeState
 from tests.support.context import context
@@ -130,7 +131,7 @@ def test_the_authority_of_the_latest_epoch_counts_and_that_of_the_own_catalog_mo
 
 async def test_only_a_vault_follows_the_members_that_are_introduced_unless_it_knows_newer_ones(kept):
     async def introduce(revision: int, **log: None) -> object:
-        api = PointersApi(context(members=kept.members, **log), book, arrivals=True, disks=None)
+        api = PointersApi(context(members=kept.members, **log), book, NameRegistry(), arrivals=True, disks=None)
         return await ask(api, Introduce(known(revision, (LATER, "full", "joined")), 2, AUTHORITIES[1]))
 
     book = kept.book()
