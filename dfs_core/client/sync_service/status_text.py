@@ -47,12 +47,11 @@ def summary(state: FolderState, direction: str = "both") -> str:
     if state.state != "same":
         return _STATE_TEXTS[state.state]
     when = " at the last check" if state.unwatched else ""
-    exceptions = [counted(len(state.conflicts), "conflict")] if state.conflicts else []
-    if state.left_out_files:
-        exceptions.append(f"{state.left_out_files:,} left out")
-    if exceptions:
-        return f"in sync{when}, except {' and '.join(exceptions)}"
-    return f"in sync{when}" if when else _IN_SYNC_TEXTS.get(direction, "both sides are the same")
+    conflicts = f", except {counted(len(state.conflicts), 'conflict')}" if state.conflicts else ""
+    left_out = f"; {state.left_out_files:,} left out" if state.left_out_files else ""
+    if when or conflicts or left_out:
+        return f"in sync{when}{conflicts}{left_out}"
+    return _IN_SYNC_TEXTS.get(direction, "both sides are the same")
 
 
 def _failed_files(state: FolderState) -> int:

@@ -197,7 +197,7 @@ async def test_files_that_are_left_out_are_shown_for_as_long_as_they_exist(machi
     async with machine.running(lambda state: is_same(state) and state.left_out_files == 2):
         write(folder / "letter")
         state = await advance_until(machine.state, lambda state: is_same(state) and state.files == 2)
-        assert summary(state) == "in sync, except 2 left out"
+        assert summary(state) == "in sync; 2 left out"
         pipe, link = sorted(details(added, state))
         assert "pipe" in pipe and "tool/python is not created here" in link
         assert not any(one.problem for one in (await world.client.status()).folders), "it is no cause for an alert"
