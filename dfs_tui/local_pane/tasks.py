@@ -387,6 +387,9 @@ async def synchronise(
                 for problem in watcher.failures:
                     job.file_failed(problem.name, problem.worded(plain_message(problem.error)))
             own.text = "" if watcher.failures else describe_steps(watcher.counts)
+            if questions:
+                own.text = ""
+                job.end("some changes need your confirmation")
         for text in (*watcher.problems, *watcher.notes)[:PROBLEMS_LOGGED_MAX]:
             bridge.note(Level.WARNING, text)
         if (more := len(watcher.notes) + len(watcher.problems) - PROBLEMS_LOGGED_MAX) > 0:

@@ -144,8 +144,10 @@ async def test_a_first_sync_asks_before_it_removes_a_file(world, here):
         await drive.press("y")
         await drive.sees("Continue the sync?")
         assert await world.names() == ["mine", "theirs"]
+        assert [row.job.state for row in drive.app.bridge.transfers.values() if row.job.syncs] == ["failed"]
         await drive.press("tab", "y")
         await told(drive, "removed 1 file from the cluster")
+        assert [row.job.state for row in drive.app.bridge.transfers.values() if row.job.syncs] == ["done"]
         assert await world.names() == ["mine"]
 
 

@@ -193,7 +193,9 @@ async def test_each_change_of_files_names_the_link_that_it_pauses(own_world, tmp
         await shared("synced/gone")
         await client.store("synced/stays", b"x")
         (tmp_path / "stays").write_bytes(b"x")
-        await synchronise(bridge, FolderPair(str(tmp_path), "synced/"), SyncRequest("up", removes=True), {})
+        sync = bridge, FolderPair(str(tmp_path), "synced/"), SyncRequest("up", removes=True), {}
+        question = await synchronise(*sync)
+        await synchronise(*sync, lambda options: options.accepting(question))
         await drive.sees("Paused the link to synced/gone.")
 
 
