@@ -97,9 +97,10 @@ def test_a_vault_filled_with_junk_keeps_held_chunks_and_frees_the_space_later(tm
         thief = await stolen_laptop(cluster)
         began_s = store.up_s
         await thief.send(first, ChangeLayout([MemberChange(str(vault.node_id), capacity=2**50)]))
-        with pytest.raises(NotEnoughCopies, match="too little room"):
+        with pytest.raises(NotEnoughCopies) as refused:
             for number in range(30):
                 await cluster.ask(first, first.ready.store(f"junk {number}", cluster.random.randbytes(100_000)))
+        assert refused.value.lacks_room  # by the vault, or beforehand if it has reported that it is full
         assert (await store.usage()).capacity_bytes == store.ceiling_bytes, "the layout cannot raise it"
         purge = RemoveKeys([*FILES, *(f"junk {number}" for number in range(30))], purge=True)
         await thief.send(first, ChangeSetting("grace_ms", 0), purge, CollectNow())

@@ -140,7 +140,8 @@ async def test_a_first_sync_asks_before_it_removes_a_file(world, here):
     await world.put("theirs")
     async with beside(world) as drive:
         await drive.press("ctrl+s", "x")
-        await drive.sees("synced for the first time")
+        await drive.sees("The sync will store 1 file, remove 1 file")
+        assert "synced for the first time" in " ".join(drive.text.replace("│", " ").split())
         await drive.press("y")
         await drive.sees("Continue the sync?")
         assert await world.names() == ["mine", "theirs"]
