@@ -1,8 +1,11 @@
 """Find out whether the cluster's folder of a synced folder was renamed, and what its new name is.
 
 The cluster has no folders, only keys. A folder therefore counts as renamed if its synced files have left it, and most
-of them have the same path in one other folder. The history names that folder after a move. After a copy and a deletion,
+of them have the same path in one new folder. The history names that folder after a move. After a copy and a deletion,
 as S3 clients rename, it is found by the names and contents of some files. This module changes nothing.
+
+Emptying an inbox or archiving a folder is no rename, and following would merge the directory with other files. So a
+folder that had files before does not count, and neither does a deletion that a user has confirmed.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from functools import partial
 from typing import NamedTuple
 
 from dfs_core.client.api.client import Client
+from dfs_core.client.api.version_notes import CONFIRMED_DELETIONS
 from dfs_core.client.connections.paged_listing import pages, pages_after
 from dfs_core.client.filename_key_mapping import is_below, is_folder_key
 from dfs_core.client.folders.delete_confirmation import keys_digest
@@ -51,8 +55,8 @@ class _Synced(NamedTuple):
     size: int
 
 
-class _Copy(NamedTuple):
-    """The folder that has copies of the missing files, or "", and the number of the first version known to be one."""
+class _Arrival(NamedTuple):
+    """The folder that has the missing files, or "", and the number of the first version known to have brought one."""
 
     folder: str = ""
     began: int = 0
@@ -63,7 +67,10 @@ class RenameSearch:
 
     def __init__(self, client: Client, key: str) -> None:
         self._client, self._key = client, key
-        self._searched, self._copy = "", _Copy()  # the digest of the missing files of the last search, and its result
+        self._searched, self._copy = (
+            "",
+            _Arrival(),
+        )  # the digest of the missing files of the last search, and its result
 
     async def find(self, sync_base: SyncBase) -> Rename | None:
         """Return the rename that has happened since the last sync, or None."""
@@ -83,11 +90,12 @@ class RenameSearch:
         unchanged = {key for key, version in present.items() if key in synced and version == synced[key].version}
         if self._has_stayed(older if tombstones else unchanged, gone):
             return None
-        target, unmoved = await self._moved_to(tombstones, len(gone)), older | unchanged
-        if not target:
+        unmoved = older | unchanged
+        target, began = await self._moved_to(tombstones, len(gone))
+        if not target and not await self._were_deleted(gone):
             target, began = await self._copied_to(gone)
             unmoved.update(key for key, one in gone.items() if one.version > began)  # the copy may lack these
-        if not target:
+        if not target or await self._had_other_files(target, began, synced.keys() | removed.keys()):
             return None
         oldest = min((one.version for one in (await self._client.page_keys(f"{target}/")).entries), default=0)
         return Rename(target, f"{oldest} {target}", list(gone), sorted(unmoved))
@@ -142,18 +150,33 @@ class RenameSearch:
         is_nested = is_below(f"{folder}/", self._key) or is_below(self._key, folder)
         return folder if not is_nested and to_nfc(new[len(folder) :]) == to_nfc(path) else ""
 
-    async def _moved_to(self, tombstones: Sequence[KeyEntry], count: int) -> str:
-        """Return the existing folder to which the history leads for most of `count` missing files, or ""."""
+    async def _were_deleted(self, gone: dict[str, _Synced]) -> bool:
+        """Return whether the deletion of these files needs no question, so that copies of them mean nothing."""
+        if len(gone) <= _FEW_FILES:
+            return True
+        confirmed = await CONFIRMED_DELETIONS.find(self._client, {key: one.version for key, one in gone.items()})
+        return 2 * len(confirmed) > len(gone)
+
+    async def _had_other_files(self, target: str, began: int, own: Collection[str]) -> bool:
+        """Return whether `target` has a file from before the version `began` that is none of the keys `own`."""
+        async for page in pages(self._client, f"{target}/"):
+            earlier = (one.key for one in page.entries if one.version < began and not is_folder_key(one.key))
+            if any(self._key + key[len(target) :] not in own for key in earlier):
+                return True
+        return False
+
+    async def _moved_to(self, tombstones: Sequence[KeyEntry], count: int) -> _Arrival:
+        """Return the existing folder to which the history leads for most of `count` missing files."""
         folders = {one.version: self._folder_of(one.renamed_to, one.key) for one in tombstones if one.renamed_to}
         for target, _ in Counter(filter(None, folders.values())).most_common(1):
             began = min(version for version, folder in folders.items() if folder == target)
             arrived = sum(is_below(one.renamed_to, target) for one in tombstones)
             removed_earlier = sum(one.version < began for one in tombstones)
             if 2 * arrived > count - removed_earlier and (await find_folder(self._client, target))[1]:
-                return target
-        return ""
+                return _Arrival(target, began)
+        return _Arrival()
 
-    async def _copied_to(self, gone: dict[str, _Synced]) -> _Copy:
+    async def _copied_to(self, gone: dict[str, _Synced]) -> _Arrival:
         """Return the folder to which most of the files in `gone` were copied last before their removal."""
         keys = [key for key, one in gone.items() if one.size] or [key for key in gone if not is_folder_key(key)]
         sample = keys[:: len(keys) // _SAMPLE_SIZE + 1]
@@ -166,8 +189,8 @@ class RenameSearch:
             versions = [await self._arrival(histories[key], folder + key[len(self._key) :]) for key in sample]
             arrived = [version for version in versions if version]
             if 2 * len(arrived) > len(sample):
-                copies.append(_Copy(folder, min(arrived)))
-        self._searched, self._copy = digest, max(copies, key=lambda copy: copy.began, default=_Copy())
+                copies.append(_Arrival(folder, min(arrived)))
+        self._searched, self._copy = digest, max(copies, key=lambda copy: copy.began, default=_Arrival())
         return self._copy
 
     async def _folders_with_paths_of(self, keys: Sequence[str]) -> list[str]:

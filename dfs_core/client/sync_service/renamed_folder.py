@@ -29,6 +29,7 @@ from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, edi
 from dfs_core.client.sync_service.connections import connect
 from dfs_core.client.sync_service.rename_search import Rename, RenameSearch
 from dfs_core.client.sync_service.state import Question
+from dfs_core.client.sync_service.status_text import deletes_here
 from dfs_core.encoding.control_messages import NodeStatus, UnfinishedMove
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.problems.advice import Explanation
@@ -148,6 +149,9 @@ def _change_key(folder: SyncedFolder, cluster: str, rename: Rename, config_dir: 
             if other is not folders[index] and (is_below(f"{target}/", other.key) or is_below(other.key, target)):
                 problem = f"{folder.path} cannot follow to {target}/, because {other.path} is synced with {other.key}/"
                 advice = f"To stop syncing it, run: {shell_line(('dfs-core', 'folder', 'remove', folder.path))}"
+                if deletes_here(folder):
+                    delete = shell_line(("dfs-core", "folder", "resume", folder.key, "--delete"))
+                    problem += f". To keep {folder.key}/, and delete the moved files in {folder.path}, run: {delete}"
                 raise InvalidInput(Explanation(problem, advice, ". ", kind="remove_folder"))
         with (
             contextlib.closing(SyncBase(cluster, path, folder.key)) as old,

@@ -120,7 +120,7 @@ async def test_the_changes_of_both_sides_survive_a_rename(machine, world, folder
     [
         *((way, 6, {}) for way in WAYS),
         (by_command, 1, {}),
-        (by_copy_and_deletion, 2, {}),
+        (by_copy_and_deletion, 3, {}),
         (by_command, 12, {"direction": "up"}),
         (file_by_file, 4, {"direction": "up"}),
         (by_command, 12, {"direction": "down"}),
@@ -142,6 +142,30 @@ async def test_a_running_sync_changes_nothing_until_it_follows(
         await follow(machine)
         await advance_until(machine.state, is_same)
     assert on_disk(folder) == await stored(world, NEW) == files | {"admin/0": b"edited"}
+
+
+@pytest.mark.parametrize("rename", [file_by_file, by_copy_and_deletion])
+async def test_a_move_into_a_folder_with_other_files_is_no_rename(machine, world, folder, rename):
+    await synced(machine, folder)
+    await world.client.store(world.key(f"{NEW}/private"), b"private")
+    await rename(world, None)
+    async with machine.running(waits) as state:
+        assert not new_name(state.questions) and state.questions[0].deletes
+
+
+@pytest.mark.parametrize("count", [2, 12])
+async def test_a_folder_that_was_archived_and_then_emptied_on_purpose_is_emptied(
+    machine, world, folder, tmp_path, count
+):
+    files = await synced(machine, folder, NAMES[:count])
+    (other := tmp_path / "other").mkdir()
+    await synchronise_key(world.client, other, Direction.BOTH, world.key(OLD), delete=True)
+    assert (await world.run("cp", "-r", world.key(OLD), world.key(NEW)))[0] == 0
+    for name in files:
+        (other / name).unlink()
+    await synchronise_key(world.client, other, Direction.BOTH, world.key(OLD), delete=True, confirmed=count)
+    async with machine.running(lambda state: is_same(state) and not state.files):
+        assert not on_disk(folder) and await stored(world, NEW) == files
 
 
 async def test_an_interrupted_move_stops_the_sync_until_it_is_finished(machine, world, folder):
