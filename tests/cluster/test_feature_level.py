@@ -47,7 +47,7 @@ async def test_a_cluster_whose_id_asks_for_groups_gets_them_unless_much_data_wou
 ):
     await own_world.found_again(placement_groups=False, copies=2)
     await own_world.join("full")
-    await own_world.client.check_setting("copies", copies)
+    await own_world.client.change_setting("copies", copies)
     await own_world.client.store("file", b"content" * CHUNK)
     if is_large:
         monkeypatch.setattr(feature_level, "GROUPS_BY_CHUNKS", 1)

@@ -253,7 +253,7 @@ class _DeltaTransfer:
     ) -> None:
         self._exchange, self._content, self._progress, self._describe = exchange, content, progress, describe
         self._window = Window(UNRECEIPTED_BYTES_MIN, UNRECEIPTED_BYTES_MAX, WINDOW_RECENT_S)
-        self._rebuilt = self._receipted = 0  # positions in the file
+        self._rebuilt = self._receipted = self._reported = 0  # positions in the file
         self._unreceipted: deque[tuple[int, int]] = deque()  # the end in the file and the size of each such segment
         self._unreceipted_bytes = 0
         self._moved = asyncio.Event()
@@ -275,6 +275,10 @@ class _DeltaTransfer:
 
     async def _send_segments(self, rebuilding: asyncio.Task[str]) -> None:
         sent = 0
+
+        def on_piece(count: int) -> None:
+            self._report(sent + count)
+
         async with contextlib.aclosing(self._content.segments()) as segments:
             async for segment in segments:
                 while self._is_too_far_ahead(sent, segment) and not rebuilding.done():
@@ -283,7 +287,7 @@ class _DeltaTransfer:
                 if rebuilding.done():  # the node has refused the upload
                     return
                 weight = segment.new_bytes / segment.size
-                await send_segment(partial(rate_limit.send, self._exchange, weight=weight), segment)
+                await send_segment(partial(rate_limit.send, self._exchange, on_piece=on_piece, weight=weight), segment)
                 sent += segment.length
                 if self._content.journal is not None:
                     self._unreceipted.append((sent, segment.size))
@@ -291,6 +295,10 @@ class _DeltaTransfer:
         with contextlib.suppress(NotFound):  # the node has aborted this upload, and its reply carries the reason
             await self._describe()
         await self._exchange.send(END)
+
+    def _report(self, done: int) -> None:
+        self._reported = max(self._reported, done)
+        self._progress(self._reported)
 
     def _is_too_far_ahead(self, sent: int, segment: Segment) -> bool:
         """Return whether `segment`, which begins at the offset `sent` of the file, must wait for the node."""
@@ -313,7 +321,7 @@ class _DeltaTransfer:
                 elif isinstance(moved, FileMoved):
                     self._rebuilt = moved.done
                     self._moved.set()
-                    self._progress(moved.done)
+                    self._report(moved.done)
                     if moved.hash:
                         return moved.hash
         finally:

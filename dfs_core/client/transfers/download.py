@@ -626,7 +626,8 @@ class PipeDownload:
             async with Retrieval(link, self._remaining_request()) as retrieval:
                 if first is None:
                     first = self._first = retrieval
-                buffer = memoryview(bytearray(min(CLIENT_BLOCK_BYTES, max(retrieval.length, 1))))
+                block_bytes = min(CLIENT_BLOCK_BYTES, rate_limit.batch_bytes_max())
+                buffer = memoryview(bytearray(min(block_bytes, max(retrieval.length, 1))))
                 while size := await retrieval.read_into(buffer):
                     await asyncio.to_thread(self._write_block, buffer[:size])
                     if self._progress is not None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
+from dfs_core.client.transfers.rate_limit import batch_bytes_max
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB
 from dfs_core.util.buffers import new_buffer
 
@@ -33,4 +34,4 @@ class DownloadBlocks:
         size = LARGE_BLOCK_BYTES if now < self._fast_until else CLIENT_BLOCK_BYTES
         self._fast_until = now + size / _FAST_BYTES_PER_S
         self._buffers.reverse()
-        return self._buffers[0][:size]
+        return self._buffers[0][: min(size, batch_bytes_max())]

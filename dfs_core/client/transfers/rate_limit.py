@@ -9,7 +9,7 @@ small pieces. A batch waits before its request, and is kept small so that the st
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
@@ -43,7 +43,7 @@ def is_limited() -> bool:
 
 
 def batch_bytes_max() -> int:
-    """Return the largest total size of the files in one batch."""
+    """Return the largest total size of the files in one batch, which also limits a block of a download."""
     bandwidth = _bandwidth.get()
     return BATCH_BYTES_MAX if bandwidth is None else min(BATCH_BYTES_MAX, int(bandwidth.limit * _BATCH_S))
 
@@ -54,15 +54,29 @@ async def wait_for_turn(content_bytes: int) -> None:
         await bandwidth.acquire(content_bytes)
 
 
-async def send(exchange: Exchange, data: bytes | memoryview, *, weight: float = 1.0, last: bool = False) -> None:
-    """Send `data` like `Exchange.send`. Each of its bytes stands for `weight` bytes of content."""
+async def send(
+    exchange: Exchange,
+    data: bytes | memoryview,
+    on_piece: Callable[[int], None],
+    *,
+    weight: float = 1.0,
+    last: bool = False,
+) -> None:
+    """Send `data` like `Exchange.send`. Each of its bytes stands for `weight` bytes of content.
+
+    Under a limit, `on_piece` gets the content bytes of `data` that are sent so far. A whole block would take so long
+    that the transfer looked stalled.
+    """
     bandwidth = _bandwidth.get()
     if bandwidth is None:
         await exchange.send(data, last=last)
         return
+    done = 0
     for piece in _pieces(memoryview(data), bandwidth, weight):
         await bandwidth.acquire(round(len(piece) * weight))
         await exchange.send(piece)
+        done += len(piece)
+        on_piece(int(done * weight))
     if last:
         await exchange.finish()
 

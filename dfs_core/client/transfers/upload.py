@@ -165,9 +165,13 @@ class _SourceTransfer:
         try:
             held_back = b""  # delay by one block, so that the last one is sent only after the source's final check
             sent = 0
+
+            def on_piece(count: int) -> None:
+                self._progress(sent + count)
+
             async for block in self._source.blocks():
                 if held_back:
-                    await rate_limit.send(exchange, held_back)
+                    await rate_limit.send(exchange, held_back, on_piece)
                     sent += len(held_back)
                     self._progress(sent)
                     if refusal is None:
@@ -181,7 +185,7 @@ class _SourceTransfer:
             except NotFound:  # the node has aborted this upload, and its reply carries the reason
                 return await exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
             self.end_sent = True
-            await rate_limit.send(exchange, held_back, last=True)
+            await rate_limit.send(exchange, held_back, on_piece, last=True)
             self._progress(sent + len(held_back))
             return await exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
         finally:

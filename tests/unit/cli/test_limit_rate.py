@@ -2,11 +2,14 @@
 
 import asyncio
 import os
+from itertools import pairwise
 
 import pytest
 import pytest_asyncio
 
+from dfs_core.client import Client
 from dfs_core.client.sync_service.config import load_folders
+from dfs_core.client.transfers.rate_limit import limited_rate
 from dfs_core.limits import KIB, MIB
 from dfs_core.local import folder_service
 from dfs_core.server.creation.cluster_join import join
@@ -60,11 +63,26 @@ async def test_all_content_waits_for_its_turn_in_small_parts(at, world, remote, 
     assert {path.name: path.read_bytes() for path in names["copy"].iterdir()} == files
 
 
+@pytest.mark.parametrize("is_remote", [False, True])
+async def test_a_limited_transfer_reports_its_progress_several_times_a_second(
+    world, remote, turns, tmp_path, is_remote
+):
+    (tmp_path / "a").write_bytes(os.urandom(RATE))
+    up, down = [0], [0]
+    async with Client.connect_tls(remote[3], remote[1]) if is_remote else Client.connect(world.control) as client:
+        with limited_rate(RATE):
+            await client.store_path(tmp_path / "a", world.key("a"), progress=up.append)
+            await client.retrieve_path(world.key("a"), tmp_path / "b", progress=down.append)
+    for totals in (up, down):
+        assert totals[-1] == RATE and all(0 <= after - before <= RATE / 4 for before, after in pairwise(totals))
+
+
 async def test_adding_a_folder_again_changes_only_a_limit_that_it_names(at, world, tmp_path, monkeypatch):
     monkeypatch.setattr(folder_service, "ensure_running", lambda: "")
     (tmp_path / "d").mkdir()
-    for options, limit in [("--limit-rate 2M", RATE), ("--exclude x", RATE), ("--limit-rate 0", 0)]:
-        assert (await at("folder", "add", str(tmp_path / "d"), world.key("d"), *options.split())).code == 0
+    first = world.key("d"), "--limit-rate", "2M"
+    for words, limit in [(first, RATE), (("--exclude", "x"), RATE), (("--limit-rate", "0"), 0)]:
+        assert (await at("folder", "add", str(tmp_path / "d"), *words)).code == 0
         assert [folder.limit_rate for folder in load_folders()] == [limit]
 
 
