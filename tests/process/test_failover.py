@@ -20,19 +20,19 @@ async def test_clients_fail_over_when_their_node_is_killed(make_cluster, tmp_pat
     cli, folder = Cli(tmp_path, {"DFS_MDNS": "off"}), tmp_path / "folder"
     folder.mkdir()
     line = await asyncio.to_thread(cli.ok, "invite", "--role", "operator")
-    await asyncio.to_thread(cli.ok, "join", line.split()[-1].decode(), "--data-dir", tmp_path / "operator")
+    await asyncio.to_thread(cli.ok, "join", line.split()[-1].decode(), "--data-dir", tmp_path / "laptop")
     access = json.loads(await asyncio.to_thread(cli.ok, "access", "create", "test", "--all-buckets", "--json"))
     here = await asyncio.to_thread(cli.ok, "status", "--json")
     peers = sorted(json.loads(here)["peers"], key=lambda peer: peer["name"])
     addresses = [peer["addresses"][0] for peer in peers]
-    elsewhere = ("--connect", addresses[0], "--operator-dir", tmp_path / "operator")
+    elsewhere = ("--connect", addresses[0], "--operator-dir", tmp_path / "laptop")
 
     monkeypatch.setenv("DFS_HOME", str(tmp_path))
     monkeypatch.delenv("DFS_DATA_DIR", raising=False)
     watching = [cli.start("sync", folder, "near", "--watch"), cli.start("sync", folder, "far", "--watch", *elsewhere)]
     serving = cli.start("serve", "s3", "--listen", "127.0.0.1:0")
     shown: list[object] = []
-    dashboard = connected(SystemClock(), addresses[0], str(tmp_path / "operator"))
+    dashboard = connected(SystemClock(), addresses[0], str(tmp_path / "laptop"))
     showing = asyncio.create_task(dashboard.watch(shown.append))
 
     async def nodes_shown() -> set[str]:
@@ -83,5 +83,5 @@ async def test_clients_fail_over_when_their_node_is_killed(make_cluster, tmp_pat
             await asyncio.to_thread(process.communicate)
 
     named = ",".join(addresses[:2])
-    listed = Cli(tmp_path / "nowhere", {"DFS_CONNECT": named, "DFS_OPERATOR_DIR": str(tmp_path / "operator")})
+    listed = Cli(tmp_path / "nowhere", {"DFS_CONNECT": named, "DFS_OPERATOR_DIR": str(tmp_path / "laptop")})
     assert b"near/after" in await asyncio.to_thread(listed.ok, "ls", "near/")

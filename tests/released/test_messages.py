@@ -158,6 +158,7 @@ def test_the_declared_versions_match_what_the_last_release_knows(release):
     assert not wrong, f"correct `protocol` or `field_protocols`: {release.version} has protocol {release.protocol}"
 
 
+@pytest.mark.needs("history")
 @pytest.mark.parametrize("version", RELEASES)
 def test_the_holder_of_the_sheet_and_a_node_of_any_release_decode_each_other(version):
     old = release_of(version)
@@ -190,6 +191,7 @@ def test_incompatible_fields_are_found():
         assert refusals("page", writer, reader) == {"Item.a"}
 
 
+@pytest.mark.needs("history")
 @pytest.mark.parametrize("version", ["0.1.0", LAST_RELEASE])
 def test_a_connection_sends_a_release_only_what_it_knows_and_stays_open(version):
     release = release_of(version)

@@ -107,8 +107,9 @@ def laptop(studio, facts):
 
 def stored_files(client, folder=""):
     prefix = f"{folder}/" if folder else ""
-    keys = [entry.key for entry in client.keys(prefix) if not entry.key.endswith(read_dfs.FOLDER_ENTRY)]
-    return {key.removeprefix(prefix): client.retrieve(key) for key in keys}
+    files = [entry for entry in client.keys(prefix) if not entry.key.endswith(read_dfs.FOLDER_ENTRY)]
+    # By version, because a sync may remove a file after it was listed.
+    return {one.key.removeprefix(prefix): client.retrieve(one.key, version=one.version) for one in files}
 
 
 def assert_has_files_and_history(client):

@@ -108,6 +108,7 @@ def mount(
             out(_readers_text(directory))
         return code
     node = " ".join((*where.arguments(), *(os.environ.get(name, "") for name in (*_PATH_VARIABLES, "DFS_CONNECT"))))
+    cache_dir = mount_cache_dir()
     with _error_to_systemd():
         mount_point.prepare(directory)
         if foreground and where.is_default:
@@ -115,7 +116,7 @@ def mount(
     # Its unit is the only record that a service keeps its cache, and one of 0.17.0 does not pass the option.
     is_keeping_service = foreground and mount_services.keeps_cache(directory)
     options = MountOptions(
-        directory, folder, at, mount_cache_dir(), cache_size, node, allow_other, keep_cache or is_keeping_service
+        directory, folder, at, cache_dir, cache_size, node, allow_other, keep_cache or is_keeping_service
     )
 
     def settle_cache() -> None:

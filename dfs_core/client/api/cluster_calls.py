@@ -33,7 +33,6 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.message_base import Message
 from dfs_core.errors import Cancelled, Refused
 from dfs_core.limits import INVITATION_EXPIRES_S_DEFAULT, REQUEST_TIMEOUT_S
-from dfs_core.model.members.member import invited_permission
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
@@ -70,6 +69,8 @@ class ClusterCalls(RequestSender):
         With `addresses=False` the invitation is shorter, but works only on the same local network. For an operator,
         `can` sets the permissions: "read", "store" (the default: add versions, but not delete old ones) or "manage".
         """
+        from dfs_core.model.members.member import invited_permission  # it would slow down every command's start
+
         request = Invite(role, expires_s, addresses, invited_permission(role, can))
         return await self._call(request, timeout_s=REQUEST_TIMEOUT_S)
 

@@ -230,13 +230,14 @@ def test_the_scheduled_script_stores_a_date_only_after_a_success(household, rest
     assert SYNC in blocks(PAGE, "dfs-laptop.sh")
     _, expect, date_file, days = documented(PAGE, "run to expect the script").split()
     cli.ok(expect, date_file, days)
+    earlier = watched()["stored_ms"]  # another test may have run the script
     for name in ("budget.txt", "untouched"):
         write(household.documents / name, "rent 100", DATE)
 
     # The sync fails, because it is not set up. The backup is made anyway.
     assert not household.scheduled_job_succeeds()
     assert backed_up() == "rent 100"
-    assert not watched()["stored_ms"]
+    assert watched()["stored_ms"] == earlier
 
     household.on_laptop(SET_UP)
     write(household.documents / "budget.txt", "rent 200", DATE + 10)
@@ -244,7 +245,7 @@ def test_the_scheduled_script_stores_a_date_only_after_a_success(household, rest
     household.sync_linux()
     assert backed_up() == texts(household.linux)["budget.txt"] == "rent 200"
     first_success = watched()["stored_ms"]
-    assert first_success
+    assert first_success > earlier
 
     assert household.scheduled_job_succeeds()  # although no file has changed
     last_success = watched()["stored_ms"]

@@ -141,7 +141,7 @@ async def test_a_first_sync_asks_before_it_removes_a_file(world, here):
     async with beside(world) as drive:
         await drive.press("ctrl+s", "x")
         await drive.sees("The sync will store 1 file, remove 1 file")
-        assert "synced for the first time" in " ".join(drive.text.replace("│", " ").split())
+        assert "lacks" in drive.text  # the rest of the warning wraps by the length of the path
         await drive.press("y")
         await drive.sees("Continue the sync?")
         assert await world.names() == ["mine", "theirs"]

@@ -149,7 +149,7 @@ def test_without_a_home_directory_each_command_gives_advice_in_one_line(run, wor
     monkeypatch.setattr("dfs_core.local.service.has_service_manager", lambda: True)  # its absence is reported first
     needed = [each for each in ALL_COMMANDS[words].params if each.required]
     given = [[each.opts[0], "abc"][isinstance(each, click.Argument) :] for each in needed]
-    ended = run(*words, *chain(*given))
+    ended = run(*words, *chain(*given), *["--all-buckets"] * (words == ("access", "create")))
     assert ended.code != 0
     assert ended.err.count("\n") == 1, ended.err
     assert "DFS_HOME" in ended.err or ended.code == 2, ended.err

@@ -305,7 +305,7 @@ def test_the_first_ctrl_c_ends_a_question_inside_an_event_loop(ask, monkeypatch)
         def isatty(self):
             return True
 
-        def readline(self):
+        def readline(self, _size=-1):
             signal.raise_signal(signal.SIGINT)
             pytest.fail("the question still waits for an answer")
 

@@ -271,7 +271,7 @@ async def test_a_node_without_room_is_sent_no_chunks_until_it_has_some(own_world
     before = peer(await advance_until(client.status, lambda status: peer(status).full)).sent_bytes
     await client.store("film", os.urandom(4 * MIB))
     await client.store("note", os.urandom(CHUNK))
-    await advance_until(client.status, lambda status: status.under_chunks == 4 and "no room" in str(status.reasons))
+    await advance_until(client.status, lambda status: status.under_chunks == 5 and "no room" in str(status.reasons))
     await advance(5)  # repair tries meanwhile
     assert peer(await client.status()).sent_bytes - before < MIB
     await client.change_layout(MemberChange(str(small_node.node_id), capacity=WITH_SNAPSHOT_ROOM))

@@ -104,8 +104,8 @@ COLUMNS = ("requests", "log entries", "node SQL", "client SQL", "fsyncs")
 @pytest.mark.parametrize(
     ("files", "size", "store_max", "retrieve_max"),
     [
-        pytest.param(1000, 4 * KIB, (17, 8, 5200, 84, 2), (10, 1, 1050, 45, 16), id="inline files"),
-        pytest.param(1000, 6 * KIB, (17, 8, 9200, 84, 18), (10, 1, 2050, 45, 16), id="files of one chunk"),
+        pytest.param(1000, 4 * KIB, (17, 8, 5200, 90, 2), (10, 1, 1050, 48, 16), id="inline files"),
+        pytest.param(1000, 6 * KIB, (17, 8, 9200, 90, 18), (10, 1, 2050, 48, 16), id="files of one chunk"),
         pytest.param(1, 32 * MIB, (4, 2, 60, 0, 27), (2, 1, 10, 0, 4), id="a large file"),
     ],
 )

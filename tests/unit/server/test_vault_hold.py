@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec import structs
 
+from dfs_core.encoding import marker_format
 from dfs_core.encoding.marker_format import FORMAT_DELETION_HOLD, FORMAT_PLAIN, Marker
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import ConfigError, StoreError
@@ -59,7 +60,8 @@ async def test_an_older_vault_gets_a_hold_by_its_setting_and_then_no_older_progr
     assert (path / "marker").read_bytes().startswith(b"dfsF1")
     assert await held_for(path, hold="7d") == 7 * DAY_S
     assert await held_for(path) == 7 * DAY_S
-    monkeypatch.setattr(folders, "FORMAT", 1)  # as the released program has it
+    for module in (folders, marker_format):
+        monkeypatch.setattr(module, "FORMAT", 1)  # as the released program has it
     with pytest.raises(StoreError, match="newer dfs"):
         DataDir.open(path)
     (path / "marker").write_bytes(b"")
