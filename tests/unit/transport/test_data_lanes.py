@@ -146,7 +146,7 @@ async def test_a_chunk_interrupted_by_a_closed_lane_uses_the_link(side, monkeypa
         monkeypatch.setattr(Lane, "read_into", break_once)
         await store(ann, ben.id)
         assert broken
-        assert "PeerUnreachable" in ben.answers.ended
+        await advance_until(lambda: "PeerUnreachable" in ben.answers.ended)  # it may end after the second request
         await advance_until(lambda: not link.lanes)
 
 
