@@ -225,7 +225,7 @@ async def test_a_folder_gets_its_name_excludes_and_new_place_without_a_command(o
         await drive.until(lambda: load_folders()[0].excludes == ("x", "*.tmp"))
         assert load_folders()[0].limit_rate == 500 * 1024
         with pytest.raises(SourceError, match='choose "Remove"'):
-            await tasks.check_folder(FolderChoices(str(home / "letters")), lambda: load_folders()[0].reach)
+            await tasks.check_folder(FolderChoices(str(home / "letters"), "other"), lambda: load_folders()[0].reach)
         (home / "letters").rename(home / "papers")
         await drive.act("Moved")
         await drive.paste(str(home / "papers"))
