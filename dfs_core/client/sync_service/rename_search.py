@@ -67,10 +67,8 @@ class RenameSearch:
 
     def __init__(self, client: Client, key: str) -> None:
         self._client, self._key = client, key
-        self._searched, self._copy = (
-            "",
-            _Arrival(),
-        )  # the digest of the missing files of the last search, and its result
+        self._searched = ""  # the digest of the missing files of the last search
+        self._copy = _Arrival()  # its result
 
     async def find(self, sync_base: SyncBase) -> Rename | None:
         """Return the rename that has happened since the last sync, or None."""
