@@ -16,6 +16,7 @@ from dfs_core.encoding.job_messages import ClientActivity
 from dfs_core.encoding.message_base import FULL, JOINER, NODES, OPERATOR, RECOVERY, Done, Message
 from dfs_core.encoding.space_messages import LeftOver, Reservation
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
+from dfs_core.model.cluster_lock_offer import LockReadiness
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.receipt import Receipt
 from dfs_core.problems.problem import Problem
@@ -646,6 +647,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     address_state: str = ""  # holder | standby (`model/address_holding.py`); empty if it is neither
     follows_log: bool = True  # `AddressCheck.is_fit`; if False, no machine yields the shared address to it
     too_old: dict[str, int] = {}  # which members are too old to connect (`transport/too_old_members.py`)
+    lock_readiness: LockReadiness | None = None  # None from 0.17.0; never sent to vaults
 
 
 class ReportDelta(Message, frozen=True, tag="report_delta"):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from dfs_core.encoding.peer_messages import NodeReport
+from dfs_core.model.cluster_lock_offer import LockReadiness
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.server.config import NodeConfig
@@ -32,6 +33,7 @@ class NodeInfo:
     config: NodeConfig
     kernel: str  # as in NodeReport
     automatic_zone: bool  # as in NodeReport
+    lock_readiness: LockReadiness
     disks: NodeDisks | None  # None if the chunks are in object storage
     names: NameRegistry
     reports: LatestReports = field(default_factory=LatestReports)

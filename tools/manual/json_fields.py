@@ -62,6 +62,7 @@ from dfs_core.local import LocalNode
 from dfs_core.local.queued_jobs import Job
 from dfs_core.model.autolock_assessment import Exposure, PowerCut
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
+from dfs_core.model.cluster_lock_offer import LockObstacle
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.history.file_version import VersionsLost
 from dfs_core.model.shared_address import SharedAddress, SharedAuthority
@@ -210,6 +211,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "copies": "number of copies that every chunk had safely on disk when the upload finished",
     },
     NodeStatus: {
+        "lock_obstacles": "why the cluster lock is not offered (fields in a separate table); null on a vault",
         "shared_address": "as printed by `shared-address --json`; empty on a vault",
         "node": "id of the responding node",
         "cluster": "id of the node's cluster",
@@ -404,6 +406,12 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "node": "short id of the locked node",
         "reason": "a text that says which keeper refuses it, and why",
         "address": "the IP address from which it asks",
+    },
+    LockObstacle: {
+        "kind": "`practice`, `few_machines`, `intermittent`, `other_network`, `cannot_encrypt`, `autolock`, `offline`,"
+        " `old_release` or `no_vote_yet`",
+        "name": "name of the node; empty if the obstacle concerns the whole cluster",
+        "reason": "a text that continues a sentence about that node, or about the cluster",
     },
     AutolockStatus: {
         "nodes": "the full nodes (fields in a separate table)",

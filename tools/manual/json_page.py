@@ -67,6 +67,7 @@ from dfs_core.local import LocalNode
 from dfs_core.local.queued_jobs import Job
 from dfs_core.model.autolock_assessment import Exposure, PowerCut
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
+from dfs_core.model.cluster_lock_offer import LockObstacle
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.history.file_version import VersionsLost
 from dfs_core.model.shared_address import SharedAddress, SharedAuthority
@@ -131,6 +132,7 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`data` of `status --json`", DataSize, {}),
     ("An item of `versions_lost` in `status --json`", VersionsLost, {}),
     ("An item of `unfinished_moves` in `status --json`", UnfinishedMove, {}),
+    ("An item of `lock_obstacles` in `status --json`", LockObstacle, {}),
     ("`peers --json`: one object per member", PeerStatus, {}),
     ("`load` of `peers --json`", Load, {}),
     ("An item of `drives` in `peers --json`", RunningDrive, {}),

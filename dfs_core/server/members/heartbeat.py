@@ -107,6 +107,7 @@ class Heartbeat:
                 disks=[],
                 activity=None,
                 autolock=None,
+                lock_readiness=None,
                 problems=[],
                 choices="",
                 records="",

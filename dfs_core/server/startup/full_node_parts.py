@@ -74,6 +74,7 @@ from dfs_core.server.maintenance.pack_compaction import PackCompaction
 from dfs_core.server.members.addresses import AddressAnnouncer
 from dfs_core.server.members.apply_listener import ApplyListener
 from dfs_core.server.members.disk_capacity import follow_disks
+from dfs_core.server.members.lock_offer import LockOffer
 from dfs_core.server.members.machine_zones import assign_zones
 from dfs_core.server.members.membership import RemovalCheck
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
@@ -170,6 +171,7 @@ class _MemberParts:
 
     admission: Admission
     removal: RemovalCheck
+    lock_offer: LockOffer
     repeat_lost_revocations: Callable[[], Coroutine[Any, Any, None]]
     assign_zones: Callable[[], Coroutine[Any, Any, None]]
     follow_disks: Callable[[], Coroutine[Any, Any, None]]
@@ -289,7 +291,7 @@ def build_full_parts(
     shared = _build_shared_parts(replica, local, files, upkeep.recovery, records, problems, environment)
     space = _build_space_parts(replica, local, chunk_service.chunks, files, gc, shared)
     later_space.set(space)
-    members = _build_member_parts(replica, local, files, upkeep.audit, announcer)
+    members = _build_member_parts(replica, local, files, upkeep.audit, announcer, problems)
     full = _join_parts(replica, gc, files, upkeep, shared, space, members)
     _follow_log(full)
     _add_workers(full, chunk_service)
@@ -346,6 +348,7 @@ def _join_parts(
         copier=space.copier,
         admission=members.admission,
         removal=members.removal,
+        lock_offer=members.lock_offer,
         repeat_lost_revocations=members.repeat_lost_revocations,
         assign_zones=members.assign_zones,
         follow_disks=members.follow_disks,
@@ -608,7 +611,12 @@ def _build_space_parts(
 
 
 def _build_member_parts(
-    replica: LogReplica, local: LocalState, files: _FileParts, audit: AuditService, announcer: AddressAnnouncer
+    replica: LogReplica,
+    local: LocalState,
+    files: _FileParts,
+    audit: AuditService,
+    announcer: AddressAnnouncer,
+    problems: ProblemList,
 ) -> _MemberParts:
     context, info = replica.context, local.info
     return _MemberParts(
@@ -622,6 +630,7 @@ def _build_member_parts(
             has_autolock=local.data_dir.slots is not None,
         ),
         removal=RemovalCheck(context, info.names, audit.only_on),
+        lock_offer=LockOffer(context, info, problems.is_practice_cluster),
         repeat_lost_revocations=partial(repeat_lost_revocations, context, local.state, local.data_dir.path),
         assign_zones=partial(assign_zones, context, info),
         follow_disks=partial(follow_disks, context, info),

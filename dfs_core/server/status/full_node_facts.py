@@ -11,6 +11,7 @@ from dfs_core.catalog.query import Counts
 from dfs_core.encoding.control_messages import PendingFree, UnfinishedMove
 from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.encoding.space_messages import DataSize, LeftOver, Reservation
+from dfs_core.model.cluster_lock_offer import LockObstacle
 from dfs_core.model.ids import NodeId
 from dfs_core.model.shared_address import SharedAddress
 from dfs_core.server.status.data_size import DataSizeCache
@@ -46,6 +47,7 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     unfinished_moves: list[UnfinishedMove] = []  # as of the last reading of the problems
     abandoned_files: dict[NodeId, int] = {}
+    lock_obstacles: list[LockObstacle] | None = None  # as of that reading too
     secret_epoch: int = 0
     recovery_confirmed: bool = False
     shared_address: SharedAddress = msgspec.field(default_factory=SharedAddress)
@@ -81,6 +83,7 @@ class FullNodeFacts:
         return StatusFacts(
             unfinished_moves=full.moves.unfinished(),
             abandoned_files=full.recovery.abandoned_files.counts_by_node(),
+            lock_obstacles=full.lock_offer.obstacles(),
             secret_epoch=full.replica.keyring.current,
             recovery_confirmed=full.replica.keyring.confirmed,
             shared_address=full.shared_address.current,

@@ -196,6 +196,7 @@ class StatusSource:
             address_state=facts.process.address_state,
             follows_log=facts.process.follows_log,
             too_old=self._mesh.releases.counters,
+            lock_readiness=info.lock_readiness,
         )
         return info.reports.own
 
@@ -240,6 +241,7 @@ class StatusSource:
             reasons=health.reasons,
             findings=health.findings,
             problems=health.problems,
+            lock_obstacles=full.lock_obstacles,
             copies=layout.target_copies(),
             wanted_copies=layout.copies,
             durable_copies=layout.durable_copies(),
