@@ -114,6 +114,7 @@ class KeySlots(msgspec.Struct, frozen=True):
     sheets: tuple[SheetSlot, ...] = ()
     passphrases: tuple[PassphraseSlot, ...] = ()
     keepers: tuple[KeeperSlot, ...] = ()
+    is_cluster_lock: bool = False
 
     def open_with_secrets(self, epochs: Mapping[int, bytes]) -> bytes | None:
         """Return the disk key for the cluster secrets of a recovery sheet, or None if they open no slot."""

@@ -33,6 +33,7 @@ import apsw
 
 from dfs_core.catalog import (
     apply_cluster,
+    apply_cluster_lock,
     apply_files,
     apply_folder_moves,
     apply_gc,
@@ -106,6 +107,7 @@ from dfs_core.encoding.commands import (
     ReviseMembers,
     RevokeAccess,
     SecretEpoch,
+    SetClusterLock,
     SetCopies,
     SetMember,
     SetPresence,
@@ -163,7 +165,8 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     Expire: apply_files.expire,
     Condemn: apply_gc.condemn,
     Forget: apply_gc.forget,
-    SecretEpoch: apply_cluster.secret_epoch,
+    SecretEpoch: apply_cluster_lock.rotate_unless_locking,
+    SetClusterLock: apply_cluster_lock.set_cluster_lock,
     ConfirmSheet: apply_cluster.confirm_sheet,
     KeepSnapshot: apply_cluster.keep_snapshot,
     DropSnapshot: apply_cluster.drop_snapshot,

@@ -457,14 +457,20 @@ HASH_BYTES = 32
 _CONFIRMED = SECRET_EPOCH.names.index("confirmed")
 
 
-def secret_epoch(context: ApplyContext, command: SecretEpoch) -> Outcome:
+def newest_epoch(context: ApplyContext) -> int:
+    """Return the number of the current cluster secret, or 0 if there is none yet."""
+    newest: int = context.rows.execute("SELECT coalesce(max(number), 0) FROM secret_epoch").fetchone()[0]
+    return newest
+
+
+def add_epoch(context: ApplyContext, command: SecretEpoch) -> Outcome:
     """Record a new cluster secret under the next epoch number. Its recovery sheet counts as not yet printed."""
     require(len(command.hash) == HASH_BYTES, f"malformed command: a secret's hash must be {HASH_BYTES} bytes")
     require(
         0 < len(command.authority) <= CERTIFICATE_BYTES_MAX,
         f"malformed command: a certificate must have 1 to {CERTIFICATE_BYTES_MAX} bytes",
     )
-    (newest,) = context.rows.execute("SELECT coalesce(max(number), 0) FROM secret_epoch").fetchone()
+    newest = newest_epoch(context)
     if command.number != newest + 1:
         raise Refused(
             "epoch", f"cannot add version {command.number} of the cluster secret (epoch): the next must be {newest + 1}"

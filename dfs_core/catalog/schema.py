@@ -22,6 +22,7 @@ from dfs_core.db.connection import SqliteConnection, batched_in_clauses, open_re
 from dfs_core.errors import StoreError
 from dfs_core.model.copies.layout import (
     FEATURE_LEVEL,
+    LEVEL_CLUSTER_LOCK,
     LEVEL_FOLDER_COPIES,
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
@@ -212,6 +213,8 @@ SHARED_ADDRESS = _table(
     "shared_address", 1, "one INTEGER, address TEXT, name TEXT, authorities BLOB, log_index INTEGER"
 )
 
+CLUSTER_LOCK = _table("cluster_lock", 1, "one INTEGER, state TEXT, epoch INTEGER, hash BLOB, proved_ms INTEGER")
+
 GIVEN_SECRET = _table("given_secret", 1, "access_key_id TEXT, sealed BLOB")
 
 # One row for each vault that has issued a receipt. Removing the vault deletes its row.
@@ -259,6 +262,7 @@ ADDED_TABLES = {
     LEVEL_QUOTAS: (QUOTA,),
     LEVEL_LINK_STATES: (LINK_STATE,),
     LEVEL_SHARED_ADDRESS: (SHARED_ADDRESS,),
+    LEVEL_CLUSTER_LOCK: (CLUSTER_LOCK,),
 }
 
 EVERY_TABLE = (*TABLES, *(table for tables in ADDED_TABLES.values() for table in tables))

@@ -246,6 +246,23 @@ class ConfirmSheet(Command, frozen=True, tag="confirm_sheet"):
     epoch: int
 
 
+class SetClusterLock(Command, frozen=True, tag="set_cluster_lock"):
+    """Set the state of the cluster lock, and record that the owner has proved at `wall_ms` to have a recovery sheet.
+
+    `epoch` and `hash` identify the sheet's newest secret. "locking" names the next epoch, and raises the feature level
+    to 16; no other state may be proposed below that level. "locked" then begins that epoch with `authority`, as in
+    `SecretEpoch`. Both are refused if the member list has changed since `revision`. In a locked cluster, "locked"
+    records another proof. "none" and "declined" end the lock, and need no other field.
+    """
+
+    state: str
+    epoch: int = 0
+    hash: bytes = b""
+    wall_ms: int = 0
+    revision: int = 0
+    authority: bytes = b""
+
+
 class KeepSnapshot(Command, frozen=True, tag="keep_snapshot"):
     """Record an encrypted snapshot of the catalog at log index `taken_at`, and reference its chunks.
 
@@ -523,6 +540,7 @@ AnyCommand = (
     | Forget
     | SecretEpoch
     | ConfirmSheet
+    | SetClusterLock
     | KeepSnapshot
     | DropSnapshot
     | RecordReceipt

@@ -16,6 +16,7 @@ from dfs_core.encoding.message_base import CLIENTS, LOCAL, RECOVERY, ClientReque
 from dfs_core.encoding.space_messages import DataSize, HeldHere, Reservation, Room
 from dfs_core.model.audit.health_finding import HealthFinding
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
+from dfs_core.model.cluster_lock import ClusterLock
 from dfs_core.model.cluster_lock_offer import LockObstacle
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.history.file_version import VersionsLost
@@ -783,6 +784,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     problems: list[Problem] = []  # of the whole cluster, the gravest first
     lock_obstacles: list[LockObstacle] | None = None  # [] if it qualifies; None from a vault, and from 0.17.0
     shared_address: SharedAddress = SharedAddress()  # empty from a vault
+    cluster_lock: ClusterLock = ClusterLock()  # "none" from a vault
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

@@ -62,6 +62,7 @@ from dfs_core.local import LocalNode
 from dfs_core.local.queued_jobs import Job
 from dfs_core.model.autolock_assessment import Exposure, PowerCut
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
+from dfs_core.model.cluster_lock import ClusterLock
 from dfs_core.model.cluster_lock_offer import LockObstacle
 from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.history.file_version import VersionsLost
@@ -213,6 +214,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     NodeStatus: {
         "lock_obstacles": "why the cluster lock is not offered (fields in a separate table); null on a vault",
         "shared_address": "as printed by `shared-address --json`; empty on a vault",
+        "cluster_lock": "the state of the cluster lock; `none` on a vault",
         "node": "id of the responding node",
         "cluster": "id of the node's cluster",
         "name": "name of the node",
@@ -448,6 +450,12 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "public_url": "the address in its links, from `drive_url` or `--url`; empty if it has none",
         "own_url": "the address on its own machine, if `url` has the shared address; else empty",
         "own_fingerprint": "like `fingerprint`, for `own_url`",
+    },
+    ClusterLock: {
+        "state": "`none`, `locking` (begun, but not finished), `locked`, or `declined` (turned off)",
+        "epoch": "the newest secret epoch on the recovery sheet that the owner has proved to have",
+        "hash": "the hash of that secret",
+        "proved_ms": "when the owner last proved that",
     },
     SharedAddress: {
         "address": "the cluster's shared IPv4 address; empty if it has none",

@@ -14,7 +14,9 @@ from dfs_core.db.connection import SqliteConnection, record_damage
 from dfs_core.encoding.commands import Outcome
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_DEFAULT
+from dfs_core.model.cluster_lock import ClusterLock
 from dfs_core.model.copies.layout import (
+    LEVEL_CLUSTER_LOCK,
     LEVEL_INTERMITTENT_NODES,
     LEVEL_SHARED_ADDRESS,
     Layout,
@@ -101,6 +103,13 @@ class ClusterQueries(ConnectionPool):
         """Return the cluster's feature level (see `model/copies/layout.py`)."""
         with self._borrowed() as connection:
             return counter(connection, "level")
+
+    def cluster_lock(self) -> ClusterLock:
+        """Return the state of the cluster lock, with the newest proof of a recovery sheet."""
+        with self._borrowed() as connection:
+            has_table = counter(connection, "level") >= LEVEL_CLUSTER_LOCK
+            rows = connection.execute("SELECT * FROM cluster_lock").fetchall() if has_table else []
+        return ClusterLock(*rows[0][1:]) if rows else ClusterLock()
 
     def shared_address(self) -> SharedAddressRecord:
         """Return the record of the shared address, which is empty if the cluster has never had one."""

@@ -193,5 +193,6 @@ LEVEL_LINKS = 12  # the drive's links, among the access keys
 LEVEL_QUOTAS = 13  # folders with a quota
 LEVEL_LINK_STATES = 14  # the catalog tracks which links are paused
 LEVEL_SHARED_ADDRESS = 15  # the shared address and its authorities
+LEVEL_CLUSTER_LOCK = 16  # `SetClusterLock`, which raises the level itself
 BASE_LEVEL = LEVEL_SHARED_ADDRESS  # every release that can connect supports it
-FEATURE_LEVEL = LEVEL_SHARED_ADDRESS  # the highest that this release supports
+FEATURE_LEVEL = LEVEL_CLUSTER_LOCK  # the highest that this release supports

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from dfs_core.autolock.disk_key import available_key
-from dfs_core.autolock.slots import KEY_BYTES, KeeperSlot, KeySlots, SheetSlot
+from dfs_core.autolock.slots import KEY_BYTES, KeeperSlot, KeySlots
 from dfs_core.encoding.autolock_messages import DropUnlockKey, OfferUnlockKey, UnlockRules
 from dfs_core.errors import DfsError, StoreError
 from dfs_core.model.ids import NodeId
@@ -28,6 +28,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.autolock.keeper import read_rules
 from dfs_core.server.autolock.keeper_choice import choose_keepers
 from dfs_core.server.autolock.key_request import REPLY_TIMEOUT_S, ask_keeper, reason_of, ticket_digest
+from dfs_core.server.autolock.sheet_slots import SecretOf, wanted_sheet_slots
 from dfs_core.server.node_names import NameRegistry
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.link import Link
@@ -37,8 +38,6 @@ RENEW_S = 86_400.0
 RETRY_S_MIN, RETRY_S_MAX = 2.0, 3600.0
 TICKET_BYTES = 16
 SAME_MACHINE = "is on the same machine, and would be stolen with it"
-
-SecretOf = Callable[[int, bytes], bytes | None]  # `Keyring.get`
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,18 +116,10 @@ class SlotRenewal:
     # -- the recovery sheet
 
     async def _follow_rotation(self) -> None:
-        """Let the newest confirmed sheet open the node, and no older one. Later sheets contain its secret too."""
-        epochs = await asyncio.to_thread(self._context.catalog.secret_epochs)
-        confirmed = next((each for each in reversed(epochs) if each.confirmed), None)
-        if confirmed is None or any(slot.epoch > epochs[-1].number for slot in self._slots.sheets):
-            return  # in the second case the catalog is behind, and would bring back a sheet that was replaced
-        secret = self._secret_of(confirmed.number, confirmed.hash)
-        if secret is None:  # it is being fetched
+        sheets = await wanted_sheet_slots(self._context, self._slots, self._disk_key, self._secret_of)
+        if sheets is None:
             self._watch.check_soon()
             return
-        sheets = tuple(slot for slot in self._slots.sheets if slot.epoch >= confirmed.number)
-        if not any(slot.open({confirmed.number: secret}) for slot in sheets):
-            sheets += (SheetSlot.new(self._disk_key, confirmed.number, secret),)
         await self._update(lambda slots: replace(slots, sheets=sheets))
 
     # -- keepers

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 from dfs_core.catalog.apply_context import ApplyResult, RecoveryChanged
 from dfs_core.catalog.query import GenerationRecord, SecretEpochRecord
+from dfs_core.model.cluster_lock import ClusterLock
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
@@ -39,6 +40,7 @@ class RecoveryState:
         self._vault_comparison = vault_comparison
         self._abandoned_files = abandoned_files
         self._changed = asyncio.Event()
+        self.cluster_lock = ClusterLock()
         self.is_gc_paused = False
         self.is_rolled_back = False  # the pause began because log entries were lost, and not with a recovery
 
@@ -47,9 +49,8 @@ class RecoveryState:
         self._update(*self._read())
 
     async def refresh(self) -> None:
-        """Reload from the catalog which cluster secrets exist, and whether garbage collection is paused."""
-        epochs, generation = await asyncio.to_thread(self._read)
-        self._update(epochs, generation)
+        """Reload from the catalog the cluster secrets, the cluster lock, and whether garbage collection is paused."""
+        self._update(*await asyncio.to_thread(self._read))
 
     async def run(self) -> None:
         """Refresh after each change, until cancelled."""
@@ -68,10 +69,11 @@ class RecoveryState:
         self._changed.set()
         self._abandoned_files.reload_soon()
 
-    def _read(self) -> tuple[Sequence[SecretEpochRecord], GenerationRecord]:
-        return self._catalog.secret_epochs(), self._catalog.generation()
+    def _read(self) -> tuple[Sequence[SecretEpochRecord], GenerationRecord, ClusterLock]:
+        return self._catalog.secret_epochs(), self._catalog.generation(), self._catalog.cluster_lock()
 
-    def _update(self, epochs: Sequence[SecretEpochRecord], generation: GenerationRecord) -> None:
+    def _update(self, epochs: Sequence[SecretEpochRecord], generation: GenerationRecord, lock: ClusterLock) -> None:
+        self.cluster_lock = lock
         self.is_gc_paused = generation.held
         self.is_rolled_back = generation.is_rolled_back
         self._vault_comparison.follow(generation)

@@ -11,6 +11,7 @@ from dfs_core.catalog.query import Counts
 from dfs_core.encoding.control_messages import PendingFree, UnfinishedMove
 from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.encoding.space_messages import DataSize, LeftOver, Reservation
+from dfs_core.model.cluster_lock import ClusterLock
 from dfs_core.model.cluster_lock_offer import LockObstacle
 from dfs_core.model.ids import NodeId
 from dfs_core.model.shared_address import SharedAddress
@@ -50,6 +51,7 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     lock_obstacles: list[LockObstacle] | None = None  # as of that reading too
     secret_epoch: int = 0
     recovery_confirmed: bool = False
+    cluster_lock: ClusterLock = msgspec.field(default_factory=ClusterLock)
     shared_address: SharedAddress = msgspec.field(default_factory=SharedAddress)
     refuses_files: bool = False  # the log of a full node has no room for new files
 
@@ -86,6 +88,7 @@ class FullNodeFacts:
             lock_obstacles=full.lock_offer.obstacles(),
             secret_epoch=full.replica.keyring.current,
             recovery_confirmed=full.replica.keyring.confirmed,
+            cluster_lock=full.recovery.state.cluster_lock,
             shared_address=full.shared_address.current,
             refuses_files=bool(full.replica.admission.problems()),
         )

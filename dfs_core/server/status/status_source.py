@@ -290,6 +290,7 @@ class StatusSource:
             metadata=info.reports.own.metadata if info.reports.own else 0,
             reserve=usage.reserve_bytes,
             shared_address=full.shared_address,
+            cluster_lock=full.cluster_lock,
         )
 
     def _peer(

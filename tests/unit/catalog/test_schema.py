@@ -31,6 +31,7 @@ from dfs_core.encoding.commands import (
     RaiseLevel,
     RecordReceipt,
     Recount,
+    SetClusterLock,
     SetCopies,
     SetPresence,
     SetQuota,
@@ -146,6 +147,8 @@ def full(ledger, drafts):
     assert ledger.apply(BeginMove(drafts.bytes(), "a", "b", node, 5)).reason == ""
     assert ledger.apply(SetQuota(drafts.bytes(), "a", 5)).reason == ""
     assert ledger.apply(SetSharedAddress(drafts.bytes(), "10.0.0.1", "files", b"kept", 0)).reason == ""
+    revision = ledger.reader.layout().revision
+    assert ledger.apply(SetClusterLock(drafts.bytes(), "locking", 2, drafts.bytes(32), 5, revision)).reason == ""
     link = "link/" + "A" * 16
     assert ledger.apply(GrantAccess(drafts.bytes(), link, link, True, "", 1, 5, "link", "9", b"ID", b"s")).reason == ""
     assert ledger.apply(TrackLink(drafts.bytes(), link, "new", accepts=True)).reason == ""
