@@ -97,6 +97,7 @@ class KeeperSlot(msgspec.Struct, frozen=True, tag="keeper"):
     wrapped: bytes
     name: str = ""  # of the keeper, for the messages of a locked node
     is_rehearsed: bool = False  # the keeper has handed out this key once
+    pin: bytes = b""  # under the cluster lock, the id of the TLS key with which the keeper hands out keys
 
     @classmethod
     def new(cls, disk_key: bytes, keeper: bytes, addresses: Iterable[str], ticket: bytes, kept_key: bytes) -> Self:
@@ -114,7 +115,7 @@ class KeySlots(msgspec.Struct, frozen=True):
     sheets: tuple[SheetSlot, ...] = ()
     passphrases: tuple[PassphraseSlot, ...] = ()
     keepers: tuple[KeeperSlot, ...] = ()
-    is_cluster_lock: bool = False
+    is_cluster_lock: bool = False  # its keepers also answer while they are locked themselves
 
     def open_with_secrets(self, epochs: Mapping[int, bytes]) -> bytes | None:
         """Return the disk key for the cluster secrets of a recovery sheet, or None if they open no slot."""

@@ -18,6 +18,7 @@ from dfs_core.encoding import (
     autolock_switch_messages,
     batch_lookup_messages,
     choice_messages,
+    cluster_lock_node_messages,
     control_messages,
     delta_messages,
     disk_messages,
@@ -72,6 +73,7 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(autolock_switch_messages),
     *declared_in(disk_messages),
     *declared_in(autolock_messages),
+    *declared_in(cluster_lock_node_messages),
 )
 
 

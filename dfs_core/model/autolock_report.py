@@ -15,6 +15,9 @@ class AutolockSetup(msgspec.Struct, frozen=True):
     unrehearsed: list[str] = []  # they may hold a key that opens the node, but must not be counted on
     sheet_epoch: int = 0  # the sheets from this epoch on unlock the node; 0 without autolock
     is_keeper: bool = False  # it keeps a key for another node
+    is_cluster_lock: bool = False  # `on` is then true too
+    reached_keepers: list[str] = []  # those of `keepers` that are connected now
+    sheet_epochs: list[int] = []  # of all its sheet slots
 
 
 class UnlockRefusal(msgspec.Struct, frozen=True):

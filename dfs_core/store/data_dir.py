@@ -224,8 +224,7 @@ class DataDir:
         """Finish `create` by writing the marker."""
         if self._marker is not None:
             raise ValueError("internal error: the data directory already has a marker file")
-        if self._slots is not None:
-            marker = marker.with_autolock(True)
+        marker = _with_lock_of(self._slots, marker)
         self._write_locked(self._path / MARKER_NAME, marker.encode())
         with translate_os_errors(self._path):
             (self._path / UNFINISHED_NAME).unlink(missing_ok=True)  # if a crash undoes this, `open` repeats it
@@ -233,7 +232,7 @@ class DataDir:
 
     def replace_marker(self, marker: Marker) -> None:
         """Durably replace the marker and its copy, because the directory now belongs to another node."""
-        marker = marker.with_autolock(self._slots is not None)
+        marker = _with_lock_of(self._slots, marker)
         for name in (_MARKER_COPY, MARKER_NAME):
             self._write_locked(self._path / name, marker.encode())
         self._marker = marker
@@ -250,7 +249,7 @@ class DataDir:
             number = FORMAT_DISKS_AND_HOLD if are_added else FORMAT_DELETION_HOLD
         else:
             number = FORMAT_DISKS if are_added else FORMAT_PACKED
-        marker = replace(self.marker, capacity=capacity, format=number).with_autolock(self.marker.has_autolock)
+        marker = _with_lock_of(self._slots, replace(self.marker, capacity=capacity, format=number))
         if marker != self.marker:
             self._rewrite_marker(marker)
 
@@ -349,10 +348,13 @@ class DataDir:
             with contextlib.suppress(OSError):
                 conversion_commit.erase(link, Disk())  # it only unlinks a file that was not replaced
 
-    def commit_conversion(self, *, has_autolock: bool) -> None:
-        """Replace the directory's files by the converted ones that are staged. `open` finishes this after a crash."""
+    def commit_conversion(self, slots: KeySlots | None) -> None:
+        """Replace the directory's files by the converted ones that are staged. `open` finishes this after a crash.
+
+        `slots` are those of the staged files, or None if these are in the clear.
+        """
         with translate_os_errors(self._path):
-            marker = self.marker.with_autolock(has_autolock)
+            marker = _with_lock_of(slots, self.marker)
             conversion_commit.prepare(self._path, marker.encode(), self._disk)
             _set_format(self._path, marker, FORMAT_CONVERTING, self._disk)
             self._marker = _settle_conversion(self._path, replace(marker, format=FORMAT_CONVERTING), self._disk)
@@ -441,6 +443,10 @@ class DataDir:
         if not self._open:
             raise ValueError("internal error: cannot write a file: the data directory is closed")
         _write_atomically(self._path, path, content, self._disk)
+
+
+def _with_lock_of(slots: KeySlots | None, marker: Marker) -> Marker:
+    return marker.with_autolock(slots is not None, is_cluster_lock=slots is not None and slots.is_cluster_lock)
 
 
 def _write_atomically(data_dir: Path, path: Path, content: bytes, disk: Disk) -> None:

@@ -403,6 +403,9 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "unrehearsed": "other nodes that may hold a key for it",
         "sheet_epoch": "the recovery sheets from this secret epoch on unlock it; 0 without autolock",
         "is_keeper": "whether it keeps a key for another node",
+        "is_cluster_lock": "whether it is under the cluster lock; `on` is then true too",
+        "reached_keepers": "those of `keepers` to which it is connected",
+        "sheet_epochs": "the secret epochs for which it has a slot",
     },
     UnlockRefusal: {
         "node": "short id of the locked node",

@@ -55,7 +55,7 @@ def turn_on(directory: DataDir, disk_key: bytes, slots: KeySlots) -> None:
         for name in (SLOTS_NAME, SLOTS_COPY):
             _new_file(staged_files(directory.path) / name).write_bytes(slots.encode())
     unlock(directory.path, disk_key)
-    directory.commit_conversion(has_autolock=True)
+    directory.commit_conversion(slots)
     back_up_config(directory)
 
 
@@ -66,7 +66,7 @@ def turn_off(directory: DataDir) -> None:
         raise InvalidInput("this node has no autolock")
     _stage(directory.path, None)
     decrypt_config(directory)  # if the commit is not reached, the next start encrypts it again
-    directory.commit_conversion(has_autolock=False)
+    directory.commit_conversion(None)
     forget(directory.path, slots.key_id)
 
 

@@ -29,6 +29,9 @@ def _own_setup(directory: DataDir, renewal: SlotRenewal | None, keeper: Keeper) 
         unrehearsed=sorted(node.short for node in others),
         sheet_epoch=min((slot.epoch for slot in slots.sheets), default=0),
         is_keeper=keeper.keeps_keys,
+        is_cluster_lock=slots.is_cluster_lock,
+        reached_keepers=[node.short for node in renewal.reached_keepers()] if renewal else [],
+        sheet_epochs=sorted({slot.epoch for slot in slots.sheets}),
     )
 
 

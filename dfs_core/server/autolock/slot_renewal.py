@@ -79,6 +79,11 @@ class SlotRenewal:
         keepers = {NodeId(slot.keeper) for slot in self._slots.keepers if slot.is_rehearsed}
         return sorted(keepers & self._members() - self._problems.keys())
 
+    def reached_keepers(self) -> list[NodeId]:
+        """Return the rehearsed keepers that are connected now."""
+        alive = self._context.peers.alive()
+        return [node for node in self.rehearsed_keepers() if node in alive]
+
     def problems(self) -> Mapping[NodeId, str]:
         """Return why members cannot be keepers. Each text continues a sentence that begins with the member."""
         return self._problems

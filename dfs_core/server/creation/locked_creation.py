@@ -25,23 +25,30 @@ ONLY_FULL_NODES = "autolock is only for full nodes: a vault, a witness or an ope
 
 
 def begin_locked(
-    directory: DataDir, is_wanted: bool, passphrases: Passphrases, secrets: ClusterSecrets | None = None
+    directory: DataDir,
+    is_wanted: bool,
+    passphrases: Passphrases,
+    secrets: ClusterSecrets | None = None,
+    *,
+    is_cluster_lock: bool = False,
 ) -> bool:
     """Encrypt a directory that is being created, if that is wanted or if an interrupted creation has begun so.
 
     Call this before the first secret is written. `secrets` are those of the user's sheet, if they are known. Returns
     whether the identity of an interrupted creation was given up. Undoes the creation if it raises.
+
+    With `is_cluster_lock`, the node is under the cluster lock. It gets its keepers when it first connects to them.
     """
-    if not (is_wanted or passphrases or directory.slots is not None):
+    if not (is_wanted or is_cluster_lock or passphrases or directory.slots is not None):
         return False
     try:
-        return _begin(directory, passphrases, secrets)
+        return _begin(directory, passphrases, secrets, is_cluster_lock)
     except BaseException:
         directory.abort_create()
         raise
 
 
-def _begin(directory: DataDir, passphrases: Passphrases, secrets: ClusterSecrets | None) -> bool:
+def _begin(directory: DataDir, passphrases: Passphrases, secrets: ClusterSecrets | None, is_cluster_lock: bool) -> bool:
     page_encryption.require_support()
     slots, had_identity = directory.slots, directory.has_secret("identity", IDENTITY_NAME)
     if slots is None and had_identity:
@@ -59,6 +66,7 @@ def _begin(directory: DataDir, passphrases: Passphrases, secrets: ClusterSecrets
         disk_key = random_bytes.token_bytes(KEY_BYTES)
         slots = KeySlots(id_of(disk_key))
     unlock(directory.path, disk_key)
+    slots = replace(slots, is_cluster_lock=is_cluster_lock)
     directory.start_encrypted(replace(slots, passphrases=passphrases.slots_for(disk_key, slots.passphrases)))
     return is_given_up
 

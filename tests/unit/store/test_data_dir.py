@@ -15,7 +15,7 @@ from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.autolock.slots import read_slots
 from dfs_core.catalog.log_end_marker import LogPosition
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.encoding.marker_format import Marker
+from dfs_core.encoding.marker_format import FORMAT, Marker
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.replication.log.stamp_file import StampFile
@@ -29,6 +29,7 @@ from tests.support.odd_files import KINDS, lengthen, make_odd
 from .disks import FailingDisk
 
 MARKER = Marker(ClusterId(b"c" * 16), NodeId(b"n" * 32), "full", 5_000_000_000)
+NEWER = replace(MARKER, format=FORMAT + 1).encode()
 SECRETS = ClusterSecrets({1: b"s" * 32}, 1)
 
 
@@ -92,7 +93,7 @@ def test_a_node_is_created_in_a_directory_that_was_emptied_under_a_running_node(
         (r"interrupted.*dfs-core join", lambda made: [shutil.rmtree(made), DataDir.create(made).close()]),
         ("marker is damaged", lambda made: (made / "marker").write_bytes(b"")),
         # Its copy does not replace it.
-        ("upgrade dfs", lambda made: [DataDir.open(made).close(), (made / "marker").write_bytes(b"dfsF9 new form")]),
+        ("upgrade dfs", lambda made: [DataDir.open(made).close(), (made / "marker").write_bytes(NEWER)]),
         ("not mounted", lambda made: [DataDir.open(made).close(), (made / "marker").unlink()]),
         ("secrets is missing", lambda made: (made / "secrets").rmdir()),
     ],
