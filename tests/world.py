@@ -15,7 +15,7 @@ import shutil
 import sys
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, redirect_stderr, redirect_stdout
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, redirect_stderr, redirect_stdout, suppress
 from dataclasses import replace
 from functools import partial
 from itertools import count
@@ -44,6 +44,7 @@ from dfs_core.server import Node, NodeConfig
 from dfs_core.server.creation import cluster_init
 from dfs_core.server.creation.cluster_init import InitResult, init
 from dfs_core.server.creation.cluster_join import join
+from dfs_core.server.databases.db_repair import RestartRequired, restart_cause
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.store.base import ChunkStore, Durability
 from dfs_core.store.durable_io import DiskReserve
@@ -130,6 +131,7 @@ class World:
         self.addresses: dict[str, list[str]] = {}  # by that name too: the IP addresses of a node's machine
         self.clocks: dict[str, MachineClock] = defaultdict(MachineClock)  # by that name too
         self.folders: dict[NodeId, str] = {}  # names of the data directories below `place`
+        self.restarts = False  # nodes restart to convert their files, as in a process; they keep their ports
         self.variables: dict[str, str] = {}  # override the environment of the commands of `run`
         self._paused = set(CHUNK_WORKERS)
         self._runners: list[WorkerRunner] = []
@@ -178,6 +180,7 @@ class World:
         environment = replace(environment, own_addresses=lambda: self.addresses.get(name, ()))
         clock = self.clocks[name]
         environment = replace(environment, clock=clock, is_clock_synchronized=lambda: clock.is_synchronized)
+        environment = replace(environment, can_restart=lambda: self.restarts)
         if name in self.machines:
             environment = replace(environment, kernel_id=lambda: self.machines[name])
         if isinstance(store, RealDisks):
@@ -189,7 +192,29 @@ class World:
             node = await node_stack.enter_async_context(Node(NodeConfig.load(self.place / name), environment))
         self._node_stacks[node.node_id], self.nodes[node.node_id] = node_stack, node
         self.chunks[node.node_id], self.folders[node.node_id] = store, name
+        node._work.add_done_callback(partial(self._restart_if_required, node))
         return node
+
+    def _restart_if_required(self, node: Node, work: asyncio.Task[None]) -> None:
+        cause = restart_cause(work.exception()) if self.restarts and not work.cancelled() else None
+        if isinstance(cause, RestartRequired):
+            self._stack.push_async_callback(asyncio.wait_for, asyncio.create_task(self._restart(node, cause)), None)
+
+    async def _restart(self, node: Node, cause: RestartRequired) -> None:
+        name = self.folders[node.node_id]
+        self.listen_at(name, str(node.ready_line["listen"]))
+        with suppress(ExceptionGroup):  # it holds `cause`
+            await self.stop(node)
+        cause.prepare(self.place / name)
+        started = await self._start(name)
+        if node is self.node:
+            self.node = started
+
+    def listen_at(self, name: str, address: str) -> None:
+        """Give the node a fixed port from its next start on, as on a real machine."""
+        path = self.place / name / "node.toml"
+        others = [line for line in path.read_text().splitlines() if not line.startswith("listen")]
+        path.write_text("\n".join([f'listen = "{address}"', *others, ""]))
 
     def _without_own_pauses(self):
         """Keep the workers that this world pauses out of the problems of a node that starts in the block."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfs_core.encoding.autolock_switch_messages import AutolockSwitched
-from dfs_core.encoding.message_base import FULL, LOCAL, Message
+from dfs_core.encoding.message_base import FULL, LOCAL, Done, Message
 
 
 class LockPrepared(Message, frozen=True, tag="lock_prepared"):
@@ -72,5 +72,13 @@ class OfferLockKey(Message, frozen=True, tag="offer_lock_key"):
     machine: bytes
     is_test_machine: bool = False
     reply = LockKeyOffered
+    senders = FULL
+    protocol = 20
+
+
+class DropLockKey(Message, frozen=True, tag="drop_lock_key"):
+    """A request to delete the key that the receiver keeps for the sender under the cluster lock."""
+
+    reply = Done
     senders = FULL
     protocol = 20

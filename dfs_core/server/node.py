@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Self
@@ -92,11 +92,11 @@ class Node:
         self._control = ""  # the path of the control socket
         self._gateway_failure = ""  # why the services of the settings `s3` and `drive` are not running
 
-    async def start(self) -> None:
+    async def start(self, release_port: Callable[[], Awaitable[None]] | None = None) -> None:
         """Open the data directory and listen. On return the node answers requests, but may not know a leader yet.
 
         Raises StoreError or ConfigError, with advice in the text, after closing everything that was opened. Raises
-        Expelled if the cluster has rejected this node before.
+        Expelled if the cluster has rejected this node before. `release_port()` is called just before it listens.
         """
         try:
             self._state = "starting"
@@ -115,12 +115,11 @@ class Node:
             )
             parts.problems.check_node(self._gateway_problems)
             dispatcher.set(build_dispatcher(parts, self._forwarded, self._gateway))
-            self._autolock_switch = AutolockSwitchApi(
-                local, parts.autolock.key_file_check, can_restart=self._gateway is not None
-            )
-            dispatcher.get().add(self._autolock_switch)
+            dispatcher.get().add(AutolockSwitchApi(local, parts.autolock.key_file_check, parts.autolock.conversions))
             if self._environment.local_clients:
                 await self._watch_gateways(parts, dispatcher.get())
+            if release_port is not None:
+                await release_port()
             await self._go_online(parts, dispatcher.get(), host, port)
         except BaseException:
             await self.stop()
@@ -175,7 +174,7 @@ class Node:
         mesh = parts.context.peers
         parts.context.members.listen(parts.handlers.peer_events.members_changed)
         mesh.add_bootstrap(self._config.bootstrap)
-        bound = await mesh.listen(host, port)
+        bound = await mesh.listen(host, port, parts.autolock.lock_keeper.serve_if_key_request)
         if self._config.map_port == "on":
             self._mapping = PortMapping(bound, find_router, self._clock)
             parts.context.tasks.add(self._mapping.task)
@@ -223,9 +222,10 @@ class Node:
             group.create_task(parts.checks.clocks.run(), name="clocks")
             group.create_task(parts.checks.storage_monitor.run(), name="storage")
             group.create_task(parts.handlers.disks.run(), name="disks")
-            group.create_task(self._autolock_switch.run(), name="autolock switch")
+            group.create_task(parts.autolock.conversions.run(), name="autolock switch")
             group.create_task(parts.network.announcer.run(), name="addresses")
             group.create_task(parts.autolock.keeper.run(), name="keeper")
+            group.create_task(parts.autolock.lock_keeper.run(), name="lock keeper")
             if parts.autolock.slot_renewal is not None:
                 group.create_task(parts.autolock.slot_renewal.run(), name="slots")
             if parts.autolock.key_file_check is not None:

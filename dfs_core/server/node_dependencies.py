@@ -46,6 +46,7 @@ class Environment:
     # disk space in the data directory that is reserved for the log
     reserve: Callable[[Path], DiskReserve | None] = DiskReserve
     local_clients: bool = True  # whether to listen on the control socket in the data directory
+    can_restart: Callable[[], bool] = lambda: False  # whether the caller of `Node.run` handles RestartRequired
     local_requests: Callable[[Handler], Handler] = lambda handler: handler  # wraps the control socket's handler
     send_alert: Callable[..., Awaitable[str]] | None = None  # replaces `delivery.send`, also in a simulation
     host_name: Callable[[], str] = socket.gethostname

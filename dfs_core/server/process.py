@@ -22,9 +22,11 @@ from dfs_core.errors import DfsError, Expelled, FileDamaged, NodeLocked, StoreFu
 from dfs_core.limits import FULL_WAIT_S
 from dfs_core.machine.rejection_mark import rejection_message
 from dfs_core.replication import event_bus
+from dfs_core.server.autolock.standby_keeper import StandbyKeeper
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.databases.db_repair import NEXT_LOG_NAME, DatabaseRepairs, RestartRequired, restart_cause
 from dfs_core.server.node import Node
+from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.durable_io import DiskReserve, using_reserve
@@ -135,28 +137,34 @@ async def _start_node(config: NodeConfig, gateway: GatewayProcess, stop_requeste
     Returns None if `stop_requested` is set before the node could start.
     """
 
+    standby = StandbyKeeper(config)
+
     async def start() -> Node:
+        standby.start()
         await asyncio.to_thread(_settle_forced_recovery, config.data_dir)
-        node = Node(config, gateway=gateway)
-        await node.start()
+        node = Node(config, Environment(can_restart=lambda: True), gateway)
+        await node.start(release_port=standby.stop)
         return node
 
     warned = False
-    while not stop_requested.is_set():
-        try:
-            return await using_reserve(DiskReserve(config.data_dir), start)
-        except NodeLocked:
-            from dfs_core.server.autolock.locked_node import wait_until_unlocked  # most nodes have no autolock
+    try:
+        while not stop_requested.is_set():
+            try:
+                return await using_reserve(DiskReserve(config.data_dir), start)
+            except NodeLocked:
+                from dfs_core.server.autolock.locked_node import wait_until_unlocked  # most nodes have no autolock
 
-            await wait_until_unlocked(config, stop_requested)
-        except StoreFull as error:
-            if not warned:
-                _log.warning("the node will start as soon as there is free disk space: %s", error)
-                notify_status(f"waiting for free disk space: {error}")
-            warned = True
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(FULL_WAIT_S):
-                    await stop_requested.wait()
+                await wait_until_unlocked(config, stop_requested, standby)
+            except StoreFull as error:
+                if not warned:
+                    _log.warning("the node will start as soon as there is free disk space: %s", error)
+                    notify_status(f"waiting for free disk space: {error}")
+                warned = True
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(FULL_WAIT_S):
+                        await stop_requested.wait()
+    finally:
+        await standby.stop()
     return None
 
 

@@ -58,6 +58,7 @@ _NODE_TIMING = Timing(hello_s=HANDSHAKE_TIMEOUT_S)
 _ACCEPT_PAUSE_S = 0.5  # after `accept` fails, as when file descriptors run out
 
 
+KeyRequests = Callable[[socket.socket], Awaitable[bool]]  # serves a connection if it is one of `key_channel.py`
 Greet = Callable[[socket.socket], Awaitable[Link | None]]
 
 
@@ -242,6 +243,7 @@ class LinkCallbacks:
     lanes: LaneServer | None = None  # serves connections that are lanes
     name: Callable[[NodeId], str] = lambda node: node.short  # of a member
     refused: Callable[[NodeId, NoCommonProtocol], None] = lambda node, error: None  # a member has dialled in vain
+    key_requests: KeyRequests | None = None
 
 
 class Listener:
@@ -283,6 +285,8 @@ class Listener:
     async def _greet(self, accepted: socket.socket, via: NodeId | None = None) -> Link | None:
         callbacks = self._callbacks
         if callbacks.lanes is not None and await callbacks.lanes.serve_if_lane(accepted):
+            return None
+        if via is None and callbacks.key_requests is not None and await callbacks.key_requests(accepted):
             return None
         loop = asyncio.get_running_loop()
         address = address_of(accepted, via)

@@ -11,6 +11,7 @@ checked against the current list. `set_members` closes the links to removed memb
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
 import socket
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Sequence
@@ -44,7 +45,7 @@ from dfs_core.transport.dial_slots import DialSlots
 from dfs_core.transport.exchange import Buffer, Handler
 from dfs_core.transport.hello import CODECS, Hello, HelloFields
 from dfs_core.transport.link import Link, Notified
-from dfs_core.transport.listener import LinkCallbacks, Network, TlsNetwork
+from dfs_core.transport.listener import KeyRequests, LinkCallbacks, Network, TlsNetwork
 from dfs_core.transport.progress import call_with_progress
 from dfs_core.transport.relay import RelayServer, is_direct, open_tunnel
 from dfs_core.transport.sender_authorization import RECOVERY
@@ -345,12 +346,13 @@ class Mesh:
 
     # -- configuration
 
-    async def listen(self, host: str, port: int) -> int:
+    async def listen(self, host: str, port: int, key_requests: KeyRequests | None = None) -> int:
         """Start accepting links, and return the port (chosen by the system if `port` is 0).
 
         Raises StoreError if the address cannot be bound.
         """
-        return await self._network.listen(host, port, self._callbacks, self._accepted)
+        callbacks = dataclasses.replace(self._callbacks, key_requests=key_requests)
+        return await self._network.listen(host, port, callbacks, self._accepted)
 
     def set_members(self, members: Sequence[Member]) -> None:
         """Apply a new member list, which determines the trusted certificates, the roles and the nodes to dial.

@@ -479,7 +479,7 @@ async def open_tls(
         except TimeoutError:
             failed[address] = f"no connection within {limit_s:g} s"
         except OSError as error:
-            failed[address] = _error_text(error)
+            failed[address] = error_text(error)
         else:
             return transport, wire
     reasons = list(failed.values())
@@ -521,7 +521,7 @@ async def open_socket(host: str, port: int, *, name: str, timeout_s: float) -> s
         try:
             return await _connect_tcp(address, port, timeout_s)
         except OSError as error:  # includes TimeoutError
-            failed = _error_text(error) or f"no response within {timeout_s:g} s"
+            failed = error_text(error) or f"no response within {timeout_s:g} s"
     raise PeerUnreachable(name, failed)
 
 
@@ -549,7 +549,7 @@ async def _resolve(host: str, port: int, name: str) -> list[str]:
     except TimeoutError as error:
         raise PeerUnreachable(name, f"no name server answers for {host}") from error
     except OSError as error:
-        raise PeerUnreachable(name, _error_text(error)) from error
+        raise PeerUnreachable(name, error_text(error)) from error
     return list(dict.fromkeys(_numeric(sockaddr) for *_, sockaddr in found))[:ADDRESSES_MAX]
 
 
@@ -559,7 +559,7 @@ def _numeric(sockaddr: tuple[Any, ...]) -> str:
     return f"{host}%{scope}" if scope and "%" not in host else host
 
 
-def _error_text(error: OSError) -> str:
+def error_text(error: OSError) -> str:
     """Return the error's text without the address that asyncio adds to it.
 
     Resolver errors have negative numbers, for which `os.strerror` has no text.

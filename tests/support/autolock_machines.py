@@ -41,10 +41,7 @@ class Machines:
         return node
 
     def listen_at(self, name: str, address: str) -> None:
-        """Give the node a fixed port, as on a real machine."""
-        path = self.world.place / name / "node.toml"
-        others = [line for line in path.read_text().splitlines() if not line.startswith("listen")]
-        path.write_text("\n".join([f'listen = "{address}"', *others, ""]))
+        self.world.listen_at(name, address)
 
     async def has_keepers(self, name: str, *keepers: str) -> None:
         wanted = sorted((self.node(each).node_id.digest, True) for each in keepers)
@@ -68,8 +65,11 @@ class Machines:
             self.waiting[name] = asyncio.create_task(wait_until_unlocked(config, asyncio.Event()))
 
     async def returns(self, *names: str) -> None:
-        for name in names:
-            await advance_until(self.waiting[name].done)
+        """Start each node as soon as it is unlocked, because the others may need it for that."""
+        left = list(names)
+        while left:
+            name = await advance_until(lambda: next((each for each in left if self.waiting[each].done()), ""))
+            left.remove(name)
             await self.waiting.pop(name)
             await self.world.start(name)
 

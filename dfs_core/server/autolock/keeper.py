@@ -19,13 +19,13 @@ import hmac
 import ipaddress
 import math
 import os
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
 import msgspec
 
 from dfs_core.autolock.slots import KEY_BYTES, derive
+from dfs_core.disk.mounts import kernel_id
 from dfs_core.encoding.autolock_messages import (
     AllowUnlock,
     AskUnlockKey,
@@ -44,6 +44,7 @@ from dfs_core.model.members.member import split_host_port
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.autolock.kept_keys import KeptKey, KeptKeys, rules_in, save_kept_keys
 from dfs_core.server.autolock.key_request import REPLY_TIMEOUT_S, ticket_digest
+from dfs_core.server.autolock.member_rules import MemberRules, no_key_error
 from dfs_core.server.dispatch import answers
 from dfs_core.server.node_names import NameRegistry
 from dfs_core.store.data_dir import DataDir
@@ -51,7 +52,6 @@ from dfs_core.transport.exchange import Exchange
 from dfs_core.util.shield import finish_future
 from dfs_core.util.task_record import TaskRecord
 
-STARTUP_S = 3.0  # until then, this node may not have connected to a running node, or have learned of a removal
 OFFER_S = 60.0  # from an offer to its rehearsal, which is exempt from the rules
 WAIVER_S = 900.0
 ASKING_S = 30.0  # a locked node repeats its request well within this time
@@ -80,9 +80,16 @@ class _Offer:
     until: float
 
 
-def machine_digest(kernel_id: str) -> bytes:
-    """Return a value that is equal for the running nodes of one machine, including a vault in a bucket."""
-    return derive(os.fsencode(kernel_id), "machine")
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """`digest` is equal for the running nodes of one machine, including a vault in a bucket."""
+
+    digest: bytes
+    is_pretended: bool  # by a test, whose nodes share a real machine
+
+    @classmethod
+    def of(cls, kernel: str) -> Machine:
+        return cls(derive(os.fsencode(kernel), "machine"), kernel != kernel_id())
 
 
 def network_of(address: str) -> str:
@@ -106,11 +113,10 @@ class Keeper:
         directory: DataDir,
         kept: KeptKeys,
         names: NameRegistry,
-        machine: bytes,
-        members_applied: Callable[[], Awaitable[None]] | None,
+        machine: Machine,
+        member_rules: MemberRules,
     ) -> None:
-        """`members_applied()` returns once the member list follows the catalog. It is None without a catalog."""
-        self._members_applied = members_applied
+        self._member_rules = member_rules
         self._context = context
         self._clock = context.clock
         self._directory = directory
@@ -143,7 +149,7 @@ class Keeper:
         return bool(self._kept.keys)
 
     def keeps_key_for(self, node: NodeId) -> bool:
-        return node.digest in self._kept.keys and self._is_member(node)
+        return node.digest in self._kept.keys and self._member_rules.is_member(node)
 
     # -- renewal
 
@@ -157,7 +163,7 @@ class Keeper:
             self._offers[node] = _Offer(ticket_digest(request.ticket), request.key, self._clock.now() + OFFER_S)
             self._kept.rules = request.rules
             old_key = self._kept.keys.get(node.digest)
-        await exchange.respond(UnlockKeyOffered(old_key.ticket_digest if old_key else b"", self._machine))
+        await exchange.respond(UnlockKeyOffered(old_key.ticket_digest if old_key else b"", self._machine.digest))
 
     async def _accept_rehearsal(self, digest: bytes, address: str) -> bytes | None:
         """Replace a node's key by the one that it has offered with this ticket. Returns None if there is no offer.
@@ -210,19 +216,13 @@ class Keeper:
     async def _key_for_locked_node(self, digest: bytes, address: str) -> bytes:
         """Apply the four rules, and return the key for a ticket's `digest`. Raises NotAllowed with the reason."""
         context = self._context
-        await self._clock.sleep(max(0.0, context.started_at + STARTUP_S - self._clock.now()))
+        await self._member_rules.wait_for_startup()
         rules = await self._current_rules(digest)
         node = self._owner(digest)
-        alive = context.peers.alive()
-        if node is None or not self._is_member(node):
-            error = NotAllowed("has no key for it: the node was removed, or this is an old copy of its data directory")
-            error.is_removed = True
-            raise error
+        if node is None or not self._member_rules.is_member(node):
+            raise no_key_error()
         context.peers.releases.record_compatible(node)  # a locked node has no other handshake after its upgrade
-        if node in alive:
-            raise NotAllowed("is still connected to it, so this may be a copy of its data directory")
-        if any(map(self._has_newer_member_list, alive)):  # which may lack the node
-            raise NotAllowed("is catching up with the list of members")
+        self._member_rules.check_absent(node)
         self._count_absences()
         kept_key = self._kept.keys[node.digest]
         waived_until = self._waived_until.pop(node, -math.inf)  # a waiver serves one request
@@ -238,18 +238,12 @@ class Keeper:
     async def _current_rules(self, digest: bytes) -> UnlockRules:
         """Return the rules. A full node first catches up with the log, and so also updates its member list."""
         context = self._context
-        if not isinstance(context, FullContext) or self._members_applied is None:
+        if not isinstance(context, FullContext):
             return self._kept.rules
         if self._owner(digest) is None:  # anybody can send an unknown ticket, so it must cause no work
             return self._kept.rules
-        if context.consensus.leader is not None:
-            await context.consensus.catch_up()  # `remove` may just have returned on another node
-        await self._members_applied()
+        await self._member_rules.catch_up()
         return await read_rules(context)
-
-    def _has_newer_member_list(self, peer: NodeId) -> bool:
-        link = self._context.peers.link(peer)
-        return link is not None and link.hello.read_to > self._context.members.revision
 
     def _owner(self, digest: bytes) -> NodeId | None:
         """Return the node whose ticket has this `digest`, or None if no key is kept for it."""
@@ -314,7 +308,7 @@ class Keeper:
             self._count_absences()
             now = self._clock.now()
             interval_s = self._save_interval_s()
-            has_changed = were_away != set(self._counted_at) or any(map(self._is_removed, self._kept.keys))
+            has_changed = were_away != set(self._counted_at) or any(map(self._member_rules.is_removed, self._kept.keys))
             if has_changed or self._task.error or now - saved_at >= interval_s:
                 await self._save_without_removed()
                 saved_at = now
@@ -332,7 +326,9 @@ class Keeper:
     async def _save_without_removed(self) -> None:
         with self._task.attempt(StoreError):
             async with self._changing:
-                await self._save({owner: key for owner, key in self._kept.keys.items() if not self._is_removed(owner)})
+                await self._save(
+                    {owner: key for owner, key in self._kept.keys.items() if not self._member_rules.is_removed(owner)}
+                )
 
     def _count_absences(self) -> None:
         now = self._clock.now()
@@ -348,15 +344,6 @@ class Keeper:
             else:
                 key.away_s += now - last_counted_at.get(node, now)
                 self._counted_at[node] = now
-
-    def _is_removed(self, owner: bytes) -> bool:
-        """Return whether `owner` was removed. An unknown node was not: this node may have lost its member list."""
-        member = self._context.members.member(NodeId(owner))
-        return member is not None and not member.listed
-
-    def _is_member(self, node: NodeId) -> bool:
-        member = self._context.members.member(node)
-        return member is not None and member.listed
 
 
 def _broken_rule(key: KeptKey, network: str, rules: UnlockRules) -> str:

@@ -7,7 +7,7 @@ taken besides, because only they can end a power cut without a person.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
@@ -23,3 +23,9 @@ def choose_keepers(node: NodeId, candidates: Iterable[Member]) -> set[NodeId]:
     vaults = [each.node for each in ring if each.role == "vault"]
     far = [each for distance, each in enumerate(full, 1) if distance.bit_count() == 1]
     return {*full[:NEIGHBOURS], *far, *vaults[:VAULTS_MAX]}
+
+
+def choose_lock_keepers(node: NodeId, candidates: Iterable[Member], voters: Collection[bytes]) -> set[NodeId]:
+    """Return the keepers of `node` under the cluster lock. They include all voters, so any majority opens itself."""
+    able = [each for each in candidates if each.node != node and (each.role == "full" or each.witness)]
+    return choose_keepers(node, able) | {each.node for each in able if each.node.digest in voters}

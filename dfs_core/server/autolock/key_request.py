@@ -11,8 +11,10 @@ from dfs_core.limits import HANDSHAKE_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import split_host_port
 from dfs_core.transport.hello import Hello, HelloFields
+from dfs_core.transport.key_channel import ask_for_key
 from dfs_core.transport.link import connect_tls
 from dfs_core.transport.tls import joiner_context
+from dfs_core.util.format import escaped
 
 REPLY_TIMEOUT_S = 10.0
 
@@ -42,15 +44,28 @@ async def ask_keeper(slot: KeeperSlot, addresses: Sequence[str]) -> bytes:
 
 
 async def _ask_at(slot: KeeperSlot, address: str) -> bytes:
+    key = await (_ask_on_key_channel if slot.pin else _ask_as_joiner)(slot, address)
+    if disk_key := slot.open(key):
+        return disk_key
+    raise NotAllowed("sent a wrong key")
+
+
+async def _ask_as_joiner(slot: KeeperSlot, address: str) -> bytes:
     host, port = split_host_port(address)
     hello = Hello.of(HelloFields(), purpose="join")
     link = await connect_tls(
         host, port, context=joiner_context(), expected=NodeId(slot.keeper), hello=hello, handshake_s=HANDSHAKE_TIMEOUT_S
     )
     try:
-        told = await link.call(AskUnlockKey(slot.ticket), timeout_s=REPLY_TIMEOUT_S)
+        return (await link.call(AskUnlockKey(slot.ticket), timeout_s=REPLY_TIMEOUT_S)).key
     finally:
         await link.close("asked for a key")
-    if disk_key := slot.open(told.key):
-        return disk_key
-    raise NotAllowed("sent a wrong key")
+
+
+async def _ask_on_key_channel(slot: KeeperSlot, address: str) -> bytes:
+    answer = await ask_for_key(address, NodeId(slot.pin), slot.ticket)
+    if answer.refusal:
+        error = NotAllowed(escaped(answer.refusal))
+        error.is_removed = answer.is_unknown
+        raise error
+    return answer.key

@@ -1,7 +1,8 @@
 """A node that waits for its disk key, before `Node.start`.
 
-It holds the lock of its data directory, but changes nothing there and opens no port. It answers every local request
-except Unlock with NodeLocked. The key may come from a keeper, a person, the key file, or another process.
+It holds the lock of its data directory, but changes nothing there. Only its standby keeper opens a port. It answers
+every local request except Unlock with NodeLocked. The key may come from a keeper, a person, the key file, or another
+process.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from dfs_core.encoding.message_base import Done
 from dfs_core.errors import DfsError, NodeLocked, NotAllowed, PeerError, PeerTimeout, PeerUnreachable
 from dfs_core.model.ids import NodeId
 from dfs_core.server.autolock.key_request import ask_keeper, reason_of
+from dfs_core.server.autolock.standby_keeper import StandbyKeeper
 from dfs_core.server.autolock.typed_key import key_from_text
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.members.addresses import uses_mdns
@@ -35,14 +37,24 @@ _log = logging.getLogger(__name__)
 
 RETRY_S, SLOW_RETRY_S = 1.0, 5.0
 FAST_ROUNDS = 120  # after a power cut, the keepers need about as long to boot
-SEARCH_EVERY_ROUNDS = 10
+SEARCH_EVERY_ROUNDS, LOCK_SEARCH_EVERY_ROUNDS = 10, 3
 SEARCH_S = 3.0
 KEY_FILE = "the key file"
 
 
-async def wait_until_unlocked(config: NodeConfig, stop_requested: asyncio.Event) -> None:
-    """Return when the node's data directory is unlocked, or when `stop_requested` is set."""
-    with await asyncio.to_thread(DataDir.open, config.data_dir, even_if_locked=True) as directory:
+async def wait_until_unlocked(
+    config: NodeConfig, stop_requested: asyncio.Event, standby: StandbyKeeper | None = None
+) -> None:
+    """Return when the node's data directory is unlocked, or when `stop_requested` is set.
+
+    Meanwhile the node hands out the keys that it keeps. A caller that goes on with that passes its running `standby`.
+    """
+    async with AsyncExitStack() as stack:
+        directory = stack.enter_context(await asyncio.to_thread(DataDir.open, config.data_dir, even_if_locked=True))
+        if standby is None:
+            standby = StandbyKeeper(config)
+            standby.start()
+            stack.push_async_callback(standby.stop)
         if directory.slots is not None:
             await LockedNode(config, directory.slots).run(stop_requested)
 
@@ -121,10 +133,15 @@ class LockedNode:
                     errors.append(error)
             # The keeper knows only one of two tickets, and its refusal of the other one says nothing.
             failure = min(errors, key=lambda error: isinstance(error, NotAllowed) and error.is_removed)
-            self._report(name, _why_no_key(failure))
-            if isinstance(failure, PeerError) and rounds % SEARCH_EVERY_ROUNDS == 2:
+            self._report(name, _why_no_key(failure, self._slots.is_cluster_lock))
+            if self._should_search(failure, rounds):
                 addresses = tuple(dict.fromkeys((*await self._search(slots[0]), *slots[0].addresses)))
             await asyncio.sleep(RETRY_S if rounds < FAST_ROUNDS else SLOW_RETRY_S)
+
+    def _should_search(self, failure: DfsError, rounds: int) -> bool:
+        if self._slots.is_cluster_lock:  # also after a refusal: of the saved addresses, only a VPN's may be left
+            return rounds % LOCK_SEARCH_EVERY_ROUNDS == 2
+        return isinstance(failure, PeerError) and rounds % SEARCH_EVERY_ROUNDS == 2
 
     async def _search(self, slot: KeeperSlot) -> tuple[str, ...]:
         """Return the addresses at which a keeper that has moved answers, from mDNS or the setting `bootstrap`."""
@@ -156,10 +173,9 @@ class LockedNode:
         self._report(KEY_FILE, f"{path} has the wrong key")
 
 
-def _why_no_key(error: DfsError) -> str:
+def _why_no_key(error: DfsError, is_cluster_lock: bool) -> str:
     """Return what follows the name of a keeper that gave no key."""
-    if isinstance(
-        error, PeerUnreachable | PeerTimeout
-    ):  # a locked node opens no port, so it looks like one that is off
-        return f"is off or locked too, or {reason_of(error)}"
+    if isinstance(error, PeerUnreachable | PeerTimeout):
+        # With autolock, a locked node opens no port, so it looks like one that is off.
+        return f"is off{'' if is_cluster_lock else ' or locked too'}, or {reason_of(error)}"
     return reason_of(error) if isinstance(error, NotAllowed | PeerError) else f"has failed ({error})"

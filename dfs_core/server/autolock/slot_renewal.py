@@ -20,14 +20,14 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from dfs_core.autolock.disk_key import available_key
-from dfs_core.autolock.slots import KEY_BYTES, KeeperSlot, KeySlots
-from dfs_core.encoding.autolock_messages import DropUnlockKey, OfferUnlockKey, UnlockRules
+from dfs_core.autolock.slots import KeeperSlot, KeySlots
+from dfs_core.encoding.autolock_messages import UnlockRules
 from dfs_core.errors import DfsError, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.autolock.keeper import read_rules
-from dfs_core.server.autolock.keeper_choice import choose_keepers
-from dfs_core.server.autolock.key_request import REPLY_TIMEOUT_S, ask_keeper, reason_of, ticket_digest
+from dfs_core.server.autolock.keeper import Machine, read_rules
+from dfs_core.server.autolock.key_offers import SAME_MACHINE, KeyOffers, rehearsal_problem
+from dfs_core.server.autolock.key_request import ask_keeper, ticket_digest
 from dfs_core.server.autolock.sheet_slots import SecretOf, wanted_sheet_slots
 from dfs_core.server.node_names import NameRegistry
 from dfs_core.store.data_dir import DataDir
@@ -36,8 +36,6 @@ from dfs_core.util.task_record import TaskRecord
 
 RENEW_S = 86_400.0
 RETRY_S_MIN, RETRY_S_MAX = 2.0, 3600.0
-TICKET_BYTES = 16
-SAME_MACHINE = "is on the same machine, and would be stolen with it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,10 +60,10 @@ class SlotRenewal:
     """Renews the slots of this node. Only a full node with autolock and a catalog has one."""
 
     def __init__(
-        self, context: FullContext, directory: DataDir, secret_of: SecretOf, names: NameRegistry, machine: bytes
+        self, context: FullContext, directory: DataDir, secret_of: SecretOf, names: NameRegistry, machine: Machine
     ) -> None:
         self._context, self._directory, self._secret_of, self._names = context, directory, secret_of, names
-        self._machine, self._watch = machine, context.watch(1.0)
+        self._offers, self._watch = KeyOffers(context, machine, self._slots.is_cluster_lock), context.watch(1.0)
         self._disk_key = b""
         self._attempts: dict[NodeId, _Attempt] = {}
         self._running: set[NodeId] = set()
@@ -147,16 +145,17 @@ class SlotRenewal:
         links = {node: link for node in context.peers.alive() if (link := context.peers.link(node))}
         self._note_restarts(links)
         unable = {node for node, problem in self._problems.items() if problem == SAME_MACHINE}
-        able = self._members() - unable
-        chosen = choose_keepers(context.node, (each for each in context.members.layout.members if each.node in able))
+        chosen = self._offers.choose(self._members() - unable)
         wanted = chosen | {NodeId(slot.keeper) for slot in self._slots.keepers}
+        if self._slots.is_cluster_lock and chosen.isdisjoint(self.rehearsed_keepers()):
+            chosen = wanted - unable  # a former keeper stays until another one works
         for node in self._rehearsals.keys() - (wanted & links.keys()):
             del self._rehearsals[node]
         for node in wanted & links.keys() - self._running:
             link, last = links[node], self._attempts.get(node)
-            dialled = (link.address,) if link.dialled and link.via is None else ()
-            addresses = tuple(dict.fromkeys((*dialled, *context.peers.addresses(node))))
-            now = _Circumstances(link, addresses, self._names.label(node), rules, node in chosen)
+            now = _Circumstances(
+                link, self._offers.addresses(node, link), self._names.label(node), rules, node in chosen
+            )
             is_due = last is None or last.circumstances != now or last.due_at <= context.clock.now()
             if is_due:
                 due[node] = now
@@ -180,7 +179,7 @@ class SlotRenewal:
         except DfsError as error:
             retry_s = min(max(2 * last.retry_s if last else 0.0, RETRY_S_MIN), RETRY_S_MAX)
             if node in context.peers.alive():  # a keeper that has just stopped still has its key
-                self._problems[node] = f"failed the rehearsal: {reason_of(error)}"
+                self._problems[node] = rehearsal_problem(error)
                 has_worked = any(slot.keeper == node.digest and slot.is_rehearsed for slot in self._slots.keepers)
                 if has_worked or isinstance(error, StoreError):  # a member without an open port is just no keeper
                     task.failed(error)
@@ -191,25 +190,22 @@ class SlotRenewal:
             context.changes.notify()
 
     async def _renew(self, node: NodeId, circumstances: _Circumstances) -> None:
-        context = self._context
-        ticket, key = context.token(TICKET_BYTES), context.token(KEY_BYTES)
-        offer = OfferUnlockKey(ticket, key, circumstances.rules)
-        answer = await context.peers.call(node, offer, timeout_s=REPLY_TIMEOUT_S)
-        if answer.machine == self._machine and not context.members.layout.has_role(node, "full"):
+        offered = await self._offers.offer(
+            node, self._disk_key, circumstances.addresses, circumstances.name, circumstances.rules
+        )
+        if offered is None:
             self._problems[node] = SAME_MACHINE
             await self._dismiss(node)  # the offered key has no slot, so it opens nothing
             return
-        new = KeeperSlot.new(self._disk_key, node.digest, circumstances.addresses, ticket, key)
-        new = replace(new, name=circumstances.name)
-        mine = (slot for slot in self._slots.keepers if slot.keeper == node.digest)
-        await self._set_slots(node, *(slot for slot in mine if ticket_digest(slot.ticket) == answer.held), new)
+        new, mine = offered.slot, (slot for slot in self._slots.keepers if slot.keeper == node.digest)
+        await self._set_slots(node, *(slot for slot in mine if ticket_digest(slot.ticket) == offered.held), new)
         await ask_keeper(new, new.addresses)
         await self._set_slots(node, replace(new, is_rehearsed=True))
         self._problems.pop(node, None)
 
     async def _dismiss(self, node: NodeId) -> None:
         """Make a keeper delete its key, which would otherwise go on opening older copies of this disk."""
-        await self._context.peers.call(node, DropUnlockKey(), timeout_s=REPLY_TIMEOUT_S)
+        await self._offers.withdraw(node)
         await self._set_slots(node)
 
     async def _set_slots(self, node: NodeId, *new: KeeperSlot) -> None:

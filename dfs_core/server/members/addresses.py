@@ -226,6 +226,12 @@ def uses_mdns(config: NodeConfig) -> bool:
     return not any(host.startswith("127.") for host in interfaces)
 
 
+def mdns_addresses(listen: str, shared: str = "") -> tuple[str, ...]:
+    """Return the addresses that a node announces by mDNS. `listen` includes its port. Does blocking I/O."""
+    found = announced_addresses(listen, int(listen.rpartition(":")[2]), (), shared)
+    return tuple(address for address in found if not address.startswith("["))
+
+
 class LanDiscovery:
     """Announce this node on the local network by mDNS, and dial the addresses that other members announce.
 
@@ -255,7 +261,7 @@ class LanDiscovery:
         discovery: Discovery | None = None
         try:
             while True:
-                addresses = await asyncio.to_thread(self._addresses)
+                addresses = await asyncio.to_thread(mdns_addresses, self._listen, self._shared())
                 if discovery is None or addresses != self._own.addresses or self._must_retry.is_set():
                     self._must_retry.clear()
                     if discovery is not None:  # the library uses only the interfaces that existed when it started
@@ -270,10 +276,6 @@ class LanDiscovery:
         finally:
             if discovery is not None:
                 await discovery.close()
-
-    def _addresses(self) -> tuple[str, ...]:
-        found = announced_addresses(self._listen, int(self._listen.rpartition(":")[2]), (), self._shared())
-        return tuple(address for address in found if not address.startswith("["))
 
     def _on_announcement(self, announcement: Announcement) -> None:
         if announcement.cluster != self._tag or announcement.node == self._own.node:

@@ -103,6 +103,8 @@ def build_dispatcher(
         *([GatewaySettingsApi(local.data_dir, gateway)] if full else []),
         parts.handlers.disks,
         parts.autolock.keeper,
+        parts.autolock.lock_keeper,
+        *([parts.autolock.own_lock] if parts.autolock.own_lock else []),
         *parts.storage.chunk_service.handlers,
         *(_file_handlers(parts, full) + _cluster_handlers(parts, full, meter) if full else ()),
     ):

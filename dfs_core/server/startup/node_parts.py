@@ -30,9 +30,14 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.peer_bans import PeerBansApi
-from dfs_core.server.autolock.keeper import Keeper, machine_digest
+from dfs_core.server.autolock.conversion_restart import Conversions
+from dfs_core.server.autolock.keeper import Keeper, Machine
 from dfs_core.server.autolock.kept_keys import load_kept_keys
 from dfs_core.server.autolock.key_file_check import KeyFileCheck
+from dfs_core.server.autolock.lock_keeper import LockKeeper
+from dfs_core.server.autolock.lock_keys import load_lock_keys
+from dfs_core.server.autolock.member_rules import MemberRules
+from dfs_core.server.autolock.own_lock import OwnLock
 from dfs_core.server.autolock.own_report import autolock_facts
 from dfs_core.server.autolock.slot_renewal import SlotRenewal
 from dfs_core.server.client_registry import ClientRegistry
@@ -122,6 +127,9 @@ class _AutolockParts:
     """The parts that let this node and its peers unlock their encrypted data directories after a restart."""
 
     keeper: Keeper
+    lock_keeper: LockKeeper
+    conversions: Conversions
+    own_lock: OwnLock | None  # None without a catalog
     slot_renewal: SlotRenewal | None  # None without autolock, and while the node has no catalog
     key_file_check: KeyFileCheck | None  # None without autolock
 
@@ -388,15 +396,24 @@ async def _build_autolock_parts(
     context: NodeContext, local: LocalState, environment: Environment, full: FullParts | None
 ) -> _AutolockParts:
     data_dir, info = local.data_dir, local.info
-    machine = machine_digest(environment.kernel_id())
+    machine = Machine.of(environment.kernel_id())
     kept_keys = await asyncio.to_thread(load_kept_keys, data_dir)
-    members_applied = full.apply_listener.members_applied if full else None
-    keeper = Keeper(context, data_dir, kept_keys, info.names, machine, members_applied)
+    member_rules = MemberRules(context, full.apply_listener.members_applied if full else None)
+    keeper = Keeper(context, data_dir, kept_keys, info.names, machine, member_rules)
+    lock_keys = await asyncio.to_thread(load_lock_keys, data_dir.path)
+    conversions = Conversions(data_dir.path, environment.can_restart)
     slot_renewal = None
     if full is not None and data_dir.slots is not None:
         slot_renewal = SlotRenewal(full.context, data_dir, full.replica.keyring.get, info.names, machine)
     key_file_check = KeyFileCheck(context, data_dir, info.config.key_file) if data_dir.slots else None
-    return _AutolockParts(keeper=keeper, slot_renewal=slot_renewal, key_file_check=key_file_check)
+    return _AutolockParts(
+        keeper=keeper,
+        lock_keeper=LockKeeper(context, data_dir, lock_keys, member_rules, machine),
+        conversions=conversions,
+        own_lock=OwnLock(full.context, data_dir, info.names, machine, slot_renewal, conversions) if full else None,
+        slot_renewal=slot_renewal,
+        key_file_check=key_file_check,
+    )
 
 
 def _add_task_records(context: NodeContext, local: LocalState, network: _NetworkParts, storage: _StorageParts) -> None:
