@@ -285,7 +285,7 @@ class _FileRecovery:
         # Without --lost, a vault's snapshot is not compared: it may be meant to replace newer versions.
         compare = self._compare if is_node_catalog and not options.everything else None
         async with self._client_of(catalog) as client:
-            return await _write_files(client, options.target, options.keys, options.where, compare)
+            return await _write_files(client, options.target, self._options.keys, options.where, compare)
 
     async def _write_lost_files(self, snapshot: VaultSnapshot, catalog: Path, cluster: Client, target: Path) -> int:
         from dfs_core.cli.commands.recovery_lost_files import LostFileRecovery
@@ -297,14 +297,19 @@ class _FileRecovery:
             return await recovery.run(options.keys, as_json=options.as_json)
 
     async def _use_earlier_versions(self, snapshot: VaultSnapshot, catalog: Path, at_ms: int | None) -> None:
-        """Give each chosen file that lacks chunks its newest intact version in `catalog`, and print its name."""
+        """Give each chosen file that lacks chunks its newest intact version in `catalog`, and print its name.
+
+        A version that comes back in another folder is added to the chosen files.
+        """
         from dfs_core.catalog.missing_versions import drop_missing_versions
         from dfs_core.cli.commands.recovery_lost_comparison import LostFileSearch
         from dfs_core.server.recovery.earlier_versions import EarlierVersionSearch
 
         epoch = snapshot.epoch or self._sheet.secrets.current
-        search = EarlierVersionSearch(self._sheet, self.snapshots, catalog, epoch)
-        incomplete = await search.incomplete_files([key.strip("/") for key in self._options.keys] or [""])
+        restore_point = self.snapshots.restore_point_before(snapshot.root, at_ms)
+        search = EarlierVersionSearch(self._sheet, self.snapshots, catalog, epoch, restore_point)
+        paths = [key.strip("/") for key in self._options.keys] or [""]
+        incomplete = await search.incomplete_files(paths)
         if incomplete and self._cluster is not None:  # what the cluster still has needs no substitute
             async with self._client_of(catalog) as client:
                 incomplete = await LostFileSearch(client, self._cluster).lost_among(incomplete)
@@ -313,10 +318,11 @@ class _FileRecovery:
             await asyncio.to_thread(drop_missing_versions, catalog, found.missing, found.copies)
         for version in found.earlier:
             say(earlier_version_text(version))
-        if incomplete and not snapshot.source:
-            restore_point = self.snapshots.restore_point_before(snapshot.root, at_ms)
-            if restore_point:
-                say(restore_point_text(restore_point.since_ms))
+        chosen = tuple(f"{path}/" if path else "" for path in paths)
+        outside = [each.key for each in found.earlier if each.moved_to and not each.key.startswith(chosen)]
+        self._options = self._options._replace(keys=[*self._options.keys, *outside])
+        if incomplete and restore_point and not snapshot.source:
+            say(restore_point_text(restore_point.since_ms))
 
     @asynccontextmanager
     async def _client_of(self, catalog: Path) -> AsyncIterator[Client]:
@@ -348,7 +354,10 @@ def restore_point_text(since_ms: int) -> str:
 def earlier_version_text(earlier: EarlierVersion) -> str:
     """Return the line that names a file for which a recovery takes an earlier version."""
     stored = _local_time(earlier.stored_ms)
-    return f"earlier version: {printable(earlier.key)}, as stored on {stored}; the vaults lack parts of its newest one"
+    newest = (
+        f"its newest one, which was moved to {printable(earlier.moved_to)}" if earlier.moved_to else "its newest one"
+    )
+    return f"earlier version: {printable(earlier.key)}, as stored on {stored}; the vaults lack parts of {newest}"
 
 
 @asynccontextmanager

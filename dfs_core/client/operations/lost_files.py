@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING
 from dfs_core.client.api.version_notes import note_given_up
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connections.read_scope import confirmed_reads
-from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.client.operations.conditional_removal import remove_if_current
 from dfs_core.errors import DfsError, KeyNotFound, QuotaExceeded, Refused
 from dfs_core.limits import LOOKUP_KEYS_MAX, METADATA_OPS_IN_FLIGHT
+from dfs_core.model.history.fallback import Fallback, Standing
 from dfs_core.model.ids import is_hidden
 from dfs_core.problems.cluster_kinds import GC_PAUSED
 from dfs_core.problems.health_kinds import DISK_LOST
@@ -185,10 +185,6 @@ async def _current_numbers(client: Client, items: Sequence[HealthItem]) -> set[i
     return numbers
 
 
-def _folder_of(key: str) -> str:
-    return to_nfc(key.rpartition("/")[0])
-
-
 class _Batch:
     """Gives up some versions. The note comes first, so that no sync sees a change without it."""
 
@@ -235,33 +231,25 @@ class _Batch:
     async def _intact_version(self, item: HealthItem) -> IntactVersion | None:
         """Return the version to which the file of `item` is set back, or else its newest intact one, or None.
 
-        A file is set back only within its folder, and never past a removal or a move out of that folder. Other people
-        may read the folder, or have a link to the file, and any other version was not meant for them.
-
-        Raises Refused if such a version has become unreadable since the survey, as when a node goes offline.
+        Raises Refused if the former has become unreadable since the survey, as when a node goes offline.
         """
-        folder = _folder_of(item.key)
+        fallback = Fallback(item.key)
         removal_ms = int(time.time() * 1000)  # a version expires with the first removal after it
-        may_go_back, newest = True, None
+        newest = None
         async with aclosing(self._client.history(item.key)) as rows:
             async for row in rows:
+                is_allowed = fallback.standing(row) is Standing.IN_PLACE
                 if row.version >= item.version:
                     continue
                 if row.removed:
-                    may_go_back, removal_ms = False, min(removal_ms, row.stored_ms)
+                    removal_ms = min(removal_ms, row.stored_ms)
                     continue
-                is_in_folder = _folder_of(row.key) == folder
-                is_allowed = may_go_back and is_in_folder
-                if newest and not may_go_back:
-                    break
                 if (is_allowed or not newest) and await self._is_readable(row):
                     if is_allowed:
                         return IntactVersion(item.key, row)
                     newest = IntactVersion(item.key, row, removal_ms + self._removed_ms)
                 elif is_allowed and row.version not in self._lost.numbers:
                     raise Refused("unreadable", f"its earlier version {row.version} cannot be read at the moment")
-                if row.renamed_from and not is_in_folder and _folder_of(row.renamed_from) == folder:
-                    may_go_back = False
         return newest
 
     async def _is_readable(self, row: KeyEntry) -> bool:

@@ -650,8 +650,9 @@ async def _complete(
     incomplete version stays, since it may only have lost a chunk, which its original or an old disk can supply. While a
     disk may be missing, all versions stay.
     """
-    root, search = rescued.pointer.root, EarlierVersionSearch(sheet, snapshots, catalog, rescued.root.epoch)
+    root = rescued.pointer.root
     point = snapshots.restore_point_before(root, at_ms)
+    search = EarlierVersionSearch(sheet, snapshots, catalog, rescued.root.epoch, point)
     with closing(await asyncio.to_thread(CatalogReader, catalog)) as reader:
         lost = await lost_versions(reader, remains.lacking)
         replacements = await search.run([each.key for each in lost if each.current], snapshots.before(root, at_ms))
@@ -668,9 +669,10 @@ async def _complete(
         vaults = tuple(str(survivor.node) for survivor in remains.survivors.found)
         found = await asyncio.to_thread(summarize, sheet, reader, rescued, vaults, lost)
     replacements.missing.update((each.key, each.number) for each in left_out)
+    moved_back = sum(bool(each.moved_to) for each in replacements.earlier)
     return replace(
         found,
-        keys=found.keys - sum(each.current and not is_hidden(each.key) for each in left_out),
+        keys=found.keys + moved_back - sum(each.current and not is_hidden(each.key) for each in left_out),
         names=remains.survivors.names.labels_among(each.node for each in layout.members if each.listed),
         silent=silent,
         unlisted=remains.unlisted_vaults(layout),
