@@ -42,8 +42,12 @@ try:
 
     import msgpack
     from blake3 import blake3
-    from cryptography.exceptions import InvalidTag
+    from cryptography.exceptions import InvalidSignature, InvalidTag
+    from cryptography.hazmat.primitives.ciphers import Cipher
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+    from cryptography.hazmat.primitives.ciphers.algorithms import ChaCha20
+    from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap
+    from cryptography.hazmat.primitives.poly1305 import Poly1305
 
     if sys.version_info >= (3, 14):
         from compression import zstd
@@ -85,11 +89,13 @@ class Report:
 
     def __init__(self) -> None:
         self.problems = 0
+        self.lacks_catalog = False  # a catalog that may have newer files could not be used
         self.progress_width = 0  # of the progress line on the screen
         self.progress_due = 0.0
 
     def start(self) -> None:
         self.problems = 0
+        self.lacks_catalog = False
         self.progress_due = 0.0
 
     def say(self, text: str) -> None:
@@ -102,6 +108,10 @@ class Report:
     def problem(self, text: str) -> None:
         self.problems += 1
         self.say(text)
+
+    def unused_catalog(self, text: str) -> None:
+        self.lacks_catalog = True
+        self.problem(text)
 
     def progress(self, text: str) -> None:
         """Show a line on a terminal, which the next one overwrites."""
@@ -805,6 +815,115 @@ def write_catalog_of_root(store: Store, root: Root, path: Path) -> None:
 
 
 # ======================================================================================================================
+# The encrypted databases of a node with autolock (format.md, section 5, "A locked node")
+# ======================================================================================================================
+
+MARKER_FILES = ("marker", "identity/marker")
+LOCKED_MARKERS = {b"dfsF6", b"dfsF7", b"dfsF9"}
+CONVERTING_MARKER = b"dfsF8"
+CONVERTED_FILES = "converting/new"
+SLOTS_FILES = ("autolock", "identity/autolock")
+SLOTS_MAP_AT = len(b"dfsL1") + 16  # the marker and a checksum are skipped, because unwrapping verifies a slot
+
+# An encrypted page.
+PAGE_RESERVED_BYTES = 32
+PAGE_NONCE = slice(-32, -20)
+PAGE_COUNTER = slice(-20, -16)
+PAGE_AUTHENTICATED = slice(0, -16)
+PAGE_TAG = slice(-16, None)
+FIRST_PAGE_CLEAR_BYTES = 24
+CHACHA_BLOCK_BYTES = 64
+CHACHA_COUNTER_END = 2**32
+
+
+class Page(NamedTuple):
+    """A page of a database."""
+
+    data: bytes
+    is_intact: bool
+
+
+def markers_of(data_directory: Path) -> set[bytes]:
+    """Return the first bytes of both copies of the file `marker`, which tell the format of a data directory."""
+    markers = set()
+    for name in MARKER_FILES:
+        with suppress(OSError):
+            markers.add(read(data_directory / name, 0, len(CONVERTING_MARKER)))
+    return markers
+
+
+def file_trees(data_directory: Path) -> list[Path]:
+    """Return the directories with a node's files. A file in an earlier one replaces that of its name in a later one.
+
+    There are two if the node stopped while autolock was being turned on or off, after all converted copies were whole.
+    """
+    if CONVERTING_MARKER in markers_of(data_directory):
+        return [data_directory / CONVERTED_FILES, data_directory]
+    return [data_directory]
+
+
+def node_files(data_directory: Path, name: str) -> list[Path]:
+    """Return the files of a node that have this name, the valid one first."""
+    return [tree / name for tree in file_trees(data_directory) if (tree / name).is_file()]
+
+
+def sheet_slots(path: Path) -> list[tuple[int, bytes, bytes]]:
+    """Return the epoch, the salt and the wrapped disk secret of each slot for a sheet. A damaged file has none."""
+    with suppress(OSError, ValueError, LookupError, TypeError):
+        slots = msgpack.unpackb(read(path, SLOTS_MAP_AT), strict_map_key=False)["sheets"]
+        return [(int(slot["epoch"]), slot["salt"], slot["wrapped"]) for slot in slots]
+    return []
+
+
+def page_secret_of(data_directory: Path, sheet: Sheet) -> bytes | None:
+    """Return the secret of a node's databases, or None if it has no autolock. Raises Unreadable if it stays locked."""
+    paths = [path for name in SLOTS_FILES for path in node_files(data_directory, name)]
+    if not paths and not markers_of(data_directory) & LOCKED_MARKERS:
+        return None
+    slots = [slot for path in paths for slot in sheet_slots(path)]
+    for epoch, salt, wrapped in slots:
+        with suppress(KeyError, InvalidUnwrap, ValueError, TypeError):  # the slot is for another sheet, or damaged
+            wrapping_secret = blake3(sheet.secrets[epoch] + salt, derive_key_context="dfs v1 autolock, sheet").digest()
+            disk_secret = aes_key_unwrap(wrapping_secret, wrapped)
+            return blake3(disk_secret, derive_key_context="dfs v1 autolock, databases").digest()
+
+    lacking_epochs = {epoch for epoch, _, _ in slots} - sheet.secrets.keys()
+    if lacking_epochs:
+        raise Unreadable(f"it needs a sheet of epoch {min(lacking_epochs)} or later. Look for a newer sheet")
+    if slots:
+        raise Unreadable("this sheet does not open it. Look for another sheet")
+    raise Unreadable("the file 'autolock' with its key, and the copy in the folder 'identity', are missing or damaged")
+
+
+def chacha20(secret: bytes, nonce: bytes, counter: int, data: bytes) -> bytes:
+    counter %= CHACHA_COUNTER_END
+    before_wrap = (CHACHA_COUNTER_END - counter) * CHACHA_BLOCK_BYTES
+    if len(data) > before_wrap:  # the counter starts again at 0, which the library does not do
+        return chacha20(secret, nonce, counter, data[:before_wrap]) + chacha20(secret, nonce, 0, data[before_wrap:])
+    return Cipher(ChaCha20(secret, counter.to_bytes(4, "little") + nonce), None).decryptor().update(data)
+
+
+def decrypt_page(page_secret: bytes, number: int, stored: bytes) -> Page:
+    """Decrypt a page, also if it is damaged: a wrong bit mostly changes only that bit of the result."""
+    if not any(stored):  # SQLite has never written it; if that is wrong, the check of the structure notices
+        return Page(stored, is_intact=True)
+    nonce = stored[PAGE_NONCE]
+    counter = int.from_bytes(stored[PAGE_COUNTER], "little") ^ number
+    one_time_secrets = chacha20(page_secret, nonce, counter, bytes(CHACHA_BLOCK_BYTES))
+    tag_secret, content_secret = one_time_secrets[:32], one_time_secrets[32:]
+    start = b""
+    if number == 1:
+        start = SQLITE_MARKER + stored[len(SQLITE_MARKER) : FIRST_PAGE_CLEAR_BYTES]
+    content = chacha20(content_secret, nonce, counter + 1, stored[len(start) : -PAGE_RESERVED_BYTES])
+    data = start + content + bytes(PAGE_RESERVED_BYTES)
+    try:
+        Poly1305.verify_tag(tag_secret, stored[PAGE_AUTHENTICATED], stored[PAGE_TAG])
+    except InvalidSignature:
+        return Page(data, is_intact=False)
+    return Page(data, is_intact=True)
+
+
+# ======================================================================================================================
 # A full node's own catalog (format.md, section 5, "A full node's own catalog")
 #
 # SQLite never opens the file on the disk, because it would write there. Nor does it verify the checksums of the pages,
@@ -862,13 +981,6 @@ def read_exactly(file: BinaryIO, offset: int, size: int) -> bytes | None:
     except OSError:
         return None
     return data if len(data) == size else None
-
-
-class Page(NamedTuple):
-    """A page of a database."""
-
-    data: bytes
-    is_intact: bool
 
 
 class Frame(NamedTuple):
@@ -932,7 +1044,8 @@ class WriteAheadLog:
 class DatabaseFile:
     """The pages of a database on a disk, as its write-ahead log has changed them."""
 
-    def __init__(self, path: Path, open_files: ExitStack) -> None:
+    def __init__(self, path: Path, page_secret: bytes | None, open_files: ExitStack) -> None:
+        self.page_secret = page_secret
         self.file = open_files.enter_context(path.open("rb", buffering=0))
         self.page_bytes = int.from_bytes(read(path, 0, DATABASE_HEADER_BYTES)[HEADER_PAGE_SIZE])
         if self.page_bytes not in PAGE_SIZES:
@@ -947,9 +1060,13 @@ class DatabaseFile:
             self.wal.scan(wal_path, self.page_bytes)
             self.changed_time = max(self.changed_time, wal_path.stat().st_mtime)
 
-        first_page = read(path, 0, self.page_bytes).ljust(self.page_bytes, b"\0")
-        self.has_checksums = declares_checksums(first_page)
-        self.reserved_bytes = PAGE_CHECKSUM.size if self.has_checksums else first_page[HEADER_RESERVED_AT]
+        if page_secret:  # the tag of each page serves as its checksum
+            self.has_checksums = True
+            self.reserved_bytes = PAGE_RESERVED_BYTES
+        else:
+            first_page = read(path, 0, self.page_bytes).ljust(self.page_bytes, b"\0")
+            self.has_checksums = declares_checksums(first_page)
+            self.reserved_bytes = PAGE_CHECKSUM.size if self.has_checksums else first_page[HEADER_RESERVED_AT]
 
     @property
     def page_count(self) -> int:
@@ -970,6 +1087,8 @@ class DatabaseFile:
             data = read_exactly(self.file, (number - 1) * self.page_bytes, self.page_bytes)
         if data is None:
             return Page(bytes(self.page_bytes), is_intact=False)
+        if self.page_secret:
+            return decrypt_page(self.page_secret, number, data)
         if frame:  # the checksum of the frame covers the page, whose own need not be up to date
             return Page(data, frame.is_intact)
         return Page(data, is_intact=not self.has_checksums or has_right_checksum(data))
@@ -988,6 +1107,14 @@ class DatabaseFile:
             target.seek(HEADER_JOURNAL_MODE.start)
             target.write(WITHOUT_WRITE_AHEAD_LOG)
         return ""
+
+
+def open_database(data_directory: Path, path: Path, sheet: Sheet, open_files: ExitStack) -> DatabaseFile:
+    """Open a database of a node. Raises Unreadable if it is encrypted, and the sheet does not open it."""
+    page_secret = None
+    if read(path, 0, len(SQLITE_MARKER)) != SQLITE_MARKER:
+        page_secret = page_secret_of(data_directory, sheet)
+    return DatabaseFile(path, page_secret, open_files)
 
 
 def declares_checksums(first_page: bytes) -> bool:
@@ -1017,22 +1144,32 @@ class OwnCatalog(NamedTuple):
         return f"catalog {self.name} of {date_text(self.time)} in {self.path}"
 
 
-def find_catalogs(disks: list[Path], cluster: bytes, open_files: ExitStack) -> list[OwnCatalog]:
-    """Return the cluster's catalogs on the disks, also those that a node has set aside in a recovery."""
+def find_catalogs(disks: list[Path], sheet: Sheet, open_files: ExitStack) -> list[OwnCatalog]:
+    """Return the cluster's catalogs on the disks."""
     catalogs = []
     for disk in disks:
-        paths = entries(disk, CATALOG_NAMES)
-        for directory in entries(disk, FORMER_DIRECTORIES):
-            paths += entries(directory, CATALOG_NAMES)
-        for path in paths:
+        for path in catalog_paths(disk):
             try:
-                catalog = examine_catalog(disk, path, cluster, open_files)
+                catalog = examine_catalog(disk, path, sheet, open_files)
             except OSError as error:
-                report.problem(f"cannot read {path}: {error.strerror}")
+                report.unused_catalog(f"cannot read {path}: {error.strerror}")
+                continue
+            except Unreadable as error:
+                report.unused_catalog(f"the catalog {path} may have the newest files, but stays locked: {error}")
                 continue
             if catalog:
                 catalogs += after_power_cut(catalog)
     return catalogs
+
+
+def catalog_paths(disk: Path) -> list[Path]:
+    """Return the catalogs of a node, also those that it has set aside in a recovery."""
+    paths: dict[Path, Path] = {}
+    for tree in file_trees(disk):
+        for directory in (tree, *entries(tree, FORMER_DIRECTORIES)):
+            for path in entries(directory, CATALOG_NAMES):
+                paths.setdefault(path.relative_to(tree), path)
+    return list(paths.values())
 
 
 def after_power_cut(catalog: OwnCatalog) -> list[OwnCatalog]:
@@ -1055,21 +1192,14 @@ def after_power_cut(catalog: OwnCatalog) -> list[OwnCatalog]:
     return [torn]
 
 
-def examine_catalog(disk: Path, path: Path, cluster: bytes, open_files: ExitStack) -> OwnCatalog | None:
+def examine_catalog(disk: Path, path: Path, sheet: Sheet, open_files: ExitStack) -> OwnCatalog | None:
     """Read the cluster and the log index of a catalog. Returns None if it is of no use."""
     if not path.is_file():
         return None
-    has_autolock = (disk / "autolock").exists() or (disk / "identity" / "autolock").exists()
-    if has_autolock and read(path, 0, len(SQLITE_MARKER)) != SQLITE_MARKER:
-        report.warn(
-            f"{path} is encrypted by autolock, so only snapshots count here, which may lack the newest files."
-            " With dfs itself, 'dfs-core recovery files' can open it"
-        )
-        return None
-    file = DatabaseFile(path, open_files)
+    file = open_database(disk, path, sheet, open_files)
     tables = RawTables(file)
     owner = tables.single_value("cluster")
-    if isinstance(owner, bytes) and not is_same_id(owner, cluster):
+    if isinstance(owner, bytes) and not is_same_id(owner, sheet.cluster):
         report.warn(f"ignoring {path}, which belongs to another cluster than this sheet")
         return None
     log_index = tables.single_value("applied")
@@ -1680,7 +1810,9 @@ class States:
             if name not in (None, state.name):
                 continue
             summary = self.load(state, catalog)
-            if summary is None:
+            if summary is None and isinstance(state, OwnCatalog):
+                report.unused_catalog(f"the {state} is unreadable: {self.errors[state]}")
+            elif summary is None:
                 report.problem(f"the {state} is unreadable: {self.errors[state]}")
             elif summary.damage:
                 damaged.append(state)
@@ -1712,11 +1844,11 @@ class States:
                 continue
             summary = self.summary(state)
             if summary is None and state.log_index == 0:  # its real log index may be the highest
-                report.problem(f"the {state} may be newer, and is unreadable: {self.errors[state]}")
+                report.unused_catalog(f"the {state} may be newer, and is unreadable: {self.errors[state]}")
             elif summary is None:
                 report.warn(f"the {state} is unreadable: {self.errors[state]}")
             elif summary.last_change > chosen.log_index:
-                report.problem(
+                report.unused_catalog(
                     f"warning: the {state} is not used, because {summary.damage}. It may have newer files. To add"
                     f" those that it still lists, run the same command again with --snapshot {state.name}"
                 )
@@ -2057,6 +2189,7 @@ class Recovery:
     def __init__(self, catalog: Catalog, destination: Destination | None, totals: Totals) -> None:
         self.catalog = catalog
         self.destination = destination
+        self.verb = "written" if destination else "verified"
         self.totals = totals
         self.index = catalog.store.index
         self.recovered_files = 0
@@ -2066,8 +2199,7 @@ class Recovery:
         self.index.execute("CREATE TABLE lost (key)")
 
     def count_text(self) -> str:
-        verb = "written" if self.destination else "verified"
-        return f"{self.recovered_files:,} of {files_text(self.totals.files)} {verb}"
+        return f"{self.recovered_files:,} of {files_text(self.totals.files)} {self.verb}"
 
     def recover(self, current: Version) -> None:
         """Write or verify the newest intact version of a file."""
@@ -2204,13 +2336,13 @@ NAME_TEXT = slice(45, -64)
 PUBLIC_KEY_PREFIX = bytes.fromhex("302a300506032b6570032100")  # a node's id is the hash of this and its public key
 
 
-def advise_other_disks(disks: Disks) -> None:
+def advise_other_disks(disks: Disks, sheet: Sheet) -> None:
     sources = [f"the disk that had the folder {directory}" for directory in disks.missing]
     machines: dict[bytes, str] = {}
     for directory in disks.directories:
         sources += storage_elsewhere(directory, disks)
-        with suppress(OSError, LookupError, TypeError, AttributeError, *NONSENSE):  # its list is missing or damaged
-            machines.update(machines_known_in(directory))
+        with suppress(Unreadable, OSError, LookupError, TypeError, AttributeError, *NONSENSE):  # no readable list
+            machines.update(machines_known_in(directory, sheet))
     present_nodes = {owner_id(directory, "node") for directory in disks.directories}
     for node, description in machines.items():
         if node not in present_nodes:
@@ -2229,13 +2361,13 @@ def advise_other_disks(disks: Disks) -> None:
     report.say("With dfs itself, 'dfs-core recovery files' can also get files from machines that still run.")
 
 
-def machines_known_in(data_directory: Path) -> dict[bytes, str]:
+def machines_known_in(data_directory: Path, sheet: Sheet) -> dict[bytes, str]:
     """Describe each machine that keeps chunks, by its node id, from the list that a node has saved."""
-    path = data_directory / "state.sqlite"
-    if not path.is_file() or read(path, 0, len(SQLITE_MARKER)) != SQLITE_MARKER:
+    paths = node_files(data_directory, "state.sqlite")
+    if not paths:
         return {}
     with ExitStack() as open_files:
-        tables = RawTables(DatabaseFile(path, open_files))
+        tables = RawTables(open_database(data_directory, paths[0], sheet, open_files))
         documents = dict(tables.rows("kept", only_intact=True))
 
     names = {}
@@ -2318,7 +2450,7 @@ def run(options: argparse.Namespace, cleanup: ExitStack) -> None:
 
     disks = find_disks(options.directories, sheet.cluster)
     store = Store(disks.directories, sheet, index)
-    own_catalogs = find_catalogs(disks.directories, sheet.cluster, cleanup)
+    own_catalogs = find_catalogs(disks.directories, sheet, cleanup)
     spare = cleanup.enter_context(closing(Catalog(store, work / "spare")))
     states = States(store, own_catalogs, spare)
     if options.snapshots and states.all:
@@ -2338,7 +2470,7 @@ def run(options: argparse.Namespace, cleanup: ExitStack) -> None:
         if recovery.destination:
             recovery.destination.finish()
         if recovery.lacks_chunks or states.summaries[chosen].damage:
-            advise_other_disks(disks)
+            advise_other_disks(disks, sheet)
         advise_earlier_snapshot(states, chosen, recovery)
     except FATAL_ERRORS as error:
         report_stop(error)
@@ -2371,7 +2503,7 @@ def choose_state(states: States, catalog: Catalog, disks: Disks, name: str | Non
         if name and states.all:
             raise Stop(f"--snapshots lists no readable snapshot {name}")
         if disks.directories:
-            advise_other_disks(disks)
+            advise_other_disks(disks, catalog.store.sheet)
         if states.all:
             raise Stop("no snapshot is readable, and no catalog either")
         raise Stop("found no snapshot that this sheet opens, and no readable catalog")
@@ -2423,7 +2555,13 @@ def conclude(recovery: Recovery, destination: Path | None) -> None:
         warn_if_in_memory(destination)  # again, because the first warning may have left the screen
     if recovery.outdated_files:
         report.say(f"For {files_text(recovery.outdated_files)}, only an earlier version was intact.")
-    elif report.problems and recovery.recovered_files == recovery.totals.files:
+    if report.lacks_catalog:
+        report.say(
+            f"INCOMPLETE: {files_text(recovery.recovered_files)} {recovery.verb}, but a catalog that may have newer"
+            " files could not be used: see the problems above."
+        )
+        return
+    if report.problems and not recovery.outdated_files and recovery.recovered_files == recovery.totals.files:
         report.say("There may be more files than these: see the problems above.")
     report.say(recovery.count_text())
 

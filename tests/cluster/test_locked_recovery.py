@@ -3,22 +3,27 @@
 import asyncio
 import shlex
 import shutil
+from contextlib import closing
 from pathlib import Path
 from random import Random
 
 import pytest
 from msgspec.structs import replace
 
-from dfs_core.autolock.conversion_commit import files_below
+from dfs_core.autolock.conversion_commit import STAGING_NAME, files_below
+from dfs_core.autolock.disk_key import available_key
 from dfs_core.autolock.key_memory import MEMORY_VARIABLE
 from dfs_core.autolock.slots import KeeperSlot, read_slots
 from dfs_core.catalog.given_up import keep_copy
+from dfs_core.catalog.query import CatalogReader
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.encoding.marker_format import FORMAT_CONVERTING
 from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
 from dfs_core.server.recovery import offline_file_server
-from dfs_core.store.data_dir import DataDir
-from tests.support.autolock import assert_encrypted, encrypt_stopped_nodes, reboot
+from dfs_core.server.recovery.directory_catalogs import catalogs_in, copy_catalog
+from dfs_core.store.data_dir import DataDir, marker_of
+from tests.support.autolock import assert_encrypted, encrypt_stopped_nodes, killed_conversions, reboot
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World
 
@@ -68,7 +73,7 @@ async def test_a_node_rejoins_after_a_rotation_and_a_copy_of_it_gives_the_former
     before = content_of(directory)
     rejoin = "recovery", "rejoin", await world.node.invite("full", 600), "--yes"
     for command in (rejoin, ("recovery", "force-quorum", "--yes")):
-        code, output = await world.run(*command, folder="n2")
+        code, output = await world.run(*command, folder="n2", given="not a terminal")
         assert code and output.count("dfs-core unlock") == 1 and "damaged" not in output, output
     assert content_of(directory) == before
     assert (await world.run("unlock", folder="n2", given=sheet.text()))[0] == 0
@@ -102,6 +107,39 @@ async def test_rejoin_asks_for_the_sheet_on_a_machine_that_cannot_keep_a_key(own
     code, output = await own_world.run("recovery", "rejoin", invitation, "--yes", folder="n2", given=sheet)
     assert code == 0 and "rejoined cluster" in output, output
     assert_encrypted(directory)
+
+
+@pytest.mark.needs("tmpfs")
+async def test_the_sheet_opens_a_node_that_was_killed_at_any_step_of_a_conversion(own_world, tmp_path):
+    directory = await removed_and_locked(own_world)
+    sheet = RecoverySheet.parse(own_world.founded.recovery_sheet)
+    copies = await asyncio.to_thread(list, killed_conversions(directory, sheet))
+    committed = [copy for copy in copies if marker_of(copy).format == FORMAT_CONVERTING]
+    for number, copy in enumerate(committed):
+        before, catalogs = content_of(copy), catalogs_in(copy)
+        assert [path.name for path in catalogs] == ["catalog.given-up-1.sqlite", "catalog.sqlite"]
+        for catalog in catalogs:
+            copy_catalog(catalog, target := tmp_path / f"{number}-{catalog.name}", sheet)
+            with closing(CatalogReader(target)) as reader:
+                assert reader.current(KEY)
+        assert content_of(copy) == before
+
+    turning_on = [copy for copy in committed if marker_of(copy / STAGING_NAME).has_autolock]
+    for copy in (turning_on[0], turning_on[-1]):
+        code, output = await own_world.run("recovery", "files", "sheet.txt", "--from", str(copy), "--all")
+        assert code == 0 and "not usable" not in output and "catalog.given-up-1.sqlite" in output, output
+        code, output = await own_world.run("unlock", folder=str(copy), given=sheet.text())
+        assert code == 0 and "unlocked until" in output, output
+        with DataDir.open(copy, even_if_rejected=True) as opened:
+            assert opened.marker.has_autolock
+        reboot(copy)
+
+
+async def test_a_locked_directory_is_imported_without_its_key(own_world):
+    directory = await removed_and_locked(own_world)
+    code, output = await own_world.run("recovery", "import", str(directory))
+    assert code == 0 and "3 chunks found" in output, output
+    assert not available_key(directory, read_slots(directory))
 
 
 async def test_a_catalog_that_the_sheet_does_not_open_is_called_locked(own_world):

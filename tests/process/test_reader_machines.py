@@ -66,7 +66,6 @@ class Machine:
     name: str
     stores: list[Path]
     chunks: frozenset[str]
-    is_encrypted: bool
 
 
 @dataclass(frozen=True)
@@ -78,7 +77,6 @@ class Estate:
     machines: list[Machine]
     last_files: Files
     snapshot_files: Files
-    snapshot_chunks: frozenset[str]
 
 
 class Owner:
@@ -91,9 +89,7 @@ class Owner:
         self.cli = Cli(place)
         self.vault: asyncio.subprocess.Process | None = None  # a local cluster has only full nodes
         self.files: Files = {}
-        self.file_chunks: set[str] = set()
         self.snapshot_files: Files = {}
-        self.snapshot_chunks: frozenset[str] = frozenset()
 
     async def live(self) -> dict[str, Estate]:
         """Return what the cluster leaves when it is killed, and when it is later stopped cleanly."""
@@ -170,8 +166,6 @@ class Owner:
             if self.shape.has_vault:
                 await eventually(client.health, lambda health: number in health.report.vaults.snapshot_on.values())
         self.snapshot_files = dict(self.files)
-        stored = {address for data_dir in self.data_dirs().values() for address in chunks_on_disk(data_dir)}
-        self.snapshot_chunks = frozenset(stored - self.file_chunks)
 
     async def change(self, round_name: str) -> None:
         """Add, edit, rename and remove files after the snapshot, and wait until each full node knows it."""
@@ -194,7 +188,6 @@ class Owner:
             await client.store("film", contents["film"])
         for key, data in contents.items():
             chunks = frozenset(chunk.address for chunk in (await client.stat(key, chunk_list=True)).chunks)
-            self.file_chunks |= chunks
             self.files[key] = (*self.files.get(key, ()), Version(data, chunks))
 
     def copy_machines(self, ending: str) -> Estate:
@@ -205,10 +198,9 @@ class Owner:
             for number, store in enumerate(dict.fromkeys([data_dir, *store_directories(data_dir)])):
                 stores.append(shutil.copytree(store, top / f"disk{number}" / store.name, ignore=sockets_in))
             chunks = frozenset(chunks_on_disk(data_dir))
-            is_encrypted = self.shape.has_autolock and name != VAULT
-            machines.append(Machine(name, stores, chunks, is_encrypted))
+            machines.append(Machine(name, stores, chunks))
         sheet = shutil.copy(self.cluster.root / SHEET_NAME, self.place)
-        return Estate(self.shape, Path(sheet), machines, dict(self.files), self.snapshot_files, self.snapshot_chunks)
+        return Estate(self.shape, Path(sheet), machines, dict(self.files), self.snapshot_files)
 
 
 def sockets_in(directory: str, names: list[str]) -> list[str]:
@@ -229,7 +221,7 @@ SHAPES = [
     shape("three and a vault", 3, has_vault=True),
     shape("five", 5),
     shape("several disks", 1, added_disks=2),
-    shape("one with autolock", 1, has_autolock=True),
+    shape("several disks with autolock", 1, added_disks=2, has_autolock=True),
     shape("three with autolock and a vault", 3, has_vault=True, has_autolock=True),
 ]
 
@@ -304,11 +296,8 @@ def assert_names_other_disks(reading: Reading, machine: Machine, estate: Estate)
     advice = reading.output.partition("What is missing may be on:")[2]
     assert "dfs-core recovery files" in advice, reading.output
     assert "one disk of several holds few large files whole" in reading.output
-    if machine.is_encrypted:  # so is its list of members
-        assert "the owner's other machines" in advice
-    else:
-        others = {other.name for other in estate.machines if other is not machine}
-        assert set(re.findall(r"named '(\w+)'", advice)) == others, advice
+    others = {other.name for other in estate.machines if other is not machine}
+    assert set(re.findall(r"named '(\w+)'", advice)) == others, advice
 
 
 @pytest.mark.parametrize("ending", ["killed", "stopped"])
@@ -316,15 +305,8 @@ def test_each_machine_gives_the_files_that_lie_whole_on_it(estates, ending, tmp_
     estate = estates[ending]
     for machine in estate.machines:
         reading = read(machine.stores, estate, tmp_path / machine.name)
-        assert ("encrypted by autolock" in reading.output) == machine.is_encrypted
-        if machine.name == VAULT:
-            assert_has_whole_files(reading, estate.snapshot_files, machine.chunks)
-        elif not machine.is_encrypted:
-            assert_has_whole_files(reading, estate.last_files, machine.chunks)
-        elif reading.files or estate.snapshot_chunks <= machine.chunks:  # parity may also complete the snapshot
-            assert_has_whole_files(reading, estate.snapshot_files, machine.chunks)
-        else:
-            assert reading.exit_code == 1
+        files = estate.snapshot_files if machine.name == VAULT else estate.last_files
+        assert_has_whole_files(reading, files, machine.chunks)
         if reading.exit_code:
             assert_names_other_disks(reading, machine, estate)
 
@@ -335,13 +317,12 @@ def test_the_advice_to_add_the_other_disks_leads_to_all_files(estates, tmp_path)
     read(estate.machines[0].stores[:1], estate, tmp_path)
     reading = read(stores[::-1], estate, tmp_path)
     current = {key: data for key, data in reading.files.items() if "~" not in key}  # outdated ones were set aside
-    files = estate.snapshot_files if estate.shape.has_autolock else estate.last_files
-    assert current == {key: versions[-1].content for key, versions in files.items()}
+    assert current == {key: versions[-1].content for key, versions in estate.last_files.items()}
     assert reading.exit_code == 0, reading.output
 
 
-def test_dfs_itself_opens_the_catalog_that_autolock_hides_from_the_reader(estates, tmp_path):
-    """The reader says so. Without autolock, this confirms the oracle with a second program."""
+def test_dfs_itself_gets_the_same_files_from_one_machine(estates, tmp_path):
+    """This confirms the oracle with a second program."""
     estate = estates["stopped"]
     machine = estate.machines[0]
     sources = [word for store in machine.stores for word in ("--from", store)]

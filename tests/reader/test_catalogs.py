@@ -16,7 +16,6 @@ from dfs_core.reader import read_dfs
 from tests.cluster.problems.cluster_setup import lose_voter_and_force, start_again
 from tests.reader.heir import Heir
 from tests.reader.stored_cluster import StoredCluster, files_in
-from tests.support.autolock import encrypt_stopped_nodes
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.contents import noise
 from tests.support.virtual_time import VirtualTimeLoop, advance, virtual_time
@@ -130,6 +129,7 @@ def test_a_flipped_bit_that_sqlite_does_not_notice_makes_the_catalog_give_way_to
     catalog_of(heir).write_bytes(flipped(intact, next(filter(hides_a_file, last_letters)), 6))
     assert heir.recover() == (1, IN_SNAPSHOT)
     assert heir.said.startswith("using the snapshot")
+    assert heir.said.splitlines()[-1].startswith("INCOMPLETE: 30 files written, but a catalog")
     (choice,) = re.findall(r"is not used, because its page \d+ is damaged\. It may have newer.* (\w+)\n", heir.said)
     assert heir.recover("--snapshot", choice) == (1, FILES)
     heir.read("--snapshots")
@@ -291,15 +291,6 @@ def test_the_catalog_of_another_cluster_is_ignored(heir_of):
         db.execute("UPDATE cluster SET cluster = zeroblob(16)")
     assert heir.recover() == (0, IN_SNAPSHOT)
     assert "catalog.sqlite, which belongs to another cluster" in heir.said
-
-
-@pytest.mark.parametrize("has_snapshot", [True, False])
-def test_under_autolock_only_snapshots_count(heir_of, has_snapshot):
-    heir = heir_of("n1", has_snapshot=has_snapshot)
-    encrypt_stopped_nodes([heir.cluster.vault])
-    assert heir.recover() == ((0, IN_SNAPSHOT) if has_snapshot else (1, {}))
-    assert re.search("is encrypted by autolock, so only snapshots count.*'dfs-core recovery files'", heir.said)
-    assert "damaged" not in heir.said
 
 
 async def test_another_generation_and_far_more_files_in_a_catalog_are_pointed_out(tmp_path, capsys):

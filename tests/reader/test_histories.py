@@ -51,7 +51,7 @@ OTHER_COMMANDS = """found admit set_member set_setting abandon condemn forget se
     grant_access revoke_access lock_version set_copies set_quota track_link pause_link set_shared_address recount
     skip_numbers revise_members begin_move end_move settle tick"""
 # The modules whose markers are on no way from the sheet to a file.
-UNREAD_MODULES = """autolock/encrypted_file.py autolock/slots.py catalog/log.py crypto/identity.py client/tree.py
+UNREAD_MODULES = """autolock/encrypted_file.py catalog/log.py crypto/identity.py client/tree.py
     crypto/signed_node_names.py encoding/operator_file_format.py store/hold/deletion_hold_index.py store/node_state.py
     store/objects/object_index.py"""
 # Markers that the reader passes over, and those that only serve as associated data or that SQLite has.

@@ -10,6 +10,7 @@ from unittest.mock import patch
 import pytest
 from blake3 import blake3
 
+from dfs_core.autolock.disk_key import using_key
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.cli.main import main
 from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet
@@ -19,6 +20,7 @@ from dfs_core.encoding.marker_format import Marker
 from dfs_core.model.content.manifest import decode_head
 from dfs_core.model.ids import VersionId
 from dfs_core.reader import read_dfs
+from dfs_core.server.recovery.locked_directories import key_from_sheet
 from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.store.offline_chunk_scan import chunks_in_directory
 from tests.reader.stored_cluster import files_in
@@ -27,7 +29,7 @@ from .archives import HERE, WRITTEN
 from .program import extract
 
 WITH_SNAPSHOTS = {"format-1", "held", "disks", "migrated", "recovered", "segments", "studio"}
-UNREADABLE = {"databases", "locked"}  # these have no secrets, and autolock
+UNREADABLE = {"databases"}  # it has no secrets
 
 
 def has_snapshot(directory: Path) -> bool:
@@ -36,7 +38,7 @@ def has_snapshot(directory: Path) -> bool:
 
 def sheet_of(home: Path) -> Path:
     """Return the sheet in an archive. If there is none, print it from the secrets of the node."""
-    for path in (home / "local" / "recovery-sheet.txt", home / "sheet.txt"):
+    for path in (home / "local" / "recovery-sheet.txt", home / "sheet.txt", home / "sheet"):
         if path.exists():
             return path
     marker = home / "node" / MARKER_NAME
@@ -86,7 +88,13 @@ def hashes_of_current_files(catalog: Path, sheet: RecoverySheet) -> list[bytes]:
     return sorted(hashes)
 
 
-@pytest.mark.parametrize("name", sorted({path.name.split(".")[0] for path in HERE.glob("*.tar.xz")} - UNREADABLE))
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=[pytest.mark.needs("sqlite3mc")] if name == "locked" else [])
+        for name in sorted({path.name.split(".")[0] for path in HERE.glob("*.tar.xz")} - UNREADABLE)
+    ],
+)
 def test_the_reader_gets_the_files_of_each_catalog_also_if_it_has_to_salvage_them(tmp_path, capsys, name):
     with tarfile.open(HERE / f"{name}.tar.xz") as archive:
         extract(archive, tmp_path)
@@ -108,4 +116,6 @@ def test_the_reader_gets_the_files_of_each_catalog_also_if_it_has_to_salvage_the
             assert files_in(home / "salvaged") == files
 
         hashes = sorted(blake3(content).digest() for content in files.values())
-        assert hashes == hashes_of_current_files(catalog, RecoverySheet.parse(sheet.read_text()))
+        parsed = RecoverySheet.parse(sheet.read_text())
+        with using_key(catalog.parent, key_from_sheet(catalog.parent, parsed)):
+            assert hashes == hashes_of_current_files(catalog, parsed)

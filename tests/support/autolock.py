@@ -5,8 +5,10 @@ process.
 """
 
 import os
+import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -14,15 +16,17 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.kdf import argon2
 
-from dfs_core.autolock.disk_key import forget, using_key
+from dfs_core.autolock.disk_key import forget, unlock_for_process, using_key
 from dfs_core.autolock.slots import KEY_BYTES, KeySlots, SheetSlot, id_of, read_slots
+from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.db.page_encryption import SQLITE_HEADER
 from dfs_core.encoding.marker_format import Marker
 from dfs_core.errors import PeerUnreachable
 from dfs_core.server.autolock import key_request
-from dfs_core.server.autolock.conversion import turn_on
+from dfs_core.server.autolock.conversion import turn_off, turn_on
 from dfs_core.store.data_dir import DataDir
+from dfs_core.store.durable_io import Disk
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.link import connect_tls
 from tests.simulation.loop import RealWorldRefused
@@ -112,3 +116,33 @@ def reboot(data_dir: Path) -> None:
     """Lock a stopped node that has autolock, as switching its machine off does."""
     if slots := read_slots(data_dir):
         forget(data_dir, slots.key_id)
+
+
+class Killed(Disk):
+    """Keeps a copy of the directory as a kill before each operation would leave it."""
+
+    def __init__(self, path):
+        self.path, self.copies, self._numbers = path, [], count()
+
+    def _copy(self):
+        name = f"{self.path}-{id(self)}-{next(self._numbers)}"
+        self.copies.append(shutil.copytree(self.path, name, ignore=shutil.ignore_patterns("*.sock", "reserve")))
+
+    def rename(self, source, target):
+        self._copy()
+        super().rename(source, target)
+
+    def unlink(self, path):
+        self._copy()
+        super().unlink(path)
+
+
+def killed_conversions(data_dir: Path, sheet: RecoverySheet) -> Iterator[Path]:
+    """Turn a stopped node's autolock off and on. Yield rebooted copies of it, as a kill before each step leaves it."""
+    disk, slots = Killed(data_dir), read_slots(data_dir)
+    unlock_for_process(slots.open_with_secrets(sheet.secrets.epochs))
+    for convert in (turn_off, encrypt):
+        with DataDir.open(data_dir, disk=disk) as directory:
+            convert(directory)
+    reboot(data_dir)
+    yield from map(Path, disk.copies)

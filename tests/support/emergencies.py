@@ -42,7 +42,8 @@ FILM = "photos/film"  # the key of the file that every cluster has
 ADMIT = "sudo dfs-core service admit $USER"  # it would change this computer, so `make systemd` runs it
 _CREATES_NODE = re.compile(r"dfs-core (init|join|recovery restore) ")
 _LIFT_ANSWERS = {"Type 'no' if not: ": "no\n", r"\? \[y/N\]: ": "y\n"}
-_NEEDS_KEY = re.compile(r"systemctl start|dfs-core (node|service install|recovery (rejoin|force-quorum))")
+_NEEDS_KEY = re.compile(r"systemctl start|dfs-core (node|service install)")
+_ASKS_FOR_KEY = re.compile(r"dfs-core recovery (rejoin|force-quorum)")
 
 
 @dataclass(frozen=True)
@@ -112,7 +113,11 @@ class Machine:
             self._reboot()
             assert_encrypted(self.data_dir)
             self.run(f"dfs-core unlock < {self.site.folder / 'first-sheet.txt'}")
-        result = self._execute(command, variables)
+        hidden = ""
+        if _ASKS_FOR_KEY.search(command) and self._needs_autolock():
+            self._reboot()
+            hidden = (self.site.folder / "first-sheet.txt").read_text()
+        result = self._execute(command, variables, hidden)
         if _CREATES_NODE.search(command) and self._needs_autolock():
             encrypt_stopped_nodes([self.data_dir])
             if "dfs-core init" in command:
@@ -128,11 +133,11 @@ class Machine:
         if self._needs_autolock():
             reboot(self.data_dir)
 
-    def _execute(self, command: str, variables: dict[str, object]) -> tuple[int, str]:
+    def _execute(self, command: str, variables: dict[str, object], hidden: str) -> tuple[int, str]:
         if "recovery lift" in command:
             return self._lift(command)
         sheet = (self.home / "sheet.txt").read_text() if "recovery restore --" in command else ""
-        with answering_yes(sheet) as terminal:
+        with answering_yes(sheet, hidden=hidden) as terminal:
             done = subprocess.run(
                 ["sh", "-uc", command],
                 cwd=self.home,

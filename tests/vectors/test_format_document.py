@@ -4,14 +4,17 @@ import re
 from pathlib import Path
 from typing import get_args
 
+from dfs_core.autolock.slots import SLOTS_NAME, read_slots
 from dfs_core.catalog.schema import NEWEST_VERSION
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.seal import open_manifest_part, seal
+from dfs_core.db.page_encryption import decrypt_page
 from dfs_core.encoding.commands import AnyCommand
 from dfs_core.model.content.chunking import pad
 from dfs_core.model.content.compression import decompress
 from dfs_core.model.content.manifest import ChunkRef, decode_head
 from dfs_core.model.ids import VersionId
+from dfs_core.reader import read_dfs
 from dfs_core.replication.snapshot_content import RootChunk, open_snapshot_root
 
 TEXT = (Path(__file__).parents[2] / "docs/internals/format.md").read_text(encoding="utf-8")
@@ -60,6 +63,13 @@ def test_the_printed_root_lists_the_printed_chunk():
     assert (chunk.address.digest, chunk.secret) == (value("address"), value("chunk secret"))
     root = open_snapshot_root(value("sealed root"), secrets=SHEET.secrets, cluster=SHEET.cluster, number=3)
     assert [ref for _, ref in root.chunks()] == [ChunkRef(chunk.address.digest, chunk.secret, 3)]
+
+
+def test_the_printed_slots_file_opens_the_printed_page(tmp_path):
+    (tmp_path / SLOTS_NAME).write_bytes(value("slots file"))
+    assert read_slots(tmp_path).open_with_secrets(SHEET.secrets.epochs) == value("disk secret")
+    assert decrypt_page(value("disk secret"), 2, value("encrypted page"))[:-32] == b"tea"
+    assert read_dfs.decrypt_page(value("page secret"), 2, value("encrypted page")) == (b"tea" + bytes(32), True)
 
 
 def test_the_printed_delta_decompresses():

@@ -166,12 +166,12 @@ def _unlock_local_cluster(nodes: list[NodeSelector], file: Path | None) -> None:
 
 def _unlock_stopped(file: Path | None, where: NodeSelector) -> None:
     from dfs_core.autolock import disk_key
-    from dfs_core.autolock.slots import read_slots
     from dfs_core.server.autolock.typed_key import key_from_text
+    from dfs_core.server.recovery.locked_directories import slots_of_stopped
 
     given = None if file is None else _read_secret(file)  # root reads it before it becomes the node's user
     data_dir = enter_data_dir(where.data_dir)
-    slots = read_slots(data_dir)
+    slots = slots_of_stopped(data_dir)
     if slots is None:
         raise InvalidInput(f"there is no node with autolock in {data_dir}")
     if disk_key.available_key(data_dir, slots):
@@ -185,25 +185,32 @@ def _unlock_stopped(file: Path | None, where: NodeSelector) -> None:
 def enter_stopped_node(given: Path | None) -> Path:
     """Return the directory as `enter_data_dir` does, for a command that needs its key but takes no recovery sheet.
 
-    If the machine cannot keep a key in memory, as on macOS, `unlock` is of no use to the command, which then asks.
+    On a terminal, this unlocks a locked node. A script runs `unlock` first, unless the machine cannot keep a key in
+    memory, as on macOS: the command then reads the sheet from standard input.
     """
     from dfs_core.autolock import key_memory
 
     data_dir = enter_data_dir(given)
-    if not key_memory.exists():
+    if sys.stdin.isatty() or not key_memory.exists():
         ask_for_key(data_dir)
     return data_dir
 
 
 def ask_for_key(data_dir: Path) -> None:
-    """Ask for the passphrase or a sheet if this process lacks the directory's disk key. Other processes get nothing."""
-    from dfs_core.autolock import disk_key
-    from dfs_core.autolock.slots import read_slots
+    """Ask for the passphrase or a sheet if this process lacks the directory's disk key, and unlock the node with it."""
+    from dfs_core.autolock import disk_key, key_memory
     from dfs_core.server.autolock.typed_key import key_from_text
+    from dfs_core.server.recovery.locked_directories import slots_of_stopped
 
-    slots = read_slots(data_dir)
-    if slots is not None and not disk_key.available_key(data_dir, slots):
-        disk_key.unlock_for_process(_with_secret(None, lambda secret: key_from_text(slots, *secret)))
+    slots = slots_of_stopped(data_dir)
+    if slots is None or disk_key.available_key(data_dir, slots):
+        return
+    if sys.stdin.isatty():
+        say(printable(f"the node in {data_dir} is locked"))
+    key = _with_secret(None, lambda secret: key_from_text(slots, *secret))
+    disk_key.unlock_for_process(key)
+    if key_memory.exists():  # the node's next start may find no keeper either
+        key_memory.save(data_dir, key)
 
 
 def _read_secret(file: Path | None) -> _Secret:

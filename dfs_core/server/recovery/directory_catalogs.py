@@ -25,7 +25,7 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
 from dfs_core.machine.rejection_mark import REJOINING_NAME
 from dfs_core.server.databases.db_repair import CATALOG_NAME
-from dfs_core.server.recovery.locked_directories import key_from_sheet
+from dfs_core.server.recovery.locked_directories import file_trees, key_from_sheet
 from dfs_core.server.recovery.rejoin import FORMER_PREFIX, former_directories
 from dfs_core.store.data_dir import LOCK_NAME
 
@@ -34,10 +34,13 @@ _READ_BYTES = 4 * MIB
 
 def catalogs_in(data_dir: Path) -> list[Path]:
     """Return the catalogs in `data_dir`, in the order in which they were in use."""
-    found = []
+    found, trees = [], file_trees(data_dir)
     for place in (*former_directories(data_dir), data_dir / REJOINING_NAME, data_dir):
-        given_up = sorted(presence.matching(place, GIVEN_UP_CATALOGS), key=lambda path: (len(path.name), path.name))
-        found += [path for path in (*given_up, place / CATALOG_NAME) if presence.is_file(path)]
+        inner = place.relative_to(data_dir)
+        given_up = {path.name for tree in trees for path in presence.matching(tree / inner, GIVEN_UP_CATALOGS)}
+        for name in (*sorted(given_up, key=lambda name: (len(name), name)), CATALOG_NAME):
+            if any(presence.is_file(tree / inner / name) for tree in trees):
+                found.append(place / name)
     return found
 
 
@@ -55,27 +58,37 @@ def copy_catalog(source: Path, target: Path, sheet: RecoverySheet) -> int:
     the catalog is damaged or cannot be copied, or if it is locked and `sheet` does not open it.
     """
     disk_key = key_from_sheet(data_dir_of(source), sheet)
+    with translate_os_errors(source):
+        log = _valid_file(source.with_name(source.name.replace("catalog", "log")))
+        source = _valid_file(source)
     if disk_key == key_for(target):
-        _copy_with_log(source, target)
+        _copy_with_log(source, log, target)
     else:  # the copied bytes are readable only with the key of their origin
         with (
             translate_os_errors(target),
             tempfile.TemporaryDirectory(dir=target.parent) as name,
             using_key(Path(name), disk_key),
         ):
-            _copy_with_log(source, Path(name, target.name))
+            _copy_with_log(source, log, Path(name, target.name))
             copy_content(Path(name, target.name), target)
     with closing(CatalogReader(target)) as reader:
         return reader.newest_stored_ms()
 
 
-def _copy_with_log(source: Path, target: Path) -> None:
+def _valid_file(path: Path) -> Path:
+    """Return the converted copy of a database if an interrupted conversion has left one, and otherwise `path`."""
+    data_dir = data_dir_of(path)
+    copies = (tree / path.absolute().relative_to(data_dir) for tree in file_trees(data_dir)[:-1])
+    return next(filter(presence.is_file, copies), path)
+
+
+def _copy_with_log(source: Path, source_log: Path, target: Path) -> None:
     with translate_os_errors(source):
         copy_database(source, target)
     check_untrusted(target)
     log = target.with_name(f"{target.stem}-log.sqlite")
     with suppress(DfsError, OSError):  # without its log, the catalog only lacks the changes of the last moments
-        copy_database(source.with_name(source.name.replace("catalog", "log")), log)
+        copy_database(source_log, log)
         _apply_rest(log, target)
     delete_catalog(log)
 

@@ -12,12 +12,33 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from dfs_core.autolock.conversion_commit import STAGING_NAME, staged_files
 from dfs_core.autolock.disk_key import available_key, using_key
-from dfs_core.autolock.slots import KEY_BYTES, read_slots, slots_lost
+from dfs_core.autolock.slots import KEY_BYTES, KeySlots, read_slots, slots_lost
 from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.encoding.marker_format import FORMAT_CONVERTING
 from dfs_core.errors import DfsError, InvalidInput, StoreError
 from dfs_core.paths import default_node, node_data_dir
 from dfs_core.store.data_dir import marker_of
+
+
+def file_trees(data_dir: Path) -> tuple[Path, ...]:
+    """Return the directories with a node's files. A file in an earlier one replaces that of its name in a later one.
+
+    There are two if a conversion was committed and then interrupted. Only `DataDir.open` finishes it, which writes.
+    """
+    with suppress(StoreError):  # a catalog is worth reading even without a marker
+        if marker_of(data_dir).format == FORMAT_CONVERTING:
+            return staged_files(data_dir), data_dir
+    return (data_dir,)
+
+
+def slots_of_stopped(data_dir: Path) -> KeySlots | None:
+    """Return the slots as `read_slots` does. After an interrupted conversion, return those that it will leave."""
+    trees = file_trees(data_dir)
+    if len(trees) > 1 and not marker_of(data_dir / STAGING_NAME).has_autolock:
+        return None
+    return next(filter(None, map(read_slots, trees)), None)
 
 
 def key_from_sheet(data_dir: Path, sheet: RecoverySheet) -> bytes | None:
@@ -25,7 +46,7 @@ def key_from_sheet(data_dir: Path, sheet: RecoverySheet) -> bytes | None:
 
     Raises InvalidInput if the directory is locked and the sheet does not open it, and StoreError if its slots are lost.
     """
-    slots = read_slots(data_dir)
+    slots = slots_of_stopped(data_dir)
     if slots is None:
         if _is_marked_encrypted(data_dir):
             raise slots_lost(data_dir)

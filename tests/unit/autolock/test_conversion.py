@@ -5,7 +5,6 @@ import shutil
 import sqlite3
 import tempfile
 from contextlib import ExitStack, closing
-from itertools import count
 from pathlib import Path
 
 import pytest
@@ -26,8 +25,8 @@ from dfs_core.errors import NodeLocked, StoreError
 from dfs_core.server.autolock.conversion import turn_off, turn_on
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.store.data_dir import DataDir, marker_of
-from dfs_core.store.durable_io import Disk
 from dfs_core.store.node_state import NodeState, saved_incarnation
+from tests.support.autolock import Killed
 from tests.support.crash_disk import RecordingDisk, Step, make_tree, read_tree, states_after
 
 pytestmark = pytest.mark.needs("sqlite3mc")
@@ -80,24 +79,6 @@ def content(path):
 @pytest.fixture
 def node(tmp_path):
     return Stopped(tmp_path / "node")
-
-
-class Killed(Disk):
-    """Keeps a copy of the directory as a kill before each operation would leave it."""
-
-    def __init__(self, path):
-        self.path, self.copies, self._numbers = path, [], count()
-
-    def _copy(self):
-        self.copies.append(shutil.copytree(self.path, f"{self.path}-{id(self)}-{next(self._numbers)}"))
-
-    def rename(self, source, target):
-        self._copy()
-        super().rename(source, target)
-
-    def unlink(self, path):
-        self._copy()
-        super().unlink(path)
 
 
 def test_a_kill_at_any_step_leaves_the_whole_content_either_hidden_or_clear(node):
