@@ -167,7 +167,7 @@ class World:
             monkeypatch.setattr(module, "BASE_LEVEL", 0)
         await self.found_again(placement_groups=False)
 
-    async def _start(self, name: str) -> Node:
+    async def _start(self, name: str, **settings: object) -> Node:
         if name in self.three_disks and not isinstance(self._stores.get(name), RealDisks):
             await add_two_disks(self.place / name)
             self._stores[name] = RealDisks()
@@ -189,7 +189,8 @@ class World:
             environment = replace(environment, open_store=opened)
         node_stack = await self._stack.enter_async_context(AsyncExitStack())
         with patch.object(worker, "WorkerRunner", self._runner), self._without_own_pauses():
-            node = await node_stack.enter_async_context(Node(NodeConfig.load(self.place / name), environment))
+            config = NodeConfig.load(self.place / name, settings)
+            node = await node_stack.enter_async_context(Node(config, environment))
         self._node_stacks[node.node_id], self.nodes[node.node_id] = node_stack, node
         self.chunks[node.node_id], self.folders[node.node_id] = store, name
         node._work.add_done_callback(partial(self._restart_if_required, node))
@@ -206,7 +207,7 @@ class World:
         with suppress(ExceptionGroup):  # it holds `cause`
             await self.stop(node)
         cause.prepare(self.place / name)
-        started = await self._start(name)
+        started = await self._start(name, listen=node.ready_line["listen"])  # a running command sets DFS_LISTEN
         if node is self.node:
             self.node = started
 

@@ -37,7 +37,7 @@ def set_cluster_lock(context: ApplyContext, command: SetClusterLock) -> Outcome:
 def rotate_unless_locking(context: ApplyContext, command: SecretEpoch) -> Outcome:
     """Begin the next epoch. Raises Refused("locking") if its number belongs to the sheet of an unfinished locking."""
     if _current(context).state == "locking":
-        raise Refused("locking", "the cluster is being locked: finish that with 'dfs-core lock'")
+        raise Refused("locking", "the secret was not rotated, because the cluster is being locked")
     return add_epoch(context, command)
 
 

@@ -112,6 +112,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "node": CommandEntry("commands.node", "node", "Run this machine's node."),
         "service": CommandEntry("commands.service", "service_command", "Run this machine's node as a service."),
         "disk": CommandEntry("commands.disks", "disk", "List, add or remove the disks of this machine's node."),
+        "lock": CommandEntry("commands.lock", "lock", "Lock the cluster, so that one stolen machine opens nothing."),
         "autolock": CommandEntry("commands.autolock", "autolock", "Protect a full node against theft."),
         "unlock": CommandEntry("commands.unlock", "unlock", "Unlock a node that has autolock."),
         "local": CommandEntry("commands.local", "local", "Run a cluster of several nodes on this machine."),

@@ -18,6 +18,7 @@ from dfs_core.encoding import (
     autolock_switch_messages,
     batch_lookup_messages,
     choice_messages,
+    cluster_lock_messages,
     cluster_lock_node_messages,
     control_messages,
     delta_messages,
@@ -74,6 +75,7 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(disk_messages),
     *declared_in(autolock_messages),
     *declared_in(cluster_lock_node_messages),
+    *declared_in(cluster_lock_messages),
 )
 
 

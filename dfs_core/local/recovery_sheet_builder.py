@@ -12,8 +12,9 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.errors import InvalidInput, NodeLocked, NotAllowed
+from dfs_core.errors import InvalidInput, NodeLocked, NotAllowed, Refused
 from dfs_core.machine.system_node import is_administrator, system_node_in
+from dfs_core.problems.advice import FINISH_LOCKING, explained
 from dfs_core.util.format import short_id
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_core.crypto.recovery import RecoverySheet
     from dfs_core.encoding.admin_messages import SecretEpochEntry
-    from dfs_core.encoding.control_messages import PeerStatus
+    from dfs_core.encoding.control_messages import NodeStatus, PeerStatus
 
 QUIET_ZONE = 4  # modules of empty space around the code, as the standard requires
 BYTES_MAX = 3391  # capacity of the largest alphanumeric QR code at error correction level M
@@ -33,7 +34,7 @@ async def read_recovery_sheet(client: Client) -> RecoverySheet:
 
     The secrets are read from the node's files and never sent over the control socket, so only users who can read those
     files get them. Raises StoreError or NotAllowed if this user cannot read them, and InvalidInput if the node lacks a
-    secret that another full node may have.
+    secret that another full node may have. Raises Refused while the cluster is being locked.
     """
     build = await sheet_builder(client)
     try:
@@ -48,8 +49,16 @@ async def read_recovery_sheet(client: Client) -> RecoverySheet:
 async def sheet_builder(client: Client) -> Callable[[], RecoverySheet]:
     """Return a blocking function that builds the sheet. It raises NodeLocked if this process lacks the disk key."""
     status, listed = await client.status(), await client.secret_epochs()
+    check_not_locking(status)
     vaults = [peer for peer in await client.peers() if peer.role == "vault" and peer.member_state != "removed"]
     return partial(_read, status.cluster, Path(status.data_dir), listed.epochs, vaults)
+
+
+def check_not_locking(status: NodeStatus) -> None:
+    """Raise Refused while the cluster is being locked. Only the owner's copy then has the secret that opens it."""
+    if status.cluster_lock.state == "locking":
+        problem = "the cluster is being locked with a new sheet, which only you have"
+        raise Refused("locking", explained(problem, FINISH_LOCKING()))
 
 
 def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochEntry], vaults: list[PeerStatus]) -> RecoverySheet:

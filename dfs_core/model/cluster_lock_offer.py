@@ -70,6 +70,11 @@ def is_undecided(obstacles: Sequence[LockObstacle]) -> bool:
     return bool(obstacles) and all(each.kind in UNDECIDED for each in obstacles)
 
 
+def not_offered_text(obstacles: Sequence[LockObstacle]) -> str:
+    """Return the error text for an owner who tries to lock the cluster despite `obstacles`."""
+    return f"the cluster cannot be locked: {'; '.join(each.text for each in obstacles)}"
+
+
 def _of_cluster(candidates: Sequence[LockCandidate]) -> Iterator[LockObstacle]:
     voting = _machines([each for each in candidates if each.is_voter])
     if len(voting) >= MACHINES_MIN:

@@ -200,6 +200,15 @@ TEST_ALERTS = Advice("'dfs-core alerts test {receiver}' tries it from each full 
 UNMUTE = Advice("to end that, run 'dfs-core alerts unmute {kind}'")
 ADD_ALERTS = Advice("'dfs-core alerts add' sends alerts through ntfy, a webhook or mail")
 ADD_HEARTBEAT = Advice("'dfs-core alerts add heartbeat URL' lets a service such as healthchecks.io tell you")
+FINISH_LOCKING = Advice(
+    "run 'dfs-core lock' with the sheet that the locking began with; if that sheet is lost, run 'dfs-core autolock off'"
+    " before a machine restarts"
+)
+PROVE_NEW_SHEET = Advice("run 'dfs-core lock', and type or scan the code from your copy of the new sheet")
+PROVE_SHEET = Advice(
+    "run 'dfs-core lock', and type or scan the code from your sheet; if it is lost, print it with 'dfs-core recovery"
+    " show'"
+)
 KEEP_SHEET = Advice("print the sheet ('dfs-core recovery show'), then run 'dfs-core recovery confirm'")
 
 # the steps after a theft or a recovery

@@ -116,6 +116,34 @@ SHEET_UNCONFIRMED = Kind(
     command="recovery confirm",
     alert=Delay.DAY,
 )
+LOCK_UNFINISHED = Kind(
+    "lock_unfinished",
+    WARNING,
+    "recovery sheet",
+    "The locking of the cluster has begun, but has not ended. Some nodes may open only with the new sheet, and others"
+    " still give away all files. `dfs-core lock` continues with the same sheet.",
+    command="lock",
+    alert=Delay.DAY,
+)
+SHEET_UNPROVED = Kind(
+    "sheet_unproved",
+    WARNING,
+    "recovery sheet",
+    "The secret of a locked cluster was rotated. The old sheet opens every node until you have typed or scanned the"
+    " code of the new one.",
+    command="lock",
+    alert=Delay.DAY,
+)
+SHEET_PROOF_OLD = Kind(
+    "sheet_proof_old",
+    WARNING,
+    "recovery sheet",
+    "The last machine of a locked cluster opens only with the sheet, so dfs asks for its code once a year. While the"
+    " cluster runs, a lost sheet can still be printed again.",
+    command="lock",
+    alert=Delay.DAY,
+    by_date=True,
+)
 ADDRESS_UNHELD = Kind(
     "address_unheld",
     ERROR,

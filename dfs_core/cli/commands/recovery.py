@@ -53,14 +53,13 @@ from dfs_core.cli.options import (
 )
 from dfs_core.cli.output import names_of, out_json
 from dfs_core.cli.progress import PeriodicProgress, SnapshotDownloadProgress, with_wait_notice
-from dfs_core.cli.qr_pictures import is_image, qr_image, qr_lines
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import EXIT_CODES, NodeSelector, with_client
+from dfs_core.cli.sheet_output import redirected_file, show_qr_code, write_sheet
 from dfs_core.cli.terminal import confirm_with_yes, out, printable, read_answer, say
 from dfs_core.client.texts.timespec import last_ms
 from dfs_core.errors import (
     DfsError,
-    FileUnusable,
     InvalidInput,
     KeyNotFound,
     NodeLocked,
@@ -69,9 +68,8 @@ from dfs_core.errors import (
     Refused,
     VersionNotFound,
 )
-from dfs_core.local.recovery_sheet_builder import BYTES_MAX, sheet_builder
+from dfs_core.local.recovery_sheet_builder import check_not_locking, sheet_builder
 from dfs_core.util.format import counted, format_duration, format_size, short_id
-from dfs_core.util.sudo import sudo_user
 
 if TYPE_CHECKING:
     from dfs_core.cli.new_node import NodePlace
@@ -132,11 +130,12 @@ def show(confirmed: bool, where: NodeSelector) -> int:
     """
     from dfs_core.client.api.sheet_checks import check_complete
 
-    sheet = _sheet_of(where)
+    sheet = sheet_of(where)
+    _check_place(where, redirected_file(sys.stdout))
     out(sheet.text())
     terminal = sys.stdout.isatty()
     if terminal:
-        _show_qr_code(sheet.qr_text())
+        show_qr_code(sheet)
     if confirmed or (terminal and sys.stdin.isatty() and read_answer(_SHEET_PROMPT) in ("yes", "y")):
         sys.stdout.flush()  # a sheet that could not be written must not be confirmed
         listed = with_client(where, lambda client: client.secret_epochs())
@@ -164,15 +163,13 @@ def export(file: Path, where: NodeSelector) -> int:
     """Write the recovery sheet to FILE. Only the file's owner can read it.
 
     If FILE ends in .svg or .png, it is a picture of the sheet with its QR code, and otherwise text. An existing FILE
-    is never overwritten. Keep the file away from the cluster's machines.
+    is never overwritten. Keep the file away from the cluster's machines. In a locked cluster, FILE must not be on the
+    file system of the home directory or of the node's disks.
     """
 
-    sheet = _sheet_of(where)
-    if is_image(file):
-        content = qr_image(sheet.qr_text(), file.suffix[1:].lower(), sheet.text().splitlines())
-    else:
-        content = f"{sheet.text()}\n".encode()
-    _write_new(file, content)
+    sheet = sheet_of(where)
+    _check_place(where, file)
+    write_sheet(sheet, file)
     say(f"the recovery sheet is in {file}; move it to a safe place, then run 'dfs-core recovery confirm'")
     return 0
 
@@ -196,6 +193,10 @@ def check(words: tuple[str, ...], where: NodeSelector) -> int:
         listed = await client.secret_epochs()
         if missing := missing_from(sheet, listed.epochs):
             raise InvalidInput(_incomplete_sheet_text(missing, listed.epochs))
+        status = await client.status()
+        lock = status.cluster_lock
+        if lock.epoch not in sheet.epochs or sheet.secrets.hash(lock.epoch) != lock.hash:
+            check_not_locking(status)
         covers = f"it covers {epochs_text(sheet.epochs)}"
         if listed.stale or not listed.epochs:
             out(f"this sheet belongs to cluster {sheet.cluster}: {covers}, but this node may not know of a later one")
@@ -254,6 +255,8 @@ def _old_disks_warning(peers: Sequence[PeerStatus]) -> str:
     """Return who can still read the files from before a rotation. An offline node may lack autolock."""
     full = [peer for peer in peers if peer.role == "full" and peer.member_state != "removed"]
     has_autolock = [bool(peer.autolock and peer.autolock.on) for peer in full]
+    if full and all(peer.autolock and peer.autolock.is_cluster_lock for peer in full):
+        return "the old sheet opens every node until you have entered the code of the new one with 'dfs-core lock'"
     if full and all(has_autolock):
         return (
             "all full nodes have autolock, but an old sheet still decrypts the earlier files on their disks: destroy it"
@@ -690,42 +693,22 @@ def _confirm(where: NodeSelector, sheet: str = "") -> None:
             raise
         if sys.stdin.isatty():
             say("earlier sheets will no longer unlock the nodes, so take the code from your copy of the new one")
-        send(read_sheet(()).code())
+        code = read_sheet(()).code()
+        send(code)
+        if with_client(where, lambda client: client.status()).cluster_lock.state == "locked":
+            with_client(where, lambda client: client.prove_sheet(code))  # it has come from the owner's copy
     out("confirmed: the recovery sheet is in a safe place")
 
 
-def _show_qr_code(code: str) -> None:
+def _check_place(where: NodeSelector, place: Path | int | None) -> None:
+    """Raise InvalidInput if the cluster is locked, and a sheet in this file would be stolen with the machine."""
+    from dfs_core.local.lock_sheet import check_sheet_place
 
-    if len(code) > BYTES_MAX:
-        say("the recovery sheet has too many secret epochs to fit in a QR code: use the text instead")
-        return
-    out("")
-    for line in qr_lines(code):
-        out(line)
+    if place is not None and (status := with_client(where, lambda client: client.status())).cluster_lock.is_on:
+        check_sheet_place(status, place)
 
 
-def _write_new(file: Path, content: bytes) -> None:
-    """Write `content` to a new file that only its owner can read, and fsync it.
-
-    Raises InvalidInput if the file exists, and FileUnusable if it cannot be created.
-    """
-    try:
-        handle = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    except FileExistsError:
-        raise InvalidInput(f"{file} exists and is not overwritten; choose another name") from None
-    except OSError as error:
-        raise FileUnusable(str(file), f"cannot be written: {error.strerror}") from error
-    with os.fdopen(handle, "wb") as stream:
-        # Under sudo, a file in the user's own directory is theirs, so that they can print it.
-        if (user := sudo_user()) and file.parent.stat().st_uid == user.pw_uid:
-            with suppress(PermissionError):  # FAT has no owners
-                os.fchown(handle, user.pw_uid, user.pw_gid)
-        stream.write(content)
-        stream.flush()
-        os.fsync(handle)
-
-
-def _sheet_of(where: NodeSelector) -> RecoverySheet:
+def sheet_of(where: NodeSelector) -> RecoverySheet:
     """Build the recovery sheet from the data directory of the selected full node.
 
     Raises NotAllowed if the node is on another machine.

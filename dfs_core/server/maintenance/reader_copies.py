@@ -113,7 +113,7 @@ async def _renew_in_bucket(address: str, node: str) -> list[str]:
 def _renew_objects(address: str, node: str) -> None:
     objects = owned_objects(address, node)
     for name in reader.FILE_NAMES:
-        content = _original(name)
+        content = reader.original(name)
         with suppress(ValueError):  # the object is too large or damaged
             if objects.get(name, len(content)) == content:
                 continue
@@ -138,7 +138,7 @@ def _renew_in(directory: Path, *, is_added_disk: bool = False) -> list[str]:
 
 def _renew_file(path: Path, mode: int, temporary_dir: Path) -> None:
     """Replace `path` unless it is current. An empty mount point has no `temporary_dir`, so nothing is written there."""
-    content = _original(path.name)
+    content = reader.original(path.name)
     with suppress(OSError):
         if read_small(path, len(content) + 1) == content:
             return
@@ -156,7 +156,3 @@ def _check_room(directory: Path) -> None:
     """Raise StoreFull if the log may need the last free space. A full chunk store leaves more than that."""
     if shutil.disk_usage(directory).free < RESERVE_BYTES_MIN // 2:
         raise StoreFull(f"the disk of {directory} is full")
-
-
-def _original(name: str) -> bytes:
-    return Path(reader.__file__).with_name(name).read_bytes()

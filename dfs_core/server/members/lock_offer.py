@@ -59,6 +59,6 @@ class LockOffer:
             is_intermittent=member.is_intermittent,
             is_online=is_current,
             is_on_link=is_beside or (link is not None and self._is_on_link.get(link, False)),
-            has_autolock=setup is not None and setup.on,
+            has_autolock=setup is not None and setup.on and not setup.is_cluster_lock,
             readiness=readiness,
         )

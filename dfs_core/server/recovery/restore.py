@@ -59,6 +59,7 @@ from dfs_core.encoding.commands import (
     BeginGeneration,
     KeepSnapshot,
     SecretEpoch,
+    SetClusterLock,
     SetMember,
     encode_batch,
     encode_command,
@@ -504,13 +505,23 @@ def restore_secrets(sheet: RecoverySheet, data_dir: Path) -> bool:
         for name in damaged:
             directory.quarantine_secret("secrets", name)
         lost = not directory.has_secret("secrets", SECRETS_NAME)
-        if lost:
-            directory.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
-        keyring = Keyring(directory)
-        missing = [number for number in sheet.epochs if keyring.get(number, sheet.secrets.hash(number)) is None]
+        if lost:  # the newest secret may be that of an unfinished locking, and a node uses all secrets of this file
+            earlier = {number: sheet.secrets.epochs[number] for number in sorted(sheet.epochs)[:-1] or sheet.epochs}
+            directory.write_secret("secrets", SECRETS_NAME, ClusterSecrets(earlier, max(earlier)).encode())
+        keyring, pending = Keyring(directory), _secret_of_locking(data_dir)
+        hashes = {number: sheet.secrets.hash(number) for number in sheet.epochs}
+        missing = [number for number, each in hashes.items() if each != pending and keyring.get(number, each) is None]
         for number in missing:
             keyring.save(number, sheet.secrets.epochs[number])
         return lost or bool(damaged or missing)
+
+
+def _secret_of_locking(data_dir: Path) -> bytes:
+    """Return the hash of the secret with which the cluster is being locked, and which no node may save yet, or b""."""
+    with suppress(DfsError), closing(CatalogReader(data_dir / "catalog.sqlite")) as reader:  # it may be lost too
+        if (lock := reader.cluster_lock()).state == "locking":
+            return lock.hash
+    return b""
 
 
 def _is_damaged(directory: DataDir, name: str) -> bool:
@@ -794,6 +805,7 @@ def _write_new_log(
     lost, term = found.snapshot.lost, found.term
     with closing(CatalogReader(path / "catalog.sqlite")) as reader:
         layout, epochs, log = reader.layout(), reader.secret_epochs(), reader.generation()
+        lock = reader.cluster_lock()
     if not lost:
         raise StoreError("cannot restore: the snapshot is invalid, because it lists no full node")
     base_index = first_free_index(found.index)
@@ -803,6 +815,8 @@ def _write_new_log(
         Admit(token(16), token(32), me, NodeId.parse(lost[0]).digest, FEATURE_LEVEL),
     ]
     commands += [SetMember(token(16), NodeId.parse(node).digest, state="removed") for node in lost]
+    if lock.is_on:  # its nodes are gone, and an unfinished locking would refuse the epochs of the sheet
+        commands.append(SetClusterLock(token(16), "none"))
     newest = epochs[-1].number if epochs else 0
     commands += [
         SecretEpoch(

@@ -22,7 +22,7 @@ from dfs_core.encoding.peer_messages import AskSecret, HoldSecret
 from dfs_core.errors import DfsError, NoMajority, Refused
 from dfs_core.model.content.manifest import SECRET_BYTES
 from dfs_core.model.ids import NodeId
-from dfs_core.problems.advice import RESTORE_LOST_SECRET
+from dfs_core.problems.advice import FINISH_LOCKING, RESTORE_LOST_SECRET, explained
 from dfs_core.problems.node_kinds import SECRET_MISSING
 from dfs_core.problems.problem import ERROR, WARNING, Problem
 from dfs_core.replication.log.node_context import FullContext
@@ -42,7 +42,7 @@ class Rotation:
     def __init__(self, context: FullContext, keyring: Keyring, refresh: Callable[[], Awaitable[None]]) -> None:
         """`refresh` reloads the list of cluster secrets from the catalog into the keyring."""
         self._node, self._consensus, self._members = context.node, context.consensus, context.members
-        self._peers, self._token = context.peers, context.token
+        self._peers, self._token, self._catalog = context.peers, context.token, context.catalog
         self._watch = context.watch(FETCH_PAUSE_S)
         self._keyring, self._refresh = keyring, refresh
         self._lock = asyncio.Lock()
@@ -53,11 +53,13 @@ class Rotation:
         """Replace the cluster secret with a new one. On return the new secret is active, also on this node.
 
         Raises NoMajority if too few voters could save the secret or commit the log entry; the old secret then stays
-        active. Raises Refused if another rotation happened concurrently.
+        active. Raises Refused if another rotation happened concurrently, or the cluster is being locked.
         """
         async with self._lock:
             await self._consensus.catch_up()
             await self._refresh()
+            if (await asyncio.to_thread(self._catalog.cluster_lock)).state == "locking":
+                raise Refused("locking", explained("not rotated: the cluster is being locked", FINISH_LOCKING()))
             number, secret = self._keyring.current + 1, self._token(SECRET_BYTES)
             one = ClusterSecrets({number: secret}, number)
             await asyncio.to_thread(self._keyring.save, number, secret)

@@ -23,6 +23,8 @@ from dfs_core.server.api.shared_links import LinksApi
 from dfs_core.server.api.status import StatusApi
 from dfs_core.server.api.sync_checkpoints import SyncCheckpointsApi
 from dfs_core.server.api.target_copies import FolderCopiesApi
+from dfs_core.server.cluster_lock.locking import ClusterLocking
+from dfs_core.server.cluster_lock.sheet_proof import SheetProof
 from dfs_core.server.databases.db_repair import CatalogRenewal
 from dfs_core.server.dispatch import Dispatcher
 from dfs_core.server.files.bucket_renames import BucketRenames
@@ -192,7 +194,11 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         forbidden=lambda: full.recovery.gc_pause.reason,
     )
     board = parts.storage.chunk_service.health_board
+    proof, own_lock = SheetProof(context, full.recovery, full.writer), parts.autolock.own_lock
+    assert own_lock is not None, "every full node has one"
     return [
+        proof,
+        ClusterLocking(context, parts.local.info, full.recovery, proof, full.lock_offer, own_lock),
         survey,
         LinksApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets),
         AccessApi(

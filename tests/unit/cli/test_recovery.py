@@ -11,7 +11,7 @@ import pytest
 import zxingcpp
 from PIL import Image, ImageChops
 
-from dfs_core.cli.commands.recovery import is_image, qr_image, qr_lines
+from dfs_core.cli.qr_pictures import is_image, qr_image, qr_lines
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.admin_messages import GetSecretEpochs, SecretEpochEntry, SecretEpochsListed
