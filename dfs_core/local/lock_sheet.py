@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
@@ -38,6 +39,12 @@ def check_offered(status: NodeStatus) -> None:
         raise Refused("obstacles", "run this on the machine of a full node that is upgraded to this release")
     if status.lock_obstacles:
         raise Refused("obstacles", not_offered_text(status.lock_obstacles))
+
+
+def has_open_node(status: NodeStatus) -> bool:
+    """Return whether a full node is not under the lock, although it could be."""
+    full = [peer for peer in status.peers if peer.role == "full" and peer.member_state != "removed"]
+    return status.lock_obstacles == [] and not all(peer.autolock and peer.autolock.is_cluster_lock for peer in full)
 
 
 async def new_lock_sheet(client: Client) -> RecoverySheet:
@@ -88,6 +95,21 @@ def _exposed_directories(status: NodeStatus) -> Iterator[tuple[Path, str]]:
     added = [disk.path for peer in status.peers if peer.node == status.node for disk in peer.disks]
     for path in (status.data_dir, f"{status.data_dir}/chunks", *added):
         yield Path(path), "a disk of this node"
+
+
+def printing_command(typed: str) -> list[str]:
+    """Return the words of a command that prints its input, such as "| lp". Raises InvalidInput if there are none.
+
+    The caller runs it without a shell, so that no redirection can put the sheet on a disk.
+    """
+    try:
+        if not (words := shlex.split(typed.strip().removeprefix("|"))):
+            raise ValueError("no command follows the '|'")
+        if "\0" in typed:
+            raise ValueError("the command has a NUL byte")
+    except ValueError as error:
+        raise InvalidInput(f"the sheet was not printed: {error}") from error
+    return words
 
 
 def write_reader(folder: Path) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -50,8 +50,13 @@ async def sheet_builder(client: Client) -> Callable[[], RecoverySheet]:
     """Return a blocking function that builds the sheet. It raises NodeLocked if this process lacks the disk key."""
     status, listed = await client.status(), await client.secret_epochs()
     check_not_locking(status)
-    vaults = [peer for peer in await client.peers() if peer.role == "vault" and peer.member_state != "removed"]
-    return partial(_read, status.cluster, Path(status.data_dir), listed.epochs, vaults)
+    return partial(_read, status.cluster, Path(status.data_dir), listed.epochs, await client.peers())
+
+
+def named_vaults(peers: Iterable[PeerStatus]) -> list[tuple[str, Sequence[str]]]:
+    """Return the value of `RecoverySheet.vaults`."""
+    vaults = (peer for peer in peers if peer.role == "vault" and peer.member_state != "removed")
+    return sorted((vault.name or short_id(vault.node), vault.addresses) for vault in vaults)
 
 
 def check_not_locking(status: NodeStatus) -> None:
@@ -61,7 +66,7 @@ def check_not_locking(status: NodeStatus) -> None:
         raise Refused("locking", explained(problem, FINISH_LOCKING()))
 
 
-def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochEntry], vaults: list[PeerStatus]) -> RecoverySheet:
+def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochEntry], peers: list[PeerStatus]) -> RecoverySheet:
     from dfs_core.catalog.query import SecretEpochRecord
     from dfs_core.client.api.sheet_checks import missing_from, required_epochs
     from dfs_core.crypto.recovery import RecoverySheet
@@ -74,8 +79,7 @@ def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochEntry], vaults: 
         raise NotAllowed("only root may read the system node's secrets: run the same command with sudo")
     keyring = Keyring(ReadOnlyDataDir(data_dir))
     keyring.follow([SecretEpochRecord(each.number, bytes.fromhex(each.hash), b"", False, 0) for each in epochs])
-    named = sorted((vault.name or short_id(vault.node), vault.addresses) for vault in vaults)
-    sheet = RecoverySheet(ClusterId.parse(cluster), keyring.secrets, named)
+    sheet = RecoverySheet(ClusterId.parse(cluster), keyring.secrets, named_vaults(peers))
     if missing := missing_from(sheet, required_epochs(epochs)):
         raise InvalidInput(
             f"this node lacks version {missing[0]} of the cluster secret (epoch): start the other full nodes, or run"

@@ -12,7 +12,7 @@ import click
 from dfs_core.cli.options import PATH, local_options
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
-from dfs_core.cli.sheet_output import redirected_file, show_qr_code, write_sheet
+from dfs_core.cli.sheet_output import redirected_file, show_qr_code
 from dfs_core.cli.terminal import StatusLine, confirm_with_yes, out, read_text, say, say_all
 from dfs_core.errors import FileUnusable, InvalidInput, NotAllowed
 from dfs_core.local.lock_sheet import (
@@ -20,9 +20,12 @@ from dfs_core.local.lock_sheet import (
     SAFE_PLACES,
     check_offered,
     check_sheet_place,
+    has_open_node,
+    printing_command,
     with_new_secret,
     write_reader,
 )
+from dfs_core.local.sheet_file import write_sheet
 from dfs_core.problems.advice import ADD_HEARTBEAT
 
 if TYPE_CHECKING:
@@ -77,7 +80,7 @@ def lock(new_sheet: Path | None, reader: Path | None, yes: bool, where: NodeSele
     if status.cluster_lock.state == "locking":
         say("the locking was interrupted, and continues with the sheet that it began with")
         _lock(where, read_sheet(()))
-    elif status.cluster_lock.state == "locked" and not _has_open_node(status):
+    elif status.cluster_lock.state == "locked" and not has_open_node(status):
         _prove(where, read_sheet(()))
     elif status.cluster_lock.state == "locked":
         say("a full node is not locked. To lock it too, make a sheet with 'dfs-core lock --new-sheet', and enter that")
@@ -86,12 +89,6 @@ def lock(new_sheet: Path | None, reader: Path | None, yes: bool, where: NodeSele
     else:
         return _begin(where, status, yes=yes)
     return OK
-
-
-def _has_open_node(status: NodeStatus) -> bool:
-    """Return whether a full node is not under the lock, although it could be."""
-    full = [peer for peer in status.peers if peer.role == "full" and peer.member_state != "removed"]
-    return status.lock_obstacles == [] and not all(peer.autolock and peer.autolock.is_cluster_lock for peer in full)
 
 
 def _begin(where: NodeSelector, status: NodeStatus, *, yes: bool) -> int:
@@ -143,7 +140,7 @@ def _hand_out_sheet(where: NodeSelector, status: NodeStatus) -> RecoverySheet | 
     while (answer := read_text("Where to? ")) != "done":
         try:
             if answer.startswith("|"):
-                _pipe(sheet, answer[1:])
+                _pipe(sheet, answer)
             elif answer == "screen":
                 _show(sheet)
             elif "/" in answer:
@@ -162,14 +159,10 @@ def _hand_out_sheet(where: NodeSelector, status: NodeStatus) -> RecoverySheet | 
 
 
 def _pipe(sheet: RecoverySheet, command: str) -> None:
-    """Give the sheet to a command. It runs without a shell, so that no redirection can put the sheet on a disk."""
-    import shlex
-
+    words = printing_command(command)
     try:
-        if not (words := shlex.split(command)):
-            raise ValueError("no command follows the '|'")
         subprocess.run(words, input=f"{sheet.text()}\n".encode(), check=True)
-    except (OSError, ValueError, subprocess.CalledProcessError) as error:
+    except (OSError, subprocess.CalledProcessError) as error:
         raise InvalidInput(f"the sheet was not printed: {error}") from error
 
 

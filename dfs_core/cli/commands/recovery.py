@@ -55,7 +55,7 @@ from dfs_core.cli.output import names_of, out_json
 from dfs_core.cli.progress import PeriodicProgress, SnapshotDownloadProgress, with_wait_notice
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import EXIT_CODES, NodeSelector, with_client
-from dfs_core.cli.sheet_output import redirected_file, show_qr_code, write_sheet
+from dfs_core.cli.sheet_output import redirected_file, show_qr_code
 from dfs_core.cli.terminal import confirm_with_yes, out, printable, read_answer, say
 from dfs_core.client.texts.timespec import last_ms
 from dfs_core.errors import (
@@ -69,6 +69,7 @@ from dfs_core.errors import (
     VersionNotFound,
 )
 from dfs_core.local.recovery_sheet_builder import check_not_locking, sheet_builder
+from dfs_core.local.sheet_file import write_sheet
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
 if TYPE_CHECKING:

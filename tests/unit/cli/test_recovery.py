@@ -11,10 +11,10 @@ import pytest
 import zxingcpp
 from PIL import Image, ImageChops
 
-from dfs_core.cli.qr_pictures import is_image, qr_image, qr_lines
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.admin_messages import GetSecretEpochs, SecretEpochEntry, SecretEpochsListed
+from dfs_core.local.qr_pictures import is_image, qr_image, qr_lines
 from dfs_core.local.recovery_sheet_builder import BYTES_MAX, QUIET_ZONE, qr_matrix
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.server.creation.cluster_init import init
