@@ -16,7 +16,7 @@ DECISIONS = {
     """,
     "it only starts other tasks": "Alerts:run Consensus:run DisksApi:run Node:run VaultHold:run WorkerPool:run",
     "an error stops the node": """
-        AddressAnnouncer:run ApplyListener:run AutolockSwitchApi:run HealthBoard:run LeaderTransfer:run LoadMeter:run
+        AddressAnnouncer:run ApplyListener:run Conversions:run HealthBoard:run LeaderTransfer:run LoadMeter:run
         PointerSharing:run RecoveryState:run SharedAddressApi:run VoterManager:run WorkerPool:_report_changes
         ClockComparison:run RivalRestores:run db_repair:watch_for_damage
     """,
@@ -39,7 +39,7 @@ DECISIONS = {
     "address_unheld": "AddressCheck:run",
     "gateway_down": "GatewayProcess:_supervise",
     "gateway_frozen": "GatewayWatch:run",
-    "locked": "LockedNode:run",
+    "locked": "LockedNode:run StandbyKeeper:_announce",
     "key_file_unusable": "KeyFileCheck:run",
     "secret_missing": "Rotation:run",
 }

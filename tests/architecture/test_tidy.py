@@ -126,6 +126,8 @@ def test_these_checks_see_every_file_in_git():
 
 MAY_USE_PRIVATE_NAMES = {
     "tests/support/virtual_time.py": "it turns data lanes off",
+    "tests/world.py": "it restarts a node whose work ends for a conversion",
+    "tests/cluster/test_lock_keepers.py": "it runs the start of a node's process without its signals and logging",
     "tests/tui/app_driver.py": "it reads the screen from Textual's compositor",
     "tests/tui/quick_textual.py": "it adds caches to Textual",
     "tests/tui/random_input/__main__.py": "it collects all errors, and disables quitting",

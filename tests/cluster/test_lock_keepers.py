@@ -1,5 +1,6 @@
 """Under the cluster lock, any two machines open each other, and one alone opens nothing."""
 
+import asyncio
 from itertools import combinations
 
 import pytest
@@ -7,9 +8,12 @@ import pytest_asyncio
 
 from dfs_core.encoding.cluster_lock_node_messages import ConvertToLock, LeaveLock, PrepareLock
 from dfs_core.errors import NotAllowed, PeerUnreachable, Refused, StoreFull
+from dfs_core.server import NodeConfig, process
+from dfs_core.server import node as node_module
 from dfs_core.server.autolock import conversion, lock_keeper
 from dfs_core.server.autolock.key_request import ask_keeper
 from dfs_core.server.autolock.lock_keys import LOCK_KEYS_NAME, load_lock_keys
+from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.store.data_dir import marker_of
 from tests.support.autolock import assert_encrypted
 from tests.support.lock_machines import EPOCH, SECRET, LockMachines
@@ -58,6 +62,16 @@ async def test_any_two_machines_return_after_a_power_cut_and_one_alone_stays_loc
         running = first, second
 
 
+async def test_a_node_whose_start_hangs_unlocks_another_one(three, monkeypatch):
+    await three.switch_off(*ALL)
+    monkeypatch.setattr(node_module, "open_local_state", lambda *_: asyncio.Event().wait())
+    config = NodeConfig.load(three.world.place / "n2")
+    three.waiting["n2"] = asyncio.create_task(process._start_node(config, GatewayProcess(config), asyncio.Event()))
+    three.switch_on("n3")
+    await advance_until(three.waiting["n3"].done)
+    await three.waiting["n3"]
+
+
 async def test_the_sheet_opens_a_converted_node_and_its_secret_is_on_no_disk(three):
     for name in ALL:
         place = three.world.place / name
@@ -101,7 +115,7 @@ async def test_a_node_is_not_converted_without_two_keepers_on_other_machines(mac
 async def test_a_conversion_that_fails_leaves_the_node_open(machines, monkeypatch):
     await machines.add()
     with monkeypatch.context() as patch, pytest.raises(StoreFull):
-        patch.setattr(conversion, "_convert", no_space)
+        patch.setattr(conversion, "copy_content", no_space)
         await machines.lock("n2")
     assert machines.slots("n2") is None
     await machines.lock("n2")
@@ -120,6 +134,7 @@ async def test_a_copy_of_a_connected_node_gets_no_key_and_only_the_pinned_keeper
 async def test_a_removed_node_stays_locked_also_while_its_keepers_are_locked(three):
     await three.switch_off("n3")
     await advance(10)
+    assert "unlocks itself on the network" in (await three.world.run("unlock", "n3"))[1]
     code, output = await three.world.run("remove", "n3", "--stolen", "--yes")
     assert code == 0, output
     await advance_until(lambda: (kept_for(three, "n1"), kept_for(three, "n2")) == ({"n2"}, {"n1"}))

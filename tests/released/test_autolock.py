@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.autolock.slots import read_slots
+from dfs_core.autolock.slots import KeySlots, id_of, read_slots
 from dfs_core.local import LocalCluster, NodeWish
+from dfs_core.server.autolock.conversion import turn_on
+from dfs_core.store.data_dir import DataDir, marker_of
 from tests.support.cli import Cli, draw_base_port
 
 from ..process.test_unlocking import cut_power, wait_for_keepers
@@ -75,3 +77,18 @@ def test_keepers_unlock_a_node_at_each_stage_of_an_upgrade(tmp_path):
             asyncio.run(locked.start("n2"))
             asyncio.run(new.wait_ready())
             assert Cli(tmp_path).ok("cat", "file", *on_n2) == b"content"
+
+
+def test_the_last_release_refuses_a_directory_under_the_cluster_lock_and_changes_nothing(tmp_path):
+    path, key = tmp_path / "node", os.urandom(32)
+    Cli(tmp_path, memory()).ok("init", "--data-dir", path, "--listen", "127.0.0.1:0")
+    with DataDir.open(path) as directory:
+        turn_on(directory, key, KeySlots(id_of(key), is_cluster_lock=True))
+    for are_added in (False, True):
+        with DataDir.open(path) as directory:
+            directory.record_disks(directory.marker.capacity, are_added=are_added)
+        assert marker_of(path).has_cluster_lock and marker_of(path).has_added_disks == are_added
+        before = {each: each.read_bytes() for each in path.rglob("*") if each.is_file()}
+        done = Cli(tmp_path, memory() | environment_of(LAST_RELEASE)).run("node", "--data-dir", path)
+        assert done.returncode and b"written by a newer dfs" in done.stderr
+        assert {each: each.read_bytes() for each in path.rglob("*") if each.is_file()} == before

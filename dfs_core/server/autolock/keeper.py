@@ -270,6 +270,12 @@ class Keeper:
         alive = context.peers.alive()
         if node == context.node or node in alive:
             raise Refused("running", f"{node.short} is running, so it is not locked")
+        if self._directory.marker.has_cluster_lock:
+            raise Refused(
+                "keepers",
+                f"under the cluster lock, {node.short} unlocks itself on the network of the other machines. Elsewhere,"
+                " run 'dfs-core unlock' on its machine, with the recovery sheet",
+            )
         keepers = [context.node] if self._waive(node) else []
 
         async def pass_on(peer: NodeId) -> None:

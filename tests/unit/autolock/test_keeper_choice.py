@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
-from dfs_core.server.autolock.keeper_choice import choose_keepers
+from dfs_core.server.autolock.keeper_choice import choose_keepers, choose_lock_keepers
 
 
 @pytest.mark.parametrize(("size", "dead"), [(2, 0), (9, 7), (100, 7)])
@@ -23,3 +23,12 @@ def test_one_unlocked_node_unlocks_all_that_are_left(size, dead):
         for _ in range(6):
             unlocked |= {node for node, chosen in keepers.items() if chosen & unlocked}
         assert unlocked == keepers.keys()
+
+
+def test_under_the_cluster_lock_all_voters_keep_a_key_and_no_plain_vault_does():
+    nodes = [NodeId(bytes([number]) * 32) for number in range(40)]
+    members = [Member(node, b"", "full", "", 1, "joined", (), 1) for node in nodes[:38]]
+    members += [Member(node, b"", "vault", "", 1, "joined", (), 1, witness=node == nodes[38]) for node in nodes[38:]]
+    voters = {nodes[0], nodes[11], nodes[23]}
+    chosen = choose_lock_keepers(nodes[0], members, [node.digest for node in voters])
+    assert chosen >= {nodes[11], nodes[23], nodes[38]} and chosen.isdisjoint({nodes[0], nodes[39]})
