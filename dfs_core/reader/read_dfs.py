@@ -1478,6 +1478,7 @@ ASSUMED_EFFECTS = {
     "purge_planned": GONE,
     "mark_removed": GONE,
 }
+REMOVING_COMMANDS = ("remove", "mark_removed", "purge_planned", "end_version")
 
 
 class Version(NamedTuple):
@@ -1545,9 +1546,10 @@ class Catalog:
         return summary
 
     def prepare_moves(self) -> None:
-        """Add the table of renamed files, which older catalogs lack, and the index for `former_names`."""
+        """Add the table of renamed files, which older catalogs lack, its index, and a table for `note_removal`."""
         self.db.execute("CREATE TABLE IF NOT EXISTS move (key, number, source, target, arrival, start)")
         self.db.execute("CREATE INDEX IF NOT EXISTS move_by_target ON move (target, arrival)")
+        self.db.execute("CREATE TABLE IF NOT EXISTS segment_removal (key, number, PRIMARY KEY (key, number))")
 
     # -- Loading a full node's own catalog
 
@@ -1645,9 +1647,17 @@ class Catalog:
             self.db.execute("DELETE FROM current WHERE key = :key", values)
         if effects & SOURCE_GONE:
             self.db.execute("DELETE FROM current WHERE key = :source_key", values)
+        self.note_removal(values)
         if command.get("purge") or command.get("type") == "purge_planned":  # only `versions` notices these two changes
             self.db.execute("UPDATE version SET removed = 1 WHERE key = :key", values)
             self.db.execute("DELETE FROM move WHERE target = :key", values)
+
+    def note_removal(self, values: dict[str, Any]) -> None:
+        """Note a command that may have removed a key. Its effects do not show that if the key was stored again."""
+        if values.get("type") in REMOVING_COMMANDS:
+            self.db.execute("INSERT INTO segment_removal VALUES (:key, :new)", values)
+        elif values.get("moves"):
+            self.db.execute("INSERT INTO segment_removal VALUES (:source_key, :new)", values)
 
     def store_pages(self, command: dict[str, Any]) -> None:
         if command["type"] == "refer":
@@ -1693,9 +1703,10 @@ class Catalog:
             FROM {CURRENT_VERSIONS} WHERE {IS_FILE} AND {IS_CHOSEN}"""
         return Totals(*self.db.execute(query, choice_of(top)).fetchone())
 
-    def versions(self, current: Version) -> Iterator[Version]:
-        """Yield the versions of a file, newest first, also those under its former names."""
-        yield current
+    def versions(self, current: Version) -> Iterator[tuple[Version, bool]]:
+        """Yield the versions of a file under all its names, newest first, and whether each may take its place."""
+        yield current, True
+        in_place = self.numbers_in_place(current.key)
         numbers_and_keys: set[tuple[int, str]] = set()
         for key, start, end in self.former_names(current.key):
             query = "SELECT number, key FROM version WHERE key = ? AND number > ? AND number <= ? AND NOT removed"
@@ -1704,7 +1715,33 @@ class Catalog:
             query = f"SELECT {VERSION_COLUMNS} FROM version WHERE key = ? AND number = ?"
             version = Version(*self.db.execute(query, (key, number)).fetchone())
             if version.version_id != current.version_id:
-                yield version
+                yield version, number in in_place
+
+    def numbers_in_place(self, key: str) -> set[int]:
+        """Return the numbers of the versions since which a file was neither deleted nor in another folder.
+
+        Only these may take its place. Any other may be a different file, or a draft that was not meant for its readers.
+        """
+        numbers: set[int] = set()
+        seen = set()
+        waiting = [(key, LAST_VERSION)]
+        while waiting:
+            name, end = waiting.pop()
+            if (name, end) in seen or folder_of(name) != folder_of(key):
+                continue
+            seen.add((name, end))
+            span = (name, self.last_removal(name, end), end)
+            query = "SELECT number FROM version WHERE key = ? AND number > ? AND number < ?"
+            numbers.update(number for (number,) in self.db.execute(query, span))
+            query = "SELECT key, number FROM move WHERE target = ? AND arrival > ? AND arrival < ?"
+            waiting += self.db.execute(query, span)
+        return numbers
+
+    def last_removal(self, key: str, before: int) -> int:
+        """Return the number at which a key was last deleted or renamed before the number `before`, or else 0."""
+        query = """SELECT number FROM version WHERE key = :key AND number < :before AND removed
+            UNION SELECT number FROM segment_removal WHERE key = :key AND number < :before"""
+        return max((number for (number,) in self.db.execute(query, {"key": key, "before": before})), default=0)
 
     def former_names(self, key: str) -> set[tuple[str, int, int]]:
         """Return each key that a file has had, with the version numbers after which and up to which it had it."""
@@ -1741,6 +1778,10 @@ def remove_strict(path: Path) -> None:
             columns, _, options = str(sql).rpartition(")")
             kept = "WITHOUT ROWID" if "ROWID" in options.upper() else ""
             db.execute("UPDATE sqlite_master SET sql = ? WHERE rowid = ?", (f"{columns}) {kept}", rowid))
+
+
+def folder_of(key: str) -> str:
+    return key.rpartition("/")[0]
 
 
 def choice_of(top: str) -> dict[str, str]:
@@ -1980,7 +2021,7 @@ def has_intact_version(catalog: Catalog, key: str) -> bool:
     current = catalog.file(key)
     if current is None:
         return False
-    for version in catalog.versions(current):
+    for version, _ in catalog.versions(current):
         with suppress(Unreadable):
             for _ in file_content(catalog, version):
                 report.progress("looking for the lost files in an earlier snapshot")
@@ -2009,6 +2050,7 @@ FILE_PERMISSIONS = 0o777
 FOLDER_PERMISSIONS = 0o7777
 PRIVATE_FOLDER = 0o700
 ORDINARY_FOLDER = 0o777  # the system takes the user's umask away
+ASIDE_FOLDER = "dfs-set-aside"  # for the versions that may not take the place of their file
 
 
 class OpenFolder(NamedTuple):
@@ -2081,6 +2123,22 @@ class Destination:
             raise in_the_way
         verified.rename(path)
 
+    def write_aside(self, version: Version, content: Iterator[bytes]) -> Path:
+        """Write a version apart from the files, unless it is already there, and return its path."""
+        folder = self.root / ASIDE_FOLDER
+        while self.catalog.file(folder.name) or self.catalog.is_folder(folder.name):
+            folder = folder.with_name(f"{folder.name}_")
+        if folder.is_symlink():  # it could lead out of the destination
+            raise FileExistsError(f"{folder} is in the way, and is not replaced")
+        path = folder / substitute_name(version.key.rpartition("/")[2], version.version_id)
+        if not os.path.lexists(path):
+            verified = self.write_temporary(version, content)
+            folder.mkdir(PRIVATE_FOLDER, exist_ok=True)  # the version may be from a private folder
+            verified.rename(path)
+        elif hash_of_file(path) != self.hash_of(version):
+            raise FileExistsError(f"{path} has other content, and is not replaced. Use a new folder for --to")
+        return path
+
     def write_temporary(self, version: Version, content: Iterator[bytes]) -> Path:
         """Write a file under a temporary name, so that only a verified file gets its own."""
         path = self.work / "new"
@@ -2102,7 +2160,7 @@ class Destination:
         if current is None or not (path.is_symlink() or path.is_file()):
             return None
         present_hash = hash_of_file(path)
-        for version in self.catalog.versions(current):
+        for version, _ in self.catalog.versions(current):
             with suppress(Unreadable):
                 if self.hash_of(version) == present_hash and is_symlink(version) == path.is_symlink():
                     return version
@@ -2194,6 +2252,7 @@ class Recovery:
         self.index = catalog.store.index
         self.recovered_files = 0
         self.outdated_files = 0  # these are among the recovered ones
+        self.aside_files = 0
         self.read_bytes = 0
         self.lacks_chunks = False
         self.index.execute("CREATE TABLE lost (key)")
@@ -2202,38 +2261,59 @@ class Recovery:
         return f"{self.recovered_files:,} of {files_text(self.totals.files)} {self.verb}"
 
     def recover(self, current: Version) -> None:
-        """Write or verify the newest intact version of a file."""
+        """Write or verify the newest intact version that may take a file's place, and set aside a newer intact one."""
         self.show_progress()
         reason = ""  # why the current version is unreadable
-        for version in self.catalog.versions(current):
+        has_aside = False
+        for version, is_in_place in self.catalog.versions(current):
             try:
-                self.recover_version(current.key, version)
+                if is_in_place:
+                    self.recover_version(current, version, reason)
+                    return
+                if not has_aside:
+                    self.set_aside(current.key, version)
+                    has_aside = True
             except Unreadable as error:
                 reason = reason or str(error)
                 if isinstance(error, MissingChunk):
                     self.lacks_chunks = True
-                continue
             except (OSError, ValueError) as error:
                 if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
                     raise Stop("the destination is full. Make room, and run the same command again") from None
-                report.problem(f"not written: {current.key}: {error}")
-                return
-            if not is_folder_entry(current):
-                self.recovered_files += 1
-            if reason:
-                self.outdated_files += 1
-                report.problem(f"earlier version, of {date_text(version.mtime_ns / 1e9)}: {current.key}: {reason}")
-            return
+                report.problem(f"not written: {current.key if is_in_place else version.key}: {error}")
+                if is_in_place:
+                    return
         report.problem(f"lost: {current.key}: {reason}")
-        self.index.execute("INSERT INTO lost VALUES (?)", (current.key,))
+        if not has_aside:  # otherwise the advice of an earlier snapshot would put that version in the file's place
+            self.index.execute("INSERT INTO lost VALUES (?)", (current.key,))
 
-    def recover_version(self, key: str, version: Version) -> None:
-        content = self.content_with_progress(version)
+    def recover_version(self, current: Version, version: Version, reason: str) -> None:
+        """Write or verify `version` as the file `current`. An earlier version needs a `reason`."""
         if self.destination:
-            self.destination.write(key, version, content)
+            self.destination.write(current.key, version, self.content_with_progress(version))
         else:
-            for _ in content:
-                pass  # reading verifies it
+            self.verify(version)
+        if not is_folder_entry(current):
+            self.recovered_files += 1
+        if reason:
+            self.outdated_files += 1
+            report.problem(f"earlier version, of {date_text(version.mtime_ns / 1e9)}: {current.key}: {reason}")
+
+    def set_aside(self, key: str, version: Version) -> None:
+        """Write or verify a version that may not take the place of the file `key`."""
+        if self.destination:
+            path = self.destination.write_aside(version, self.content_with_progress(version))
+            outcome = f"is now {path}"
+        else:
+            self.verify(version)
+            outcome = "is intact"
+        self.aside_files += 1
+        date = date_text(version.mtime_ns / 1e9)
+        report.problem(f"set aside: {key}: a deleted or moved version, {version.key} of {date}, {outcome}")
+
+    def verify(self, version: Version) -> None:
+        for _ in self.content_with_progress(version):
+            pass  # reading verifies it
 
     def content_with_progress(self, version: Version) -> Iterator[bytes]:
         for piece in file_content(self.catalog, version):
@@ -2555,6 +2635,11 @@ def conclude(recovery: Recovery, destination: Path | None) -> None:
         warn_if_in_memory(destination)  # again, because the first warning may have left the screen
     if recovery.outdated_files:
         report.say(f"For {files_text(recovery.outdated_files)}, only an earlier version was intact.")
+    if recovery.aside_files:
+        report.say(
+            f"For {files_text(recovery.aside_files)}, a version that was deleted or in another folder is intact."
+            " It may be a different file or a private draft, so it is kept apart: see 'set aside' above."
+        )
     if report.lacks_catalog:
         report.say(
             f"INCOMPLETE: {files_text(recovery.recovered_files)} {recovery.verb}, but a catalog that may have newer"

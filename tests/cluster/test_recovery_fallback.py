@@ -1,13 +1,19 @@
 """What a recovery returns for a file whose newest chunks never reached the vault, after removals and moves."""
 
+import asyncio
 import json
 import re
+import stat
 from pathlib import Path
 
 import pytest
 
+from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.model.ids import Address
-from tests.cluster.test_lost_files import content, snapshot, store, with_vault, world
+from dfs_core.reader import read_dfs
+from dfs_core.replication.workers import snapshot_base
+from tests.cluster.test_lost_files import chunks_of, content, snapshot, store, with_vault, world
+from tests.reader.stored_cluster import StoredCluster, files_in
 from tests.support.virtual_time import advance, advance_until
 from tests.world import World
 
@@ -89,3 +95,49 @@ async def test_recovery_files_writes_the_same_files_also_for_one_folder(world):
         assert written == {key: data for key, data in owed.items() if key not in others}
         assert code != 0 and all(f"{key}:" in output for key in LOST), output
         assert re.search("earlier version: private/moved, .* moved to shared/moved", output)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("as_segments", [False, True])
+async def test_the_reader_sets_aside_what_was_deleted_or_in_another_folder(world, monkeypatch, capsys, as_segments):
+    if as_segments:  # they have commands in place of tombstones
+        monkeypatch.setattr(snapshot_base, "WHOLE_BELOW_BYTES", 0)
+    await burn_while_the_vault_lags(world)
+    in_place = {key: content(key) for key in ("old", "shared/replaced")}
+    in_place["private/reused"] = content("private/reusedanother")
+    aside = {f"shared/{name}": content(f"private/{name}") for name in ("moved", "replaced", "reused")}
+    aside |= {key: content(key) for key in ("shared/deleted", "shared/returned")}
+    aside |= {key: content(f"{key}deleted") for key in ("shared/saved", "shared/short-lived")}
+
+    for options in ((), ("--to", "back"), ("--to", "back")):
+        assert await asyncio.to_thread(read_dfs.main, ["n2", "--sheet", "sheet.txt", *options]) == 1
+
+        said = capsys.readouterr().err
+        assert re.findall(r"(?m)^set aside: (\S+):", said) == sorted(aside)
+        assert re.findall(r"(?m)^lost: (\S+):", said) == sorted([*LOST, "shared/saved"])
+        assert "--snapshot" not in said
+    paths = dict(re.findall(r"(?m)^set aside: (\S+): .* is now .*/back/(dfs-set-aside/.*)", said))
+    assert files_in(Path("back")) == in_place | {paths[key]: data for key, data in aside.items()}
+    assert stat.S_IMODE(Path("back/dfs-set-aside").stat().st_mode) == 0o700
+
+
+@pytest.mark.slow
+async def test_the_reader_follows_a_rename_in_the_folder_and_keeps_set_aside_versions_apart_from_files(world):
+    world.on_disk.add("n2")
+    vault = await with_vault(world)
+    await store(world, "docs/draft", "deleted", "dfs-set-aside")
+    await world.client.remove("deleted")
+    await store(world, "docs/draft", "deleted", version="missing")
+    await world.client.move("docs/draft", "docs/final")
+    await snapshot(world)
+    missing = [address.digest.hex() for key in ("docs/final", "deleted") for address in chunks_of(world, key)]
+    await world.stop(vault)
+    for address in missing:
+        StoredCluster(Path("n2"), RecoverySheet.parse(world.founded.recovery_sheet), [], {}).lose(address)
+
+    assert await asyncio.to_thread(read_dfs.main, ["n2", "--sheet", "sheet.txt", "--to", "back"]) == 1
+
+    (aside,) = Path("back").glob("dfs-set-aside_/deleted~*")
+    expected = {"docs/final": "docs/draft", "old": "old", "dfs-set-aside": "dfs-set-aside"}
+    expected[str(aside.relative_to("back"))] = "deleted"
+    assert files_in(Path("back")) == {key: content(source) for key, source in expected.items()}
