@@ -121,6 +121,10 @@ def report_new_node(data_dir: Path, key_file: Path | None) -> None:
     slots = read_slots(data_dir)
     if slots is None:
         return
+    if slots.is_cluster_lock:
+        say("this node is under the cluster lock: start it before this machine reboots, or it needs the recovery sheet")
+        warn_if_key_is_not_kept(data_dir)
+        return
     has_passphrase = any(not slot.is_key_file for slot in slots.passphrases)
     ways = "its passphrase or the recovery sheet" if has_passphrase else "the recovery sheet"
     first = "its key file" if key_file else "a running node that it has met"

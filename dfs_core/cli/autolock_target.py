@@ -13,7 +13,7 @@ from dfs_core.cli.autolock_scope import selected_nodes
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.encoding.autolock_switch_messages import PreviewAutolock, SwitchAutolock
+from dfs_core.encoding.autolock_switch_messages import EndClusterLock, PreviewAutolock, SwitchAutolock
 from dfs_core.encoding.message_base import Reply, RequestFor
 from dfs_core.errors import InvalidInput, NodeLocked, NodeNotRunning, OutcomeUnknown, PeerError, PeerRefused
 from dfs_core.local.process import start_mark
@@ -43,6 +43,10 @@ class RunningNode:
 
     def turn_off(self) -> None:
         self._switch(SwitchAutolock(os.urandom(16), False))
+
+    def end_cluster_lock(self) -> list[str]:
+        """End the cluster lock if no node is under it. Returns the names of those that may be."""
+        return self._ask(EndClusterLock()).remaining
 
     def _switch(self, request: SwitchAutolock) -> None:
         started = start_mark(self.preview.pid)

@@ -12,7 +12,8 @@ accepts only once. The joining node signs (secret hash, inviter, own certificate
 invitation. The inviter checks the expiry.
 
 A secret that ends with "lock" tells a joining full node to start with autolock. The flag is part of the secret because
-released joiners refuse any other addition; 96 random bits remain.
+released joiners refuse any other addition; 96 random bits remain. One that ends with "pair" tells it that the cluster
+has the cluster lock.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ PREFIX = "dfs1-"
 INVITATION_SECRET_BYTES = 16
 LINE_CHARACTERS_MAX = 4096
 AUTOLOCK_SUFFIX = b"lock"
+CLUSTER_LOCK_SUFFIX = b"pair"
 _VERSION = 1
 _CHECK_BYTES = 4
 _FIXED_BYTES = 2 + NodeId.size + INVITATION_SECRET_BYTES + 1
@@ -81,6 +83,11 @@ class Invitation:
     def asks_for_autolock(self) -> bool:
         """Whether the inviting node has autolock, so that the joining full node should have it too."""
         return self.role == "full" and self.secret.endswith(AUTOLOCK_SUFFIX)
+
+    @property
+    def asks_for_cluster_lock(self) -> bool:
+        """Whether the cluster is locked, so that the joining full node should be under its lock."""
+        return self.role == "full" and self.secret.endswith(CLUSTER_LOCK_SUFFIX)
 
     def to_line(self) -> str:
         """Encode the invitation as one line for `dfs-core join`. The line must be kept secret until it is used."""

@@ -91,7 +91,8 @@ def _confirmations(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[
         yield passed("compression", "on")
     setups = [peer.autolock for peer in status.peers if peer.role == "full" and peer.autolock]
     if setups and all(setup.on for setup in setups):
-        yield passed("autolock", "on for all running full nodes")
+        is_locked = status.cluster_lock.is_on
+        yield passed("autolock", f"{'the cluster lock is ' * is_locked}on for all running full nodes")
 
 
 def _drives(status: NodeStatus, problems: list[Problem]) -> Iterator[Finding]:

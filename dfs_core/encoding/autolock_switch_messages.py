@@ -15,6 +15,7 @@ class AutolockPreview(Message, frozen=True, tag="autolock_preview"):
     has_key_file: bool
     other_full_nodes: int
     vaults: int
+    has_cluster_lock: bool = False  # this node is under it, or the cluster is locked
 
 
 class PreviewAutolock(Message, frozen=True, tag="preview_autolock"):
@@ -44,3 +45,18 @@ class SwitchAutolock(Message, frozen=True, tag="switch_autolock"):
     key_file: str = ""
     reply = AutolockSwitched
     senders = LOCAL
+
+
+class ClusterLockLeft(Message, frozen=True, tag="cluster_lock_left"):
+    """The response to EndClusterLock: the names of the full nodes that are under the lock or offline, if any."""
+
+    remaining: list[str]
+    protocol = 20
+
+
+class EndClusterLock(Message, frozen=True, tag="end_cluster_lock"):
+    """A request to end the cluster lock, or an unfinished locking, if no full node is under it any more."""
+
+    reply = ClusterLockLeft
+    senders = LOCAL
+    protocol = 20

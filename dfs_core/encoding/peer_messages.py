@@ -444,6 +444,7 @@ class Admitted(Message, frozen=True, tag="admitted"):
     placement_groups: bool = False
     confirmed_epoch: int = 0  # of the newest recovery sheet that is in a safe place; it must open a node with autolock
     shares_name: bool = False  # another member has the name of the joining node
+    is_lock_next: bool = False  # the cluster is offered the cluster lock once the joining node runs
 
 
 class TakeName(Message, frozen=True, tag="take_name"):
@@ -489,6 +490,8 @@ class Redeem(Message, frozen=True, tag="redeem"):
     away_ms: int = 0  # as in MemberRecord
     cluster: bytes = b""  # if set, the only cluster that the node may join, because it has chunks of that one
     room: int | None = None  # how much of `capacity` its disk has free, if that is known
+    lock: str = ""  # how a full node joins (`model/cluster_lock_offer.py`)
+    lock_readiness: LockReadiness | None = None
     reply = Admitted
     senders = JOINER
 

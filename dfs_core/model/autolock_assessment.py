@@ -1,8 +1,8 @@
 """Answer the two questions about autolock: which machines give away the files, and whether the cluster restarts.
 
 Both follow from one fact: a running node hands out the keys that it keeps. Vaults, witnesses, full nodes without
-autolock and nodes with a key file start without help, for the owner and for a thief. The setup of an offline node is
-never guessed, because it is changed while the node is stopped.
+autolock and nodes with a key file start without help, for the owner and for a thief. Under the cluster lock, a locked
+node hands them out too. The setup of an offline node is never guessed, because it is changed while the node is stopped.
 """
 
 from __future__ import annotations
@@ -35,6 +35,9 @@ class Exposure(msgspec.Struct, frozen=True):
     sheet_file: str = ""  # the recovery sheet that a local cluster keeps beside its nodes
     with_replaced_sheet: list[str] = []  # a sheet from before the last rotation still unlocks them
     replaced_sheets: int = 0  # each decrypts the catalog snapshots of its time, which the disk key does not cover
+    with_any_keeper: list[
+        str
+    ] = []  # under the cluster lock; each gives away the files together with any of its keepers
 
 
 class PowerCut(msgspec.Struct, frozen=True):
@@ -54,13 +57,16 @@ class PowerCut(msgspec.Struct, frozen=True):
 def exposure(nodes: Sequence[AssessedNode], epoch: int = 1) -> Exposure:
     """Return the nodes that give away the files, alone or in pairs. `epoch` is that of the current sheet.
 
-    A keeper counts even if it is offline or unrehearsed. A full keeper never adds a pair: it either gives away the
-    files by itself, or keeps the key inside its own lock.
+    A keeper counts even if it is offline or unrehearsed. With autolock, a full keeper never adds a pair: it either
+    gives away the files by itself, or keeps the key inside its own lock.
     """
     full = _running_full(nodes)
     sealed = {node: setup for node, setup in full.items() if setup.on}
+    with_autolock = {node: setup for node, setup in sealed.items() if not setup.is_cluster_lock}
     kept = {
-        vault.node: [node for node, setup in sealed.items() if vault.node in (*setup.keepers, *setup.unrehearsed)]
+        vault.node: [
+            node for node, setup in with_autolock.items() if vault.node in (*setup.keepers, *setup.unrehearsed)
+        ]
         for vault in nodes
         if not vault.is_full
     }
@@ -71,6 +77,7 @@ def exposure(nodes: Sequence[AssessedNode], epoch: int = 1) -> Exposure:
         unknown=[each.node for each in nodes if each.is_full and each.setup is None],
         with_replaced_sheet=[node for node, setup in sealed.items() if 0 < setup.sheet_epoch < epoch],
         replaced_sheets=max(0, epoch - 1),
+        with_any_keeper=[node for node, setup in sealed.items() if setup.is_cluster_lock],
     )
 
 
@@ -93,6 +100,8 @@ def _running_full(nodes: Sequence[AssessedNode]) -> dict[str, AutolockSetup]:
 def _manual_steps(full: dict[str, AutolockSetup], vaults: set[str]) -> tuple[str, list[str], list[str]]:
     """Return the verdict, the nodes on which to enter a passphrase, and those that need the sheet."""
     unattended = {node for node, setup in full.items() if not setup.on or setup.key_file}
+    switched_on = vaults | full.keys()
+    unattended |= {node for node, setup in full.items() if setup.is_cluster_lock and switched_on & {*setup.keepers}}
     running = _unlocked_by(vaults | unattended, full)
     reach = {node: _unlocked_by({*running, node}, full) for node in full if node not in running}
     if not reach:

@@ -11,6 +11,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from dfs_core.natural_order import natural_key
+
 MACHINES_MIN = 3
 
 PRACTICE = "practice"
@@ -24,12 +26,16 @@ OLD_RELEASE = "old_release"
 NO_VOTE_YET = "no_vote_yet"
 UNDECIDED = (OFFLINE, OLD_RELEASE, NO_VOTE_YET)  # the cluster may qualify once these have passed
 
+# How a full node joins. Without any of these, it is not encrypted, and its owner has not been asked.
+JOINS_WITH_LOCK, JOINS_WITH_AUTOLOCK, JOINS_WITHOUT_LOCK = "cluster lock", "autolock", "declined"
+
 
 class LockReadiness(msgspec.Struct, frozen=True):
     """What a node reports about itself for the offer."""
 
     machine: str  # equal for running nodes on one kernel
     can_encrypt: bool  # its SQLite can
+    is_test_machine: bool = False  # a test only pretends that it has a machine of its own
 
 
 class LockObstacle(msgspec.Struct, frozen=True):
@@ -61,6 +67,7 @@ def lock_obstacles(candidates: Sequence[LockCandidate], own_name: str, *, is_pra
     """Return why the lock is not offered, or [] if it is. `own_name` is the name of the node that decides."""
     if is_practice:
         return [LockObstacle(PRACTICE, "", "is for practice, and all its nodes are on one disk")]
+    candidates = sorted(candidates, key=lambda each: natural_key(each.name))
     of_nodes = [obstacle for each in candidates for obstacle in _of_node(each, own_name)]
     return [*_of_cluster(candidates), *of_nodes]
 
@@ -79,9 +86,10 @@ def _of_cluster(candidates: Sequence[LockCandidate]) -> Iterator[LockObstacle]:
     voting = _machines([each for each in candidates if each.is_voter])
     if len(voting) >= MACHINES_MIN:
         return
-    machines = _machines(candidates)
+    full = [each for each in candidates if each.is_full]
+    machines = _machines(candidates if len(full) == 2 else full)  # a witness votes only beside two full nodes
     reason = f"has {len(voting)} voting machine{'s' * (len(voting) != 1)}, and the lock needs {MACHINES_MIN}"
-    if shared := [" and ".join(names) for names in machines if len(names) > 1]:
+    if shared := [" and ".join(names) for names in _machines(candidates) if len(names) > 1]:
         reason += f": {shared[0]} are on one machine"
     yield LockObstacle(FEW_MACHINES if len(machines) < MACHINES_MIN else NO_VOTE_YET, "", reason)
 
@@ -103,9 +111,10 @@ def _of_node(node: LockCandidate, own_name: str) -> Iterator[LockObstacle]:
         yield LockObstacle(HAS_AUTOLOCK, node.name, "has autolock, and a cluster has one kind of lock")
     if not node.is_online:
         return
-    if not node.is_on_link:
-        yield LockObstacle(OTHER_NETWORK, node.name, f"is not connected to {own_name} by one Ethernet or Wi-Fi network")
     if node.readiness is None:
         yield LockObstacle(OLD_RELEASE, node.name, "runs an older release")
-    elif node.is_full and not node.readiness.can_encrypt:
+        return
+    if not node.is_on_link:
+        yield LockObstacle(OTHER_NETWORK, node.name, f"is not connected to {own_name} by one Ethernet or Wi-Fi network")
+    if node.is_full and not node.readiness.can_encrypt:
         yield LockObstacle(CANNOT_ENCRYPT, node.name, "has a Python without the encrypting SQLite")

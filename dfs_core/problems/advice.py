@@ -82,6 +82,11 @@ UNLOCK_EACH = Advice("'dfs-core autolock status' lists them; unlock those in you
 UNLOCK_HERE = Advice("run 'dfs-core unlock', and give the passphrase or the recovery sheet")
 TURN_ON_AUTOLOCK = Advice("run 'dfs-core autolock on' there")
 FIND_KEEPER = Advice("add a node on another machine, or start the others, which then become keepers")
+LOCK = Advice("run 'dfs-core lock'")
+LOCK_LATER = Advice("lock the cluster once it qualifies; 'dfs-core autolock status' says what it lacks")
+START_KEEPERS = Advice("start the other machines of its network")
+ADD_KEEPERS = Advice("add full nodes on its network with 'dfs-core invite', which join under the lock")
+LEAVE_LOCK = Advice("first add a full node on its network, or run 'dfs-core autolock off' on {node}")
 ENCRYPT_SWAP = Advice("encrypt the swap space, or turn it off")
 
 # a gateway needs its owner

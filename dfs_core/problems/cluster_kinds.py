@@ -144,6 +144,15 @@ SHEET_PROOF_OLD = Kind(
     alert=Delay.DAY,
     by_date=True,
 )
+NO_KEEPER_REACHED = Kind(
+    "no_keeper_reached",
+    WARNING,
+    "autolock",
+    "A running node under the cluster lock reaches no machine that could unlock it, so its next reboot needs the"
+    " recovery sheet. Check or print the sheet. Then start the other machines, or add new ones on its network.",
+    alert=Delay.USUAL,
+    shown_after_s=30.0,
+)
 ADDRESS_UNHELD = Kind(
     "address_unheld",
     ERROR,

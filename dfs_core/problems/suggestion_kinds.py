@@ -1,8 +1,16 @@
-"""The kinds of suggestion. They change no exit code and send no alert. The practice cluster has only the first."""
+"""The kinds of suggestion. They change no exit code and send no alert. The practice cluster has only the second."""
 
 from dfs_core.problems.kind import Kind
 from dfs_core.problems.problem import SUGGESTION
 
+NO_CLUSTER_LOCK = Kind(
+    "no_cluster_lock",
+    SUGGESTION,
+    "autolock",
+    "The cluster qualifies for the cluster lock, by which any two machines open it and one alone opens nothing. Dismiss"
+    " this to decline.",
+    command="lock",
+)
 SHARED_LINK_PAUSED = Kind(
     "shared_link_paused",
     SUGGESTION,
@@ -66,6 +74,13 @@ NO_AUTOLOCK = Kind(
     "autolock",
     "Whoever takes the disk of a full node without [autolock](../security.md#autolock) can read all files.",
     command="autolock on",
+)
+OUTSIDE_LOCK = Kind(
+    "outside_lock",
+    SUGGESTION,
+    "autolock",
+    "The cluster was locked, but a full node is not encrypted: it was restored, has joined with `--no-autolock`, or has"
+    " had `autolock off`. `dfs-core autolock status` says why the cluster cannot be locked now.",
 )
 NO_KEEPER = Kind(
     "no_keeper",

@@ -65,6 +65,7 @@ from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.repair_requests import RepairRequests, check_revision
 from dfs_core.server.dispatch import answers
+from dfs_core.server.lock_membership.admission import LockAdmission
 from dfs_core.server.node_names import NameRegistry
 from dfs_core.store.base import Buffer, ChunkStore
 from dfs_core.store.disks.snapshot_copies import SnapshotCopies
@@ -79,7 +80,7 @@ StoreRequest = StoreChunk | StoreChunks | CopyChunks
 class PeerApi:
     """Handles peers' requests to store and fetch chunks, use the log, list the members and join the cluster.
 
-    `consensus` and `admission` are None on a vault.
+    `consensus` and both admissions are None on a vault.
     """
 
     def __init__(
@@ -92,6 +93,7 @@ class PeerApi:
         arrivals: Arrivals,
         consensus: Consensus | None,
         admission: Admission | None,
+        lock_admission: LockAdmission | None,
         count_bytes: Callable[[int, int], None],
         windows: WindowSizes,
         names: NameRegistry,
@@ -105,6 +107,7 @@ class PeerApi:
         """
         self._broadcast_name, self._pass_on, self._arrivals = broadcast_name, pass_on, arrivals
         self._store, self._members, self._consensus, self._admission = store, context.members, consensus, admission
+        self._lock_admission = lock_admission
         self._context = context
         self._names = names
         self._snapshot_copies = snapshot_copies
@@ -313,12 +316,15 @@ class PeerApi:
     async def _redeem(self, exchange: Exchange, request: Redeem) -> None:
         admission = self._current_admission()
         record, spent = await asyncio.to_thread(admission.check, request)
+        assert self._lock_admission is not None, "a node with an admission has it"
+        await self._lock_admission.check(record, request, exchange.link)
         await admission.admit(record, spent, request.level, request.room)
         if request.name:
             self._broadcast_name(request.name)
         admitted = await asyncio.to_thread(admission.welcome, record)
         shares_name = self._names.is_shared(NodeId(record.node))
-        await exchange.respond(msgspec.structs.replace(admitted, shares_name=shares_name))
+        is_lock_next = await self._lock_admission.is_lock_next(record, request, exchange.link)
+        await exchange.respond(msgspec.structs.replace(admitted, shares_name=shares_name, is_lock_next=is_lock_next))
 
 
 class CopiesApi:

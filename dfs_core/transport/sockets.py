@@ -75,6 +75,15 @@ class Wire(asyncio.BufferedProtocol):
             return False
         return own[0] == other[0] or ipaddress.ip_address(other[0]).is_loopback
 
+    @property
+    def peer_host(self) -> str:
+        """The IP address at the other end, or "" if the socket leads to a relay. Valid after `start`."""
+        assert self._transport is not None
+        other = self._transport.get_extra_info("peername")
+        if not isinstance(other, tuple):
+            return ""
+        return f"{other[0]}%{other[3]}" if len(other) == 4 and other[3] and "%" not in other[0] else str(other[0])
+
     def start(
         self,
         transport: asyncio.Transport,

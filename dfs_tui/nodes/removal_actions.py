@@ -176,6 +176,8 @@ class RemovalActions(Controller):
         if isinstance(preview, str):  # the message of an error
             self.show_message(f"{row.name} cannot be removed: {preview}", Level.WARNING)
             return
+        if stolen:
+            preview = preview.for_theft()
         removal = _Removal(row, preview, next_rows=rows[1:], stolen=stolen)
         if preview.peer.liveness == "self":  # the node itself has answered, as no other full node is connected
             self._offer_command(bridge.view, removal)
@@ -221,6 +223,8 @@ class RemovalActions(Controller):
         answers = [remedy]
         if preview.can_force and not preview.peer.too_old:  # an upgrade brings its files back
             answers.append(Answer("Force it", partial(self._ask_name, removal)))
+        if preview.is_last_keeper:
+            answers.append(Answer("It is stolen", partial(self.ask_remove, [row, *removal.next_rows], stolen=True)))
         lines = [cell(fmt.sentence(reason), "warn"), (), *self._preview_lines(layout)]
         self.confirm(f"{row.name} cannot be removed yet", lines, *answers)
 

@@ -172,6 +172,8 @@ class SetupDialog(FormDialog[RunMode, Setup]):
             text = [cell(f"This machine becomes {_ROLES[invitation.role]}.", "good")]
             if invitation.asks_for_autolock:
                 text.append("Like the inviting node, it gets autolock.")
+            if invitation.asks_for_cluster_lock:
+                text.append("The cluster is locked, so it is encrypted.")
         elif self._joins:
             text = ["To get an invitation, press A in the dashboard of the cluster."]
         elif self._way is Way.RESTORE:

@@ -64,6 +64,7 @@ from dfs_tui.widgets.cells import text_of
 from tests.cluster.problems.test_every_kind import ROWS
 from tests.support.advice_patterns import pattern_of
 from tests.support.certificates import self_signed
+from tests.support.locking_owner import lock, three_machines
 from tests.support.virtual_time import WITHIN_S, advance, advance_until, settle
 from tests.support.waiting_nodes import PASSPHRASE, join_with_autolock, switch_off, waiting_elsewhere
 from tests.tui.worlds import view_of
@@ -1204,3 +1205,15 @@ async def test_a_locked_node_is_unlocked_from_another_node_or_on_its_machine(own
     await switch_off(world, await world.start("n2"))
     await run_command(world, unlock_here, node=node, given=PASSPHRASE)
     await world.start("n2")
+
+
+@pytest.mark.needs("sqlite3mc")
+@covers(advice.LEAVE_LOCK)
+async def test_the_last_keeper_is_removed_once_its_node_has_left_the_lock(own_world):
+    world, machines = own_world, await three_machines(own_world)
+    await lock(world)
+    await world.end(machines.node("n3"))
+    await until_output(world, "removed ", "remove", "n3", "--yes")
+    (leave,) = await until_advice(world, advice.LEAVE_LOCK, "remove", "n2", "--yes")
+    await run_command(world, leave)
+    await until_output(world, "removed ", "remove", "n2", "--yes")

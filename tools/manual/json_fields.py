@@ -422,6 +422,9 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "nodes": "the full nodes (fields in a separate table)",
         "exposure": "the nodes that would give away the files (fields in a separate table)",
         "power_cut": "what a power cut requires (fields in a separate table)",
+        "thief_gets": "for the name of each node, a text that says what a thief of its machine would get",
+        "cluster_lock": "`state` of `cluster_lock` in `status --json`",
+        "lock_obstacles": "as in `status --json`",
     },
     AutolockNode: {
         "node": "id of the node",
@@ -434,6 +437,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "without_autolock": "names of the full nodes without autolock",
         "with_key_file": "names of the full nodes that a key file unlocks",
         "with_keeper": "for the name of each vault or witness, the full nodes whose keys it keeps",
+        "with_any_keeper": "names of the full nodes under the cluster lock, which any of their keepers opens",
         "unknown": "names of the full nodes that are offline or locked",
         "sheet_file": "the file with a recovery sheet that lies beside the nodes of a local cluster; otherwise empty",
         "with_replaced_sheet": "names of the full nodes that a sheet from before the last `rotate` still unlocks",

@@ -15,6 +15,7 @@ from dfs_core.cli.options import PATH, json_option, local_options
 from dfs_core.cli.recovery_sheet_input import read_sheet, read_sheet_file
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector
 from dfs_core.cli.terminal import confirm_with_yes, out, printable, say, saying_if_slow
+from dfs_core.errors import InvalidInput
 
 if TYPE_CHECKING:
     from dfs_core.encoding.autolock_switch_messages import AutolockPreview
@@ -60,10 +61,13 @@ def turn_on(sheet_file: Path | None, unlocking: UnlockOptions, yes: bool, as_jso
     from dfs_core.cli.autolock_scope import sheet_beside
     from dfs_core.cli.autolock_target import target_nodes
     from dfs_core.db import page_encryption
+    from dfs_core.server.autolock.switch import ONE_KIND_OF_LOCK
 
     sheet = read_sheet_file(sheet_file) if sheet_file or not sys.stdin.isatty() else None
     passphrase = unlocking.passphrase() if unlocking.passphrase_file else ""
     with target_nodes(where, sheet) as nodes:
+        if nodes[0].preview.has_cluster_lock:
+            raise InvalidInput(ONE_KIND_OF_LOCK)
         if sheet is not None:
             nodes[0].check_sheet(sheet)
         page_encryption.require_support()
@@ -97,8 +101,11 @@ def turn_on(sheet_file: Path | None, unlocking: UnlockOptions, yes: bool, as_jso
 @json_option
 @local_options
 def turn_off(yes: bool, as_json: bool, where: NodeSelector) -> int:
-    """Turn autolock off for this machine's full node, which must be unlocked. Its disk then gives away all files."""
-    from dfs_core.cli.autolock_target import target_nodes
+    """Turn autolock off for this machine's full node, which must be unlocked. Its disk then gives away all files.
+
+    This also takes a node out of the cluster lock, which ends once that was done on each full node.
+    """
+    from dfs_core.cli.autolock_target import RunningNode, target_nodes
 
     with target_nodes(where, None) as nodes:
         warning = "without autolock, anyone who gets this machine's disk can read all files of the cluster"
@@ -109,6 +116,13 @@ def turn_off(yes: bool, as_json: bool, where: NodeSelector) -> int:
             with saying_if_slow(_waiting_text(node.preview)):
                 node.turn_off()
             _report(node.preview, False, node.preview.is_on, as_json)
+            if node.preview.has_cluster_lock and isinstance(node, RunningNode):
+                remaining = ", ".join(map(printable, node.end_cluster_lock()))
+                say(
+                    f"to end the cluster lock, also run this on {remaining}"
+                    if remaining
+                    else "the cluster lock has ended"
+                )
     return OK
 
 

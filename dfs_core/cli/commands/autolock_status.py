@@ -13,10 +13,12 @@ import msgspec
 from dfs_core.cli.options import json_option, label_of, with_node
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.terminal import line_width, out, printable
+from dfs_core.client.texts.theft_exposure import what_a_thief_gets
 from dfs_core.errors import InvalidInput
 from dfs_core.model import autolock_assessment as assessment
 from dfs_core.model.autolock_assessment import AssessedNode, Exposure, PowerCut
 from dfs_core.model.autolock_report import AutolockSetup, UnlockRefusal
+from dfs_core.model.cluster_lock_offer import LockObstacle, is_undecided
 from dfs_core.natural_order import natural_key, sorted_naturally
 from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import short_id
@@ -41,6 +43,9 @@ class AutolockStatus(msgspec.Struct, frozen=True):
     nodes: list[AutolockNode]
     exposure: Exposure
     power_cut: PowerCut
+    thief_gets: dict[str, str]
+    cluster_lock: str
+    lock_obstacles: list[LockObstacle]
 
 
 @click.command("status")
@@ -67,8 +72,10 @@ async def autolock_status(client: Client, as_json: bool) -> None:
         width=line_width(),
         notes=[[node.locked.text] if node.locked else [] for node in found.nodes],
     )
+    _answer("What would a thief of one machine get?", (f"{name}: {gets}" for name, gets in found.thief_gets.items()))
     _answer("Which machines would give away the files if they were taken away?", _exposure_lines(found))
     _answer("Does the cluster return from a power cut?", _power_cut_lines(found))
+    _answer("Is the cluster locked?", _cluster_lock_lines(found))
 
 
 def _assess(status: NodeStatus, sheet_file: Path | None) -> AutolockStatus:
@@ -90,7 +97,15 @@ def _assess(status: NodeStatus, sheet_file: Path | None) -> AutolockStatus:
             nodes.append(AutolockNode(peer.node, label_of(peer), state, setup, peer.locked))
     exposure = assessment.exposure(assessed, status.secret_epoch)
     exposure = msgspec.structs.replace(exposure, sheet_file=str(sheet_file or ""))
-    return AutolockStatus(nodes, exposure, assessment.power_cut(assessed))
+    thief_gets = {label_of(peer): what_a_thief_gets(peer, members) for peer in members}
+    return AutolockStatus(
+        nodes,
+        exposure,
+        assessment.power_cut(assessed),
+        thief_gets,
+        status.cluster_lock.state,
+        status.lock_obstacles or [],
+    )
 
 
 def _row(node: AutolockNode) -> tuple[str, ...]:
@@ -98,7 +113,8 @@ def _row(node: AutolockNode) -> tuple[str, ...]:
     if setup is None or not setup.on:
         return node.name, node.state, "", ""
     ways = ["sheet", *["passphrase"] * setup.passphrase, *["key file"] * setup.key_file]
-    return node.name, node.state, ", ".join(ways), some_names(setup.keepers) or "none"
+    state = "cluster lock" if setup.is_cluster_lock else node.state
+    return node.name, state, ", ".join(ways), some_names(setup.keepers) or "none"
 
 
 def _answer(question: str, lines: Iterator[str]) -> None:
@@ -122,7 +138,9 @@ def _exposure_lines(status: AutolockStatus) -> Iterator[str]:
         keepers_of.setdefault(tuple(opened), []).append(keeper)
     for nodes, keepers in keepers_of.items():
         yield f"{_any_of(nodes, status)} together with {_any_of(keepers, status)}, which keeps its key."
-    if not (found.sheet_file or found.without_autolock or found.with_key_file or found.with_keeper):
+    if found.with_any_keeper:
+        yield f"{_any_of(found.with_any_keeper, status)} together with one of its keepers."
+    elif not (found.sheet_file or found.without_autolock or found.with_key_file or found.with_keeper):
         condition = " without a recovery sheet" if found.replaced_sheets else ", alone or together"
         yield f"None{' of the running nodes' * bool(found.unknown)}{condition}."
     if found.with_replaced_sheet:
@@ -155,12 +173,27 @@ def _power_cut_lines(status: AutolockStatus) -> Iterator[str]:
         case assessment.SHEET:
             also = f", and a passphrase on {_each_of(found.passphrase_on)}" if found.passphrase_on else ""
             yield f"{subject} only with the recovery sheet: run 'dfs-core unlock' on {_each_of(found.sheet_on)}{also}."
-    if any(node.autolock and node.autolock.keepers for node in status.nodes):
+    if any(node.autolock and node.autolock.keepers and not node.autolock.is_cluster_lock for node in status.nodes):
         yield (
             "Keepers refuse a node that was off for more than a day while they ran, or that asks from another network,"
             " unless the settings unlock_within and unlock_from say otherwise. Run 'dfs-core unlock NODE' on a keeper"
             " for each such node."
         )
+
+
+def _cluster_lock_lines(status: AutolockStatus) -> Iterator[str]:
+    obstacles = status.lock_obstacles
+    if status.cluster_lock == "locked" and not status.exposure.without_autolock:
+        yield "Yes: any two machines open it, and one alone opens nothing."
+        return
+    answer = {"locked": "Only in part", "locking": "Its locking is not finished"}.get(status.cluster_lock, "No")
+    if not obstacles:
+        yield f"{answer}: run 'dfs-core lock'."
+        return
+    yield f"{answer}, and the cluster lock is not offered, because:"
+    yield from (f"- {each.text}" for each in obstacles)
+    if status.exposure.without_autolock and answer == "No" and not is_undecided(obstacles):
+        yield "'dfs-core autolock on' protects each full node by itself."
 
 
 def _any_of(names: Sequence[str], status: AutolockStatus) -> str:

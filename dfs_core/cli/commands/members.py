@@ -161,7 +161,7 @@ def remove(node: str, force: bool, stolen: bool, yes: bool, where: NodeSelector)
         peer = next((candidate for candidate in peers if candidate in matching), None)
         if peer is not None:
             only_one(matching, node)  # raises if the name is ambiguous
-            removal = await _preview_node_removal(client, peer, force=force)
+            removal = await _preview_node_removal(client, peer, force=force, stolen=stolen)
         else:  # an operator, or a full id that is not listed
             await _report_revocations(client, node)
             removal = _Removal(member=node, label=node, aftermath=_REJECTED, warning="")
@@ -209,11 +209,13 @@ def _require_full_id(
     raise with_commands(InvalidInput(problem), as_key)
 
 
-async def _preview_node_removal(client: Client, peer: PeerStatus, *, force: bool) -> _Removal:
+async def _preview_node_removal(client: Client, peer: PeerStatus, *, force: bool, stolen: bool) -> _Removal:
     """Print what the removal of a node would do. Raises Refused if the node must not be removed."""
     from dfs_core.client.texts.removal_preview import preview_removal
 
     preview = await with_wait_notice(client, preview_removal(client, peer, say, force=force))
+    if stolen:
+        preview = preview.for_theft()
     show_preview(preview.layout, await names_of(client))
     if preview.refusal and not (force and preview.can_force):
         raise Refused("preview", preview.refusal)

@@ -27,6 +27,10 @@ _SHEET_INSTRUCTIONS = (
     "everything. When it is in a safe place, run: dfs-core recovery confirm",
 )
 
+_LOCK_NEXT = (
+    "next, lock the cluster, so that one stolen machine gives away nothing: on a full node, run 'dfs-core lock'"
+)
+
 data_dir_option = click.option(
     "--data-dir",
     metavar="DIR",
@@ -179,7 +183,8 @@ def init(
 @click.option(
     "--autolock/--no-autolock",
     default=None,
-    help="Encrypt the node's keys and catalog, in case the machine is stolen. Default: as the inviting node.",
+    help="Encrypt the node's keys and catalog, in case the machine is stolen. Default: in a locked cluster, or if"
+    " the inviting node has autolock.",
 )
 @unlock_options
 @start_option
@@ -256,13 +261,15 @@ def join(
         say(f"try it: dfs-core status{option}")
         return 0
     out(f"joined cluster {joined.cluster_id} as {joined.role} node {short_id(joined.node_id)}")
+    code = 0
     if place.is_system:
-        return place.start_service()
-    if start:
-        return run_here(data_dir)
-    say(how_to_start(data_dir))
-    _print_how_to_select(data_dir)
-    return 0
+        code = place.start_service()
+    elif not start:
+        say(how_to_start(data_dir))
+        _print_how_to_select(data_dir)
+    if joined.is_lock_next and code == 0:
+        say(with_sudo(_LOCK_NEXT))
+    return run_here(data_dir) if start and not place.is_system else code
 
 
 @click.command()

@@ -48,6 +48,7 @@ LOST_LISTED_MAX = 1000  # files that are still unreadable; any others are only c
 @zone_option
 @click.option("--capacity", type=CAPACITY, help="Disk space that the node offers, like 500G. Default: as before.")
 @away_option
+@click.option("--no-autolock", is_flag=True, help="Do not encrypt this node, although the cluster is locked.")
 @start_option
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @json_option
@@ -59,6 +60,7 @@ def rejoin(
     zone: str,
     capacity: int | None,
     away: float,
+    no_autolock: bool,
     start: bool,
     yes: bool,
     as_json: bool,
@@ -81,6 +83,7 @@ def rejoin(
         capacity=capacity,
         name=name,
         away_s=away,
+        declines_lock=no_autolock,
     )
     if as_json:
         out(json.dumps(asdict(result)))

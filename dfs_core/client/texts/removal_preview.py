@@ -10,7 +10,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dfs_core.encoding.admin_messages import LayoutPreviewed, MemberChange
+import msgspec
+
+from dfs_core.encoding.admin_messages import LAST_KEEPER, LayoutPreviewed, MemberChange
 from dfs_core.problems.advice import RETRY_SOON, with_advice
 
 if TYPE_CHECKING:
@@ -39,7 +41,19 @@ class RemovalPreview:
     @property
     def can_force(self) -> bool:
         kind = self.layout.removal_refusal_kind
-        return kind not in ("majority", "unknown") and self.peer.liveness != "self"
+        return kind not in ("majority", "unknown", LAST_KEEPER) and self.peer.liveness != "self"
+
+    @property
+    def is_last_keeper(self) -> bool:
+        return self.layout.removal_refusal_kind == LAST_KEEPER
+
+    def for_theft(self) -> RemovalPreview:
+        """Return the preview for a machine that is reported as stolen, which may be the last keeper of another."""
+        if not self.is_last_keeper:
+            return self
+        return RemovalPreview(
+            self.peer, msgspec.structs.replace(self.layout, removal_refused="", removal_refusal_kind="")
+        )
 
     @property
     def aftermath(self) -> str:
@@ -60,6 +74,8 @@ class RemovalPreview:
         autolock = self.peer.autolock
         if self.peer.role != "full":
             return ""
+        if autolock and autolock.is_cluster_lock:
+            return "its disk is encrypted, but the recovery sheet still opens it, and it may have remnants from before"
         if autolock and autolock.on:
             ways = ["a recovery sheet"]
             ways += ["its passphrase"] if autolock.passphrase else []

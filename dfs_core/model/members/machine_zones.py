@@ -73,5 +73,10 @@ def _common_zone(machine: Sequence[Member], oldest: Mapping[str, Member]) -> str
     return f"machine-{digest}" if len(machine) > 1 else ""
 
 
+def is_machine_zone(zone: str) -> bool:
+    """Return whether dfs has generated `zone` for the nodes of one machine."""
+    return bool(_GENERATED.fullmatch(zone))
+
+
 def _is_chosen(zone: str) -> bool:
-    return bool(zone) and not _GENERATED.fullmatch(zone)
+    return bool(zone) and not is_machine_zone(zone)

@@ -20,6 +20,7 @@ from dfs_core.clock import Clock
 from dfs_core.crypto.identity import Identity, node_id_of_certificate
 from dfs_core.crypto.invitation import (
     AUTOLOCK_SUFFIX,
+    CLUSTER_LOCK_SUFFIX,
     INVITATION_SECRET_BYTES,
     Invitation,
     secret_hash,
@@ -208,7 +209,7 @@ class Admission:
             raise InvalidInput(
                 f"an invitation must be valid for 1 second to {INVITATION_EXPIRES_S_MAX / 86400:.0f} days"
             )
-        flag = AUTOLOCK_SUFFIX if self._has_autolock and role == "full" else b""
+        flag = self._lock_suffix() if role == "full" else b""
         invitation = Invitation(
             addresses=self._addresses() if addresses else (),
             inviter=self._identity.node_id,
@@ -219,6 +220,11 @@ class Admission:
         issued = _InvitationTerms(role, permission, asked_by, self._catalog.last_end_of_invitations())
         self._issued.issue_invitation(invitation.secret_hash, issued.encode(), expires_s)
         return invitation.to_line()
+
+    def _lock_suffix(self) -> bytes:
+        if self._catalog.cluster_lock().state == "locked":
+            return CLUSTER_LOCK_SUFFIX
+        return AUTOLOCK_SUFFIX if self._has_autolock else b""
 
     def check_open(self, secret: bytes) -> None:
         """Raise NotAllowed unless `secret` is that of an open invitation of this node. Does blocking I/O."""
@@ -334,7 +340,8 @@ class Admission:
 
         Does blocking I/O.
         """
-        known = members_in(self._catalog)
+        known, lock = members_in(self._catalog), self._catalog.cluster_lock()
+        confirmed = max((each.number for each in self._catalog.secret_epochs() if each.confirmed), default=0)
         return Admitted(
             cluster=self._cluster.digest,
             role=record.role,
@@ -346,7 +353,7 @@ class Admission:
             vault_copies=known.vault_copies,
             placement_groups=known.placement_groups,
             secrets=self._secrets().encode() if record.role == "full" else b"",
-            confirmed_epoch=max((each.number for each in self._catalog.secret_epochs() if each.confirmed), default=0),
+            confirmed_epoch=lock.epoch if lock.state == "locked" else confirmed,
         )
 
     async def end_invitations(self) -> None:

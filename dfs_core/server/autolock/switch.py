@@ -17,9 +17,11 @@ from msgspec.structs import replace
 from dfs_core.autolock.disk_key import key_of
 from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.autolock.slots import KEY_BYTES, KeySlots, SheetSlot, id_of
+from dfs_core.catalog.query import CatalogReader
 from dfs_core.crypto.recovery import RecoverySheet, epochs_text
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.db import page_encryption
+from dfs_core.disk import presence
 from dfs_core.encoding.autolock_switch_messages import AutolockPreview
 from dfs_core.encoding.marker_format import Marker
 from dfs_core.encoding.peer_messages import MemberRecord
@@ -28,11 +30,26 @@ from dfs_core.server.autolock.conversion import turn_off, turn_on
 from dfs_core.server.config import edited_config, has_setting
 from dfs_core.server.config_file import save_setting
 from dfs_core.server.creation.locked_creation import ONLY_FULL_NODES
-from dfs_core.server.databases.db_repair import STATE_NAME
+from dfs_core.server.databases.db_repair import CATALOG_NAME, STATE_NAME
 from dfs_core.server.databases.db_upgrade import upgrade_databases
 from dfs_core.server.members.heartbeat import load_members
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
+
+ONE_KIND_OF_LOCK = (
+    "this cluster has the cluster lock, and a cluster has one kind of lock: 'dfs-core lock' adds a node to it. To use"
+    " autolock instead, first run 'dfs-core autolock off' on each full node"
+)
+
+
+def has_cluster_lock(directory: DataDir) -> bool:
+    """Return whether the node is under the cluster lock, or its catalog says that the cluster is."""
+    if directory.slots is not None:
+        return directory.slots.is_cluster_lock
+    if not presence.exists(directory.path / CATALOG_NAME):
+        return False
+    with closing(CatalogReader(directory.path / CATALOG_NAME)) as catalog:
+        return catalog.cluster_lock().is_on
 
 
 def check_role(marker: Marker) -> None:
@@ -65,6 +82,7 @@ def preview(directory: DataDir, members: Iterable[MemberRecord]) -> AutolockPrev
         has_key_file=any(slot.is_key_file for slot in slots),
         other_full_nodes=others.count("full"),
         vaults=others.count("vault"),
+        has_cluster_lock=has_cluster_lock(directory),
     )
 
 
@@ -87,6 +105,8 @@ class AutolockChange:
         cls, directory: DataDir, secrets: ClusterSecrets, sheet: RecoverySheet, passphrase: str, key_file: str
     ) -> AutolockChange:
         """Raises a DfsError if the sheet, the passphrase or the key file is unfit, or SQLite cannot encrypt."""
+        if has_cluster_lock(directory):
+            raise InvalidInput(ONE_KIND_OF_LOCK)
         check_sheet(sheet, directory.marker, secrets)
         page_encryption.require_support()
         return cls(secrets, Passphrases.checked(directory.path, passphrase, key_file))

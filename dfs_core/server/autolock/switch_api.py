@@ -36,7 +36,8 @@ class AutolockSwitchApi:
         check_role(self._directory.marker)
         if request.sheet:
             check_sheet(RecoverySheet.parse(request.sheet), self._directory.marker, self._secrets)
-        await exchange.respond(preview(self._directory, map(record_of, self._local.members.layout.members)))
+        members = map(record_of, self._local.members.layout.members)
+        await exchange.respond(await asyncio.to_thread(preview, self._directory, members))
 
     @answers(SwitchAutolock)
     async def _switch(self, exchange: Exchange, request: SwitchAutolock) -> None:

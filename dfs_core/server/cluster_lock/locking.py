@@ -22,7 +22,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.autolock.own_lock import KEEPERS_MIN, OwnLock
 from dfs_core.server.cluster_lock.sheet_proof import SheetProof
 from dfs_core.server.dispatch import answers
-from dfs_core.server.members.lock_offer import LockOffer
+from dfs_core.server.lock_membership.offer import LockOffer
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.server.recovery.recovery_parts import RecoveryParts
 from dfs_core.server.recovery.secret_rotation import TRANSFER_TIMEOUT_S

@@ -36,6 +36,7 @@ from dfs_core.errors import (
     StoreError,
 )
 from dfs_core.limits import AWAY_S_MAX, HANDSHAKE_TIMEOUT_S
+from dfs_core.model.cluster_lock_offer import JOINS_WITH_AUTOLOCK, JOINS_WITH_LOCK, JOINS_WITHOUT_LOCK
 from dfs_core.model.copies.layout import FEATURE_LEVEL, Layout
 from dfs_core.model.copies.second_copy import spreads_only_copy
 from dfs_core.model.ids import ClusterId, NodeId
@@ -48,9 +49,16 @@ from dfs_core.replication.log.member_list import member_of
 from dfs_core.server.config import IDENTITY_NAME, SECRETS_NAME, NodeConfig, merged_config
 from dfs_core.server.config_file import save_config
 from dfs_core.server.creation.cluster_init import capacity_to_offer, claim_object_storage, load_or_create_identity
-from dfs_core.server.creation.locked_creation import ONLY_FULL_NODES, begin_locked, give_sheet_slot
+from dfs_core.server.creation.locked_creation import (
+    ONLY_FULL_NODES,
+    begin_locked,
+    check_fits_lock,
+    give_sheet_slot,
+    lock_readiness,
+)
 from dfs_core.server.members.addresses import check_listening, own_addresses, uses_mdns
 from dfs_core.server.members.heartbeat import save_members
+from dfs_core.server.node_dependencies import Environment
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.discovery import find_node, interfaces_of
 from dfs_core.transport.hello import Hello, HelloFields
@@ -78,6 +86,7 @@ class JoinResult:
     data_dir: str
     away_s: float = 0.0  # how long the node may be offline, as recorded by the cluster
     shares_name: bool = False  # another member has its name
+    is_lock_next: bool = False  # the cluster is offered the cluster lock once this node runs
 
     if TYPE_CHECKING:  # so that type checkers accept both `join(…)` and `await join(…)`
 
@@ -114,7 +123,8 @@ def join(
     keep the chunks instead of in `data_dir` (see `NodeConfig.chunks`); it requires `capacity`. `name` is the name of
     the node or operator and defaults to the host name. `away_s` is how long the node may be offline before the cluster
     treats that as a failure. With `autolock`, a `passphrase` or a `key_file`, a full node is encrypted from the start.
-    By default it is if the inviting node has autolock.
+    By default it is if the inviting node has autolock. In a locked cluster it is under the cluster lock, and one that
+    is intermittent, on another network or unable to encrypt is refused unless `autolock` is False.
 
     In a running event loop, write `await join(…)`. The work then runs in a thread, since the inviting node may need
     that loop.
@@ -146,6 +156,11 @@ def join(
         raise InvalidInput("a passphrase and a key file need autolock: leave out --no-autolock")
     if (autolock or passphrases) and invitation.role != "full":
         raise InvalidInput(ONLY_FULL_NODES)
+    is_cluster_lock = invitation.asks_for_cluster_lock and autolock is not False
+    if is_cluster_lock and passphrases:
+        raise InvalidInput("the cluster is locked, and its lock has neither passphrases nor key files: leave that out")
+    if is_cluster_lock:
+        check_fits_lock(is_intermittent=away_s > 0)
     with DataDir.create(data_dir) as directory:
         _clear_earlier_attempt(directory, invitation, autolock)
         room = None
@@ -163,10 +178,12 @@ def join(
         is_resumed = directory.has_secret("identity", IDENTITY_NAME)
 
         def attempt() -> JoinResult:
-            has_lost_identity = begin_locked(directory, is_locked, passphrases)
+            has_lost_identity = begin_locked(directory, is_locked, passphrases, is_cluster_lock=is_cluster_lock)
             identity = load_or_create_identity(directory)
             request = join_request(invitation, identity, config, zone, capacity or 0, int(away_s * 1000))
-            request = msgspec.structs.replace(request, room=room)
+            request = msgspec.structs.replace(
+                request, room=room, lock=lock_of(directory, is_declined=autolock is False)
+            )
             try:
                 return _become_member(directory, identity, invitation, request, config, settings)
             except NotAllowed as error:
@@ -200,10 +217,19 @@ def _clear_earlier_attempt(directory: DataDir, invitation: Invitation, autolock:
             " remove the directory and start over"
         )
     needs_autolock = autolock is None and invitation.asks_for_autolock
-    if (is_locked and invitation.role != "full") or (needs_autolock and not is_locked):
+    has_cluster_lock = directory.slots is not None and directory.slots.is_cluster_lock
+    has_wrong_lock = has_cluster_lock != (invitation.asks_for_cluster_lock and autolock is not False)
+    if (is_locked and invitation.role != "full") or (needs_autolock and not is_locked) or has_wrong_lock:
         directory.start_over()
     else:
         directory.discard_keys("secrets")  # they may be those of another cluster
+
+
+def lock_of(directory: DataDir, *, is_declined: bool) -> str:
+    """Return the value of `Redeem.lock` for the node in `directory`."""
+    if directory.slots is None:
+        return JOINS_WITHOUT_LOCK if is_declined else ""
+    return JOINS_WITH_LOCK if directory.slots.is_cluster_lock else JOINS_WITH_AUTOLOCK
 
 
 def _become_member(
@@ -269,6 +295,7 @@ def join_request(
         level=FEATURE_LEVEL,
         name=NameRecord.signed(identity, own_name(config.name, socket.gethostname()), 0).encoded,
         away_ms=away_ms,
+        lock_readiness=lock_readiness(Environment().kernel_id()),
     )
 
 
@@ -290,7 +317,15 @@ def set_up_member(
     directory.commit(Marker(cluster, identity.node_id, admitted.role, capacity, format_version))
     away_ms = next(each.away_ms for each in admitted.members if each.node == identity.node_id.digest)
     place = str(directory.path)
-    return JoinResult(str(identity.node_id), str(cluster), admitted.role, place, away_ms / 1000, admitted.shares_name)
+    return JoinResult(
+        str(identity.node_id),
+        str(cluster),
+        admitted.role,
+        place,
+        away_ms / 1000,
+        admitted.shares_name,
+        admitted.is_lock_next,
+    )
 
 
 def write_member_files(

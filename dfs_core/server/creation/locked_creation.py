@@ -8,8 +8,10 @@ new identity; the node has never run, so it has nothing to lose.
 
 from __future__ import annotations
 
+import os
 import secrets as random_bytes
 
+from blake3 import blake3
 from msgspec.structs import replace
 
 from dfs_core.autolock.disk_key import available_key, key_of, unlock
@@ -17,11 +19,34 @@ from dfs_core.autolock.passphrases import Passphrases
 from dfs_core.autolock.slots import KEY_BYTES, KeySlots, SheetSlot, id_of
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.db import page_encryption
-from dfs_core.errors import StoreError
+from dfs_core.disk.mounts import kernel_id
+from dfs_core.errors import InvalidInput, StoreError
+from dfs_core.model.cluster_lock_offer import LockReadiness
+from dfs_core.problems.advice import Explanation
 from dfs_core.server.config import IDENTITY_NAME
 from dfs_core.store.data_dir import DataDir
 
 ONLY_FULL_NODES = "autolock is only for full nodes: a vault, a witness or an operator has no key to the files"
+
+
+def lock_readiness(kernel: str) -> LockReadiness:
+    """Return what this process reports about itself for the offer of the cluster lock."""
+    machine = kernel and blake3(os.fsencode(kernel)).hexdigest(8)
+    return LockReadiness(machine, page_encryption.is_supported(), is_test_machine=kernel != kernel_id())
+
+
+def cannot_join_lock(reason: str) -> Explanation:
+    """Return the refusal of a full node that does not fit the cluster lock. `reason` continues a sentence about it."""
+    advice = "add --no-autolock to join all the same; whoever takes this machine can then read all files"
+    return Explanation(f"the cluster is locked, but this node {reason}", advice, ": ")
+
+
+def check_fits_lock(*, is_intermittent: bool) -> None:
+    """Raise InvalidInput if a full node on this machine cannot be under the cluster lock."""
+    if is_intermittent:
+        raise InvalidInput(cannot_join_lock("is intermittent, and would stay locked away from its network"))
+    if not page_encryption.is_supported():
+        raise InvalidInput(cannot_join_lock("has a Python without the encrypting SQLite"))
 
 
 def begin_locked(

@@ -3,21 +3,31 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 
-from dfs_core.encoding.admin_messages import SEARCHING, ItemsListed
+from dfs_core.encoding.admin_messages import LAST_KEEPER, SEARCHING, ItemsListed
 from dfs_core.encoding.commands import SetMember
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
 from dfs_core.errors import InvalidInput, NotAllowed, NotLeader, PeerError, Refused
 from dfs_core.model.audit.replacement_advice import add_instead_of
 from dfs_core.model.audit.single_copies import warnings_before_join
+from dfs_core.model.autolock_report import AutolockSetup
 from dfs_core.model.copies.second_copy import keeps_only_copy_on_one_node
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.model.unmovable_files import NAMED_MAX, explain_unmovable, name_files
-from dfs_core.problems.advice import DRAIN, FORCE_REMOVE, RETRY_SOON, START, UNDO_DRAIN, Explanation, explained
+from dfs_core.problems.advice import (
+    DRAIN,
+    FORCE_REMOVE,
+    LEAVE_LOCK,
+    RETRY_SOON,
+    START,
+    UNDO_DRAIN,
+    Explanation,
+    explained,
+)
 from dfs_core.problems.name_lists import some_names
 from dfs_core.replication.log.copies_guard import second_node_notice
 from dfs_core.replication.log.member_admission import WITNESS, Admission
@@ -35,12 +45,17 @@ class RemovalCheck:
     """
 
     def __init__(
-        self, context: FullContext, names: NameRegistry, only_on: Callable[[NodeId, int], Awaitable[ItemsListed]]
+        self,
+        context: FullContext,
+        names: NameRegistry,
+        only_on: Callable[[NodeId, int], Awaitable[ItemsListed]],
+        setups: Callable[[], Mapping[NodeId, AutolockSetup]] = dict,
     ) -> None:
         """`only_on(node, limit)` lists versions that would be lost without that node; see `AuditService.only_on`."""
         self._me, self._members, self._catalog = context.node, context.members, context.catalog
         self._consensus, self._peers, self._token = context.consensus, context.peers, context.token
         self._names, self._only_on = names, only_on
+        self._setups = setups
 
     def resolve(self, name: str) -> NodeId:
         """Return the id of the member (a node or an operator) that has this name or id prefix.
@@ -105,6 +120,17 @@ class RemovalCheck:
                     add_instead_of([(member.role, member.capacity)]),
                 ),
             )
+
+    def check_keepers(self, node: NodeId) -> None:
+        """Raise Refused if `node` is the last keeper of a node under the cluster lock. Only a theft skips this."""
+        running = self._peers.alive() | {self._me}
+        listed = {each.node.short for each in self._members.layout.members if each.listed}
+        for other, setup in self._setups().items():
+            # Two dead nodes that keep only each other's keys could otherwise never be removed.
+            matters = setup.is_cluster_lock and not running.isdisjoint((node, other))
+            if matters and listed.intersection(setup.keepers) == {node.short}:
+                problem = f"{node.short} is the last keeper of {other.short}, which would need the sheet at each reboot"
+                raise Refused(LAST_KEEPER, explained(problem, LEAVE_LOCK(node=other.short)))
 
     async def prepare(self, node: NodeId, force: bool) -> None:
         """Check a removal like `check`, and make sure that no upload invalidates the result before it is carried out.
@@ -206,6 +232,7 @@ class ClusterApi:
         node = self._removal.resolve(request.node)
         text = self._events.name_nodes(f"node {node.short} was removed from the cluster")  # the name is gone afterwards
         async with self._removal.mentioning_drain(node):
+            self._removal.check_keepers(node)
             await self._removal.prepare(node, request.force)
             await self._admission.remove(node)
         self._events.record("warning", text)

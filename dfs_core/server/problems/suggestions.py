@@ -58,7 +58,6 @@ class Suggestions:
         known = self._info.all_reports()
         reports = {each.node: known[each.node] for each in nodes if each.node in known}
         yield from _releases(list(reports.values()))
-        yield from _autolock({node: report for node, report in reports.items() if layout.has_role(node, "full")})
         yield from self._copies(nodes)
         yield from self._zones()
         yield from self._voters(nodes)
@@ -109,15 +108,3 @@ def _releases(reports: Sequence[NodeReport]) -> Iterator[Problem]:
     if len(versions) > 1:
         upgrade = advice.UPGRADE(it="the older nodes once the new version works for you")
         yield kinds.MIXED_RELEASES(f"nodes run {' and '.join(sorted(versions))}", upgrade)
-
-
-def _autolock(reports: dict[NodeId, NodeReport]) -> Iterator[Problem]:
-    protected = {node: each.autolock for node, each in reports.items() if each.autolock and each.autolock.on}
-    if exposed := [node for node in reports if node not in protected]:
-        names = some_names(node.short for node in exposed)
-        summary = f"autolock is off on {names}: whoever takes such a machine can read all files"
-        yield kinds.NO_AUTOLOCK(summary, advice.TURN_ON_AUTOLOCK(), nodes=exposed, run_on=exposed[0])
-    if alone := [node for node, setup in protected.items() if not (setup.keepers or setup.key_file)]:
-        names = some_names(node.short for node in alone)
-        summary = f"no node keeps a key for {names}, so a reboot needs the passphrase or the recovery sheet"
-        yield kinds.NO_KEEPER(summary, advice.FIND_KEEPER(), nodes=alone)

@@ -25,8 +25,10 @@ from pathlib import Path
 
 import msgspec
 
+from dfs_core.autolock.slots import KEY_BYTES, KeySlots, SheetSlot, id_of
 from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.invitation import Invitation
+from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.disk import presence
 from dfs_core.disk.file_replacement import Flush, replace_file
 from dfs_core.disk.fsync import fsync_path
@@ -35,12 +37,22 @@ from dfs_core.disk.whole_files import read_whole
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAllowed
 from dfs_core.machine.rejection_mark import REJOINING_NAME, rejection_reason
+from dfs_core.model.cluster_lock_offer import JOINS_WITH_LOCK
 from dfs_core.model.members.member import check_zone
 from dfs_core.model.members.node_names import check_name
 from dfs_core.paths import expand_path
 from dfs_core.problems.text_parsers import decode_refusal
+from dfs_core.server.autolock.conversion import turn_on
 from dfs_core.server.config import IDENTITY_NAME, OBJECTS_NAME, NodeConfig
-from dfs_core.server.creation.cluster_join import JoinAttempt, check_away, join_request, redeem, write_member_files
+from dfs_core.server.creation.cluster_join import (
+    JoinAttempt,
+    check_away,
+    join_request,
+    lock_of,
+    redeem,
+    write_member_files,
+)
+from dfs_core.server.creation.locked_creation import check_fits_lock
 from dfs_core.server.databases.db_repair import STATE_NAME
 from dfs_core.server.members.addresses import check_listening
 from dfs_core.server.members.heartbeat import load_members
@@ -83,11 +95,13 @@ def rejoin(
     capacity: int | None = None,
     name: str | None = None,
     away_s: float = 0.0,
+    declines_lock: bool = False,
 ) -> RejoinResult:
     """Make the stopped node in `data_dir` a new member, with the invitation `line`. The change is durable on return.
 
     Arguments that are not given keep the values of the former member. If the step may harm a working member, `agree`
-    receives the warnings and returns whether to continue.
+    receives the warnings and returns whether to continue. In a locked cluster, a full node that is not encrypted is put
+    under the cluster lock before it saves the secrets, unless it `declines_lock`.
 
     Raises InvalidInput if the user declines, or if the invitation is for another role, and NotAllowed if it is from
     another cluster. Otherwise raises the same errors as `cluster_join.join`.
@@ -112,7 +126,10 @@ def rejoin(
             record.capacity if capacity is None else capacity,
             int(away_s * 1000) or record.away_ms,
         )
-        identity, reached, admitted = _get_admitted(directory, invitation, config, *offer)
+        lock = _lock_for(directory, invitation, is_declined=declines_lock, is_intermittent=offer[2] > 0)
+        identity, reached, admitted = _get_admitted(directory, invitation, config, lock, *offer)
+        if lock == JOINS_WITH_LOCK and directory.slots is None:
+            _encrypt(directory, admitted)
         settings: dict[str, object] = {
             "bootstrap": tuple(dict.fromkeys((reached, *invitation.addresses, *config.bootstrap)))
         }
@@ -221,15 +238,34 @@ def _read_former(directory: DataDir, config: NodeConfig) -> _FormerMember:
     return _FormerMember(record, config.name)
 
 
+def _lock_for(directory: DataDir, invitation: Invitation, *, is_declined: bool, is_intermittent: bool) -> str:
+    """Return the value of `Redeem.lock`. Raises InvalidInput if the node would have to be decrypted for it."""
+    present = lock_of(directory, is_declined=is_declined)
+    needs_lock = invitation.asks_for_cluster_lock and not is_declined
+    if directory.slots is not None and (is_declined or directory.slots.is_cluster_lock != needs_lock):
+        raise InvalidInput(
+            "this node is encrypted, but would not rejoin with its lock: first run 'dfs-core autolock off'"
+        )
+    if needs_lock:
+        check_fits_lock(is_intermittent=is_intermittent)
+    return JOINS_WITH_LOCK if needs_lock else present
+
+
+def _encrypt(directory: DataDir, admitted: Admitted) -> None:
+    disk_key, epoch = random_bytes.token_bytes(KEY_BYTES), admitted.confirmed_epoch
+    slot = SheetSlot.new(disk_key, epoch, ClusterSecrets.decode(admitted.secrets).epochs[epoch])
+    turn_on(directory, disk_key, KeySlots(id_of(disk_key), sheets=(slot,), is_cluster_lock=True))
+
+
 def _get_admitted(
-    directory: DataDir, invitation: Invitation, config: NodeConfig, zone: str, capacity: int, away_ms: int
+    directory: DataDir, invitation: Invitation, config: NodeConfig, lock: str, zone: str, capacity: int, away_ms: int
 ) -> tuple[Identity, str, Admitted]:
     """Redeem the invitation. Return the new identity, the address of the inviting node, and its response."""
 
     def attempt() -> tuple[Identity, str, Admitted]:
         identity = next_identity(directory)
         request = join_request(invitation, identity, config, zone, capacity, away_ms)
-        request = msgspec.structs.replace(request, cluster=directory.marker.cluster.digest)
+        request = msgspec.structs.replace(request, cluster=directory.marker.cluster.digest, lock=lock)
         return identity, *asyncio.run(redeem(invitation, request, config, JoinAttempt()))
 
     try:

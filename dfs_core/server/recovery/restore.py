@@ -816,7 +816,7 @@ def _write_new_log(
     ]
     commands += [SetMember(token(16), NodeId.parse(node).digest, state="removed") for node in lost]
     if lock.is_on:  # its nodes are gone, and an unfinished locking would refuse the epochs of the sheet
-        commands.append(SetClusterLock(token(16), "none"))
+        commands.append(SetClusterLock(token(16), "none", lock.epoch))  # by the epoch, To do leads back to the lock
     newest = epochs[-1].number if epochs else 0
     commands += [
         SecretEpoch(

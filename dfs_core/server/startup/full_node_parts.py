@@ -63,6 +63,9 @@ from dfs_core.server.files.key_lookup import Lookup
 from dfs_core.server.files.object_lock import ObjectLockApi
 from dfs_core.server.files.version_admission import VersionAdmission
 from dfs_core.server.follow_up.service import FollowUp
+from dfs_core.server.lock_membership.admission import LockAdmission
+from dfs_core.server.lock_membership.ending import LockEnding
+from dfs_core.server.lock_membership.offer import LockOffer
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
 from dfs_core.server.maintenance.audit import AuditService
@@ -74,7 +77,6 @@ from dfs_core.server.maintenance.pack_compaction import PackCompaction
 from dfs_core.server.members.addresses import AddressAnnouncer
 from dfs_core.server.members.apply_listener import ApplyListener
 from dfs_core.server.members.disk_capacity import follow_disks
-from dfs_core.server.members.lock_offer import LockOffer
 from dfs_core.server.members.machine_zones import assign_zones
 from dfs_core.server.members.membership import RemovalCheck
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
@@ -172,6 +174,8 @@ class _MemberParts:
     admission: Admission
     removal: RemovalCheck
     lock_offer: LockOffer
+    lock_admission: LockAdmission
+    lock_ending: LockEnding
     repeat_lost_revocations: Callable[[], Coroutine[Any, Any, None]]
     assign_zones: Callable[[], Coroutine[Any, Any, None]]
     follow_disks: Callable[[], Coroutine[Any, Any, None]]
@@ -221,6 +225,7 @@ class FullParts(_FileParts, _UpkeepParts, _SharedParts, _SpaceParts, _MemberPart
             VoterManager(self.context, self.apply_listener.reload).run(),
             self.assign_zones(),
             self.follow_disks(),
+            self.lock_ending.run(),
             self.leader_transfer.run(),
             self.records.run(),
             self.rivals.run(),
@@ -291,7 +296,7 @@ def build_full_parts(
     shared = _build_shared_parts(replica, local, files, upkeep.recovery, records, problems, environment)
     space = _build_space_parts(replica, local, chunk_service.chunks, files, gc, shared)
     later_space.set(space)
-    members = _build_member_parts(replica, local, files, upkeep.audit, announcer, problems)
+    members = _build_member_parts(replica, local, files, upkeep, shared, announcer, problems)
     full = _join_parts(replica, gc, files, upkeep, shared, space, members)
     _follow_log(full)
     _add_workers(full, chunk_service)
@@ -349,6 +354,8 @@ def _join_parts(
         admission=members.admission,
         removal=members.removal,
         lock_offer=members.lock_offer,
+        lock_admission=members.lock_admission,
+        lock_ending=members.lock_ending,
         repeat_lost_revocations=members.repeat_lost_revocations,
         assign_zones=members.assign_zones,
         follow_disks=members.follow_disks,
@@ -614,11 +621,14 @@ def _build_member_parts(
     replica: LogReplica,
     local: LocalState,
     files: _FileParts,
-    audit: AuditService,
+    upkeep: _UpkeepParts,
+    shared: _SharedParts,
     announcer: AddressAnnouncer,
     problems: ProblemList,
 ) -> _MemberParts:
     context, info = replica.context, local.info
+    lock_offer = LockOffer(context, info, problems.is_practice_cluster)
+    slots = local.data_dir.slots
     return _MemberParts(
         admission=Admission(
             context,
@@ -627,10 +637,12 @@ def _build_member_parts(
             issued=local.invitations,
             addresses=announcer.current,
             reload=files.apply_listener.reload,
-            has_autolock=local.data_dir.slots is not None,
+            has_autolock=slots is not None and not slots.is_cluster_lock,
         ),
-        removal=RemovalCheck(context, info.names, audit.only_on),
-        lock_offer=LockOffer(context, info, problems.is_practice_cluster),
+        removal=RemovalCheck(context, info.names, upkeep.audit.only_on, lock_offer.last_setups),
+        lock_offer=lock_offer,
+        lock_admission=LockAdmission(context, lock_offer, replica.keyring.get, shared.dismissals.kinds),
+        lock_ending=LockEnding(context, info.names, lock_offer, upkeep.recovery.state),
         repeat_lost_revocations=partial(repeat_lost_revocations, context, local.state, local.data_dir.path),
         assign_zones=partial(assign_zones, context, info),
         follow_disks=partial(follow_disks, context, info),

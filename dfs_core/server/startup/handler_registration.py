@@ -218,6 +218,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             abandoned_files=full.recovery.abandoned_files,
             records=full.records,
         ),
+        full.lock_ending,
         OpenInvitationsApi(context, parts.local.info.names, full.admission),
         TheftApi(context, parts.local.info.names, full.admission, full.removal, full.follow_up),
         LayoutApi(

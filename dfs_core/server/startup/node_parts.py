@@ -549,6 +549,7 @@ def _build_handler_parts(
         arrivals=chunk_service.chunks.arrivals,
         consensus=role.full.consensus if role.full else None,
         admission=role.full.admission if role.full else None,
+        lock_admission=role.full.lock_admission if role.full else None,
         count_bytes=chunk_service.count_bytes,
         windows=environment.windows,
         names=info.names,

@@ -12,13 +12,9 @@ import os
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
-from blake3 import blake3
-
 from dfs_core.crypto.identity import Identity
-from dfs_core.db import page_encryption
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, InvalidInput, StoreError
-from dfs_core.model.cluster_lock_offer import LockReadiness
 from dfs_core.model.storage_state import StorageWatch
 from dfs_core.problems.advice import REJOIN_HERE, explained
 from dfs_core.replication.chunks.inventory_checksums import Inventory
@@ -32,6 +28,7 @@ from dfs_core.server.config import (
     NodeConfig,
 )
 from dfs_core.server.config_file import back_up_config
+from dfs_core.server.creation.locked_creation import lock_readiness
 from dfs_core.server.databases.db_upgrade import upgrade_databases
 from dfs_core.server.follow_up.steps import save_after_lost_state
 from dfs_core.server.maintenance.vault_hold import with_hold
@@ -131,7 +128,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
             disks=disks,
             kernel=_reported_kernel(role, config, environment),
             automatic_zone=await asyncio.to_thread(has_automatic_zone, state, boot),
-            lock_readiness=LockReadiness(_kernel_digest(environment), page_encryption.is_supported()),
+            lock_readiness=lock_readiness(environment.kernel_id()),
         ),
     )
 
@@ -139,12 +136,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
 def _reported_kernel(role: str, config: NodeConfig, environment: Environment) -> str:
     """Return the value of `NodeReport.kernel`. A vault in a bucket has none: its chunks outlast its machine."""
     is_in_bucket = role == "vault" and config.chunks and not config.chunks.startswith("file:")
-    return "" if is_in_bucket else _kernel_digest(environment)
-
-
-def _kernel_digest(environment: Environment) -> str:
-    kernel = environment.kernel_id()
-    return kernel and blake3(os.fsencode(kernel)).hexdigest(8)
+    return "" if is_in_bucket else lock_readiness(environment.kernel_id()).machine
 
 
 def read_identity(data_dir: DataDir) -> Identity:

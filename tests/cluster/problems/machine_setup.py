@@ -75,6 +75,7 @@ def answer_for(monkeypatch, owner, name, path, answer):
 async def succeed(world, *arguments, **where):
     code, output = await world.run(*map(str, arguments), **where)
     assert code == 0, output
+    return output
 
 
 def configure(node, name, value):

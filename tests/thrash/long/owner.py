@@ -6,10 +6,10 @@ by itself, because a remedy could hide a fault.
 
 import asyncio
 
+from dfs_core.autolock.slots import read_slots
 from dfs_core.problems.follow_up_kinds import LOST_CHANGES, LOST_MACHINES, NEWER_FILES, NODES_NOT_REPLACED
 from dfs_core.problems.node_kinds import DAMAGED_COPIES
 from dfs_core.problems.problem import Problem
-from dfs_core.problems.suggestion_kinds import NO_AUTOLOCK
 from tests.thrash.long.cluster import Cluster
 from tests.thrash.long.diary import DAMAGE, Trouble
 from tests.thrash.long.machine import Machine
@@ -37,8 +37,9 @@ async def attend_to_restored_cluster(cluster: Cluster) -> None:
     new = cluster.spare[0]
     for step in (LOST_MACHINES, LOST_CHANGES, NODES_NOT_REPLACED, NEWER_FILES):
         await new.type(f"dfs-core dismiss {step.name}")
-    for machine in await _named_by(NO_AUTOLOCK.name, cluster.spare):
-        await turn_on_autolock(machine, cluster)
+    for machine in cluster.spare:  # To do offers the cluster lock instead, and names no node
+        if read_slots(machine.data_dir) is None:
+            await turn_on_autolock(machine, cluster)
     await cluster.add_webhook(new)
 
 

@@ -1,0 +1,43 @@
+"""Say in one line what a thief of a node's machine would get, for `autolock status` and the dashboard."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from dfs_core.model.members.machine_zones import is_machine_zone
+
+if TYPE_CHECKING:
+    from dfs_core.encoding.control_messages import PeerStatus
+
+# From the worst to the best.
+ALL_FILES = "all files"
+WITH_KEY_FILE = "all files, if its key file is on the machine"
+UNKNOWN = "unknown, because it is offline"
+ONLY_WITH_KEEPER = "nothing, unless another machine is taken too"
+NOTHING = "nothing"
+_ORDER = (ALL_FILES, WITH_KEY_FILE, UNKNOWN, ONLY_WITH_KEEPER, NOTHING)
+
+
+def what_a_thief_gets(peer: PeerStatus, peers: Iterable[PeerStatus]) -> str:
+    """Return what the machine of `peer` gives away once it is switched off. `peers` come from a full node."""
+    beside = [each for each in peers if each.member_state != "removed" and _shares_machine(each, peer)]
+    return min((_of_node(each) for each in (peer, *beside)), key=_ORDER.index)
+
+
+def _shares_machine(one: PeerStatus, other: PeerStatus) -> bool:
+    is_listed = one.node in other.same_machine or other.node in one.same_machine
+    return is_listed or (one.zone == other.zone and is_machine_zone(one.zone))
+
+
+def _of_node(peer: PeerStatus) -> str:
+    setup = peer.autolock
+    if peer.role != "full":
+        return ONLY_WITH_KEEPER if setup and setup.is_keeper else NOTHING
+    if setup is None:
+        return ONLY_WITH_KEEPER if peer.locked else UNKNOWN
+    if not setup.on:
+        return ALL_FILES
+    if setup.key_file:
+        return WITH_KEY_FILE
+    return ONLY_WITH_KEEPER if setup.keepers or setup.unrehearsed else NOTHING
