@@ -230,7 +230,7 @@ alerts: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) --alerts $(if $(LOG),--log $(LOG))
 
 rotations: $(INSTALLED_DEV)
-	DFS_ROTATION_SEEDS=1-$(if $(filter file,$(origin SEEDS)),100,$(SEEDS)) $(PYTEST) tests/cluster/test_secrets_model.py
+	DFS_ROTATION_SEEDS=1-$(if $(filter file,$(origin SEEDS)),100,$(SEEDS)) $(PYTEST) tests/cluster/test_secrets_model.py tests/cluster/test_locking_model.py
 
 months: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.sync_model 1-$(SEEDS) $(if $(LOG),--log $(LOG))

@@ -4,15 +4,17 @@ import asyncio
 import shlex
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from dfs_core import reader
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.errors import Refused
+from dfs_core.errors import Refused, StoreFull
 from dfs_core.limits import GIB
 from dfs_core.local.lock_sheet import new_lock_sheet, with_new_secret
 from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
+from dfs_core.server.cluster_lock import locking
 from dfs_core.server.recovery.restore import restore, restore_secrets
 from tests.support.lock_machines import LockMachines
 from tests.support.locking_owner import NAMES, lock, lock_partly, opened_by, three_machines, until_offered
@@ -152,5 +154,41 @@ async def test_after_a_rotation_the_old_sheet_opens_every_node_until_the_new_one
     await advance_until(lambda: not opened_by(machines, old))
     assert opened_by(machines, new) == set(NAMES)
 
+    await world.client.rotate_secret()
+    newest = await read_recovery_sheet(world.client)
+    assert (await world.run("recovery", "confirm", given=newest.text()))[0] == 0, "the entered copy is a proof too"
+    await advance_until(lambda: not opened_by(machines, new))
+
     code, said = await world.run("recovery", "export", str(world.place / "sheet.txt"))
     assert code != 0 and "USB stick" in said and not (world.place / "sheet.txt").exists()
+
+
+async def test_a_node_that_joined_without_the_lock_is_locked_with_another_sheet(own_world):
+    world, machines = own_world, await three_machines(own_world)
+    exposed = await lock(world)
+    await machines.add()
+    await until_offered(world)
+    code, said = await world.run("lock", given=exposed.text())
+    assert code == 0 and "--new-sheet" in said and not machines.slots("n4")
+    new = await new_lock_sheet(world.client)
+    code, said = await world.run("lock", given=new.text())
+    assert code == 0, said
+    await advance_until(lambda: not opened_by(machines, exposed, (*NAMES, "n4")))
+    assert opened_by(machines, new, (*NAMES, "n4")) == {*NAMES, "n4"}
+
+
+async def test_autolock_off_ends_a_locking_and_a_secret_that_it_decrypts_locks_nothing_again(own_world, monkeypatch):
+    world, machines = own_world, await three_machines(own_world)
+    sheet = await new_lock_sheet(world.client)
+    with monkeypatch.context() as last_step, pytest.raises(StoreFull):
+        last_step.setattr(locking, "recovery_authority", Mock(side_effect=StoreFull("the disk is full")))
+        await world.client.lock_cluster(sheet.text())
+    for name in NAMES:
+        code, said = await world.run("autolock", "off", "--yes", folder=name)
+        assert code == 0, said
+        await advance(5)
+    assert await lock_state(world) == "declined"
+    await until_offered(world)
+    with pytest.raises(Refused, match="has been on the disk"):
+        await world.client.lock_cluster(sheet.text())
+    assert opened_by(machines, await lock(world)) == set(NAMES)

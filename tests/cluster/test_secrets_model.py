@@ -51,13 +51,16 @@ class Owner:
         await advance_until(self.world.client.status, lambda status: len(status.voters) == 3)
         await self.store()
 
-    async def take_step(self) -> None:
+    def possible_steps(self) -> list:
         steps = [self.rotate, self.rotate, self.print_sheet, self.confirm, self.cut_power]
         if self.absent:
             steps.append(self.switch_on)
         if len(self.running + self.absent) < FULL_NODES_MAX:
             steps.append(self.add_node)
-        step = self.random.choice([*steps, self.switch_off, self.switch_off])
+        return [*steps, self.switch_off, self.switch_off]
+
+    async def take_step(self) -> None:
+        step = self.random.choice(self.possible_steps())
         print(step.__name__, "with", self.running)
         await step()
         await advance(5)

@@ -27,6 +27,7 @@ from dfs_core.crypto.seal import seal
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.limits import MIB
+from dfs_core.local.lock_sheet import with_new_secret
 from dfs_core.model.content.chunking import pad
 from dfs_core.model.content.manifest import ChunkRef, Page, encode_page
 from dfs_core.model.ids import Address, ClusterId, split_addresses
@@ -556,3 +557,10 @@ async def test_the_memory_grows_neither_with_the_size_nor_with_the_number_of_fil
         tracemalloc.stop()
     assert len(files_in(tmp_path / "back")) == 501
     assert peak < MIB
+
+
+def test_the_sheet_of_a_locking_that_was_never_finished_reads_every_file(heir, cluster, tmp_path):
+    usual = heir.recover()
+    heir.sheet.write_text(with_new_secret(cluster.sheet).text())
+    heir.back = tmp_path / "with the new sheet"
+    assert heir.recover() == usual and usual[0] == 0 and usual[1]
