@@ -1,6 +1,6 @@
 """Nodes join and leave a locked cluster, and dfs never decrypts one by itself."""
 
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 import pytest_asyncio
@@ -8,6 +8,7 @@ import pytest_asyncio
 from dfs_core.db import page_encryption
 from dfs_core.errors import Refused
 from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
+from dfs_core.server.alerts import delivery
 from tests.cluster.problems.cluster_setup import vault_with_restore_point
 from tests.cluster.problems.machine_setup import succeed
 from tests.cluster.problems.table import listed_on, until_gone, until_listed
@@ -118,6 +119,16 @@ async def test_only_a_theft_takes_the_last_keeper_and_its_node_then_stays_encryp
     await succeed(world, "remove", "n2", "--yes", "--stolen")
     await until_listed(lambda: listed_on(world.node, "no_keeper_reached"))
     assert machines.slots("n1").is_cluster_lock and await lock_state(world) == "locked"
+
+
+async def test_the_last_running_machine_alerts_although_it_has_no_majority(machines, sheet, monkeypatch):
+    send = AsyncMock(return_value="")
+    monkeypatch.setattr(delivery, "send", send)
+    await machines.world.client.add_alert("webhook", "http://127.0.0.1:9/")
+    await machines.world.client.change_setting("out_ms", 60_000)
+    await machines.switch_off("n2", "n3")
+    words = "Check or print the sheet before this machine restarts"
+    await advance_until(lambda: words in str(send.call_args_list), within_s=300, pause_s=1)
 
 
 async def test_autolock_on_is_refused_until_each_node_has_left_the_lock(machines, sheet):

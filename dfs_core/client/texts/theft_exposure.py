@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.model.members.machine_zones import is_machine_zone
+from dfs_core.util.format import short_id
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import PeerStatus
@@ -19,10 +20,11 @@ NOTHING = "nothing"
 _ORDER = (ALL_FILES, WITH_KEY_FILE, UNKNOWN, ONLY_WITH_KEEPER, NOTHING)
 
 
-def what_a_thief_gets(peer: PeerStatus, peers: Iterable[PeerStatus]) -> str:
+def what_a_thief_gets(peer: PeerStatus, peers: Sequence[PeerStatus]) -> str:
     """Return what the machine of `peer` gives away once it is switched off. `peers` come from a full node."""
     beside = [each for each in peers if each.member_state != "removed" and _shares_machine(each, peer)]
-    return min((_of_node(each) for each in (peer, *beside)), key=_ORDER.index)
+    keepers = {keeper for each in peers if each.autolock for keeper in each.autolock.keepers}
+    return min((_of_node(each, keepers) for each in (peer, *beside)), key=_ORDER.index)
 
 
 def _shares_machine(one: PeerStatus, other: PeerStatus) -> bool:
@@ -30,10 +32,10 @@ def _shares_machine(one: PeerStatus, other: PeerStatus) -> bool:
     return is_listed or (one.zone == other.zone and is_machine_zone(one.zone))
 
 
-def _of_node(peer: PeerStatus) -> str:
+def _of_node(peer: PeerStatus, keepers: set[str]) -> str:
     setup = peer.autolock
     if peer.role != "full":
-        return ONLY_WITH_KEEPER if setup and setup.is_keeper else NOTHING
+        return ONLY_WITH_KEEPER if short_id(peer.node) in keepers or (setup and setup.is_keeper) else NOTHING
     if setup is None:
         return ONLY_WITH_KEEPER if peer.locked else UNKNOWN
     if not setup.on:

@@ -16,5 +16,6 @@ async def test_the_sheet_is_asked_for_only_once_a_vault_has_joined(tmp_path, mon
 
         await advance(5)
         assert not {"sheet_unconfirmed", "no_vault"} & await kinds()
+        assert [each.kind for each in (await world.client.status()).lock_obstacles] == ["practice"]
         await world.join("vault")
         await advance_until(kinds, lambda found: "sheet_unconfirmed" in found)
