@@ -224,7 +224,7 @@ class RemovalActions(Controller):
         if preview.can_force and not preview.peer.too_old:  # an upgrade brings its files back
             answers.append(Answer("Force it", partial(self._ask_name, removal)))
         if preview.is_last_keeper:
-            answers.append(Answer("It is stolen", partial(self.ask_remove, [row, *removal.next_rows], stolen=True)))
+            answers.append(Answer("It is stolen", partial(ask_again, stolen=True), key="s"))
         lines = [cell(fmt.sentence(reason), "warn"), (), *self._preview_lines(layout)]
         self.confirm(f"{row.name} cannot be removed yet", lines, *answers)
 

@@ -204,6 +204,16 @@ async def test_a_removal_that_would_leave_one_node_offers_to_add_another(drive):
     await drive.sees("dfs-core local add")
 
 
+async def test_the_last_keeper_cannot_be_forced_out_but_can_be_reported_as_stolen(drive):
+    refused = preview_of(0, 0, 20, 10, removal_refused="n2 is the last keeper", removal_refusal_kind="last_keeper")
+    drive.answer(preview_layout=mock.AsyncMock(return_value=refused))
+    await drive.command("node remove n2")
+    await drive.sees("It is stolen")
+    assert "Force it" not in drive.text
+    await drive.press("s")
+    await drive.sees("Remove n2?")
+
+
 async def test_a_question_names_what_would_be_lost_and_needs_a_preview(drive):
     asked = mock.AsyncMock(return_value=preview_of(5, 10, 20, 10, at_risk_chunks=3, lost_chunks=2))
     drive.answer(preview_layout=asked)
