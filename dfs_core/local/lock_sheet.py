@@ -16,6 +16,7 @@ from dfs_core.disk.mounts import disk_id
 from dfs_core.errors import FileUnusable, InvalidInput, Refused
 from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
 from dfs_core.model.cluster_lock_offer import not_offered_text
+from dfs_core.reader.originals import original
 from dfs_core.util.sudo import sudo_user
 
 if TYPE_CHECKING:
@@ -116,6 +117,6 @@ def write_reader(folder: Path) -> None:
     """Put this release's reader, README and specification into `folder`, in place of older ones. Does blocking I/O."""
     for name in reader.FILE_NAMES:
         try:
-            replace_file(folder / name, reader.original(name), Flush.CONTENT_AND_NAME, temporary=folder / f"{name}.new")
+            replace_file(folder / name, original(name), Flush.CONTENT_AND_NAME, temporary=folder / f"{name}.new")
         except OSError as error:
             raise FileUnusable(str(folder / name), f"cannot be written: {error.strerror}") from error

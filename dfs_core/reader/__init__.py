@@ -4,16 +4,9 @@ Every node keeps copies of them beside its chunks (`server/maintenance/reader_co
 directory is a symlink into docs/, which a wheel contains as a regular file.
 """
 
-from pathlib import Path
-
 README_NAME = "README-dfs.txt"  # a bucket or a disk may have a README.txt of its owner
 READER_NAME = "read_dfs.py"
 SPECIFICATION_NAME = "format.md"
 FILE_NAMES = (README_NAME, READER_NAME, SPECIFICATION_NAME)
 
 LIBRARIES = ("blake3", "cryptography", "msgpack", "backports.zstd")  # as the reader declares them
-
-
-def original(name: str) -> bytes:
-    """Return the content of one of FILE_NAMES in this release."""
-    return Path(__file__).with_name(name).read_bytes()

@@ -21,6 +21,7 @@ from dfs_core.disk.damage_tolerant_open import read_small
 from dfs_core.disk.file_replacement import Flush, replacing
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.limits import RESERVE_BYTES_MIN
+from dfs_core.reader.originals import original
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.blocking_io import finish_in_thread
 from dfs_core.store.disks.node_disk import NodeDisk
@@ -113,7 +114,7 @@ async def _renew_in_bucket(address: str, node: str) -> list[str]:
 def _renew_objects(address: str, node: str) -> None:
     objects = owned_objects(address, node)
     for name in reader.FILE_NAMES:
-        content = reader.original(name)
+        content = original(name)
         with suppress(ValueError):  # the object is too large or damaged
             if objects.get(name, len(content)) == content:
                 continue
@@ -138,7 +139,7 @@ def _renew_in(directory: Path, *, is_added_disk: bool = False) -> list[str]:
 
 def _renew_file(path: Path, mode: int, temporary_dir: Path) -> None:
     """Replace `path` unless it is current. An empty mount point has no `temporary_dir`, so nothing is written there."""
-    content = reader.original(path.name)
+    content = original(path.name)
     with suppress(OSError):
         if read_small(path, len(content) + 1) == content:
             return
