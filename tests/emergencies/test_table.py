@@ -102,17 +102,19 @@ def test_a_failing_disk_is_replaced(site):
 
 @follows("All machines have new addresses and cannot find each other")
 def test_machines_with_new_addresses_find_each_other(site):
-    desk, *others = machines = site.cluster()
+    desk, *_ = machines = site.cluster()
     for machine in machines:
         machine.stop()
     for machine in machines:
         machine.address = machine.environment["DFS_LISTEN"] = site.free_address()
         machine.start()
     desk.await_output("dfs-core status", "no majority")
-    for machine in others:
+    addresses = ", ".join(f'"{machine.address}"' for machine in machines)
+    for machine in machines:
         settings = machine.data_dir / "node.toml"
+        settings.touch()
         kept = re.sub(r"(?m)^bootstrap = .*\n", "", settings.read_text())
-        settings.write_text(f'{kept}bootstrap = ["{desk.address}"]\n')
+        settings.write_text(f"{kept}bootstrap = [{addresses}]\n")
         machine.stop()
         machine.start()
     await_connected(*machines)

@@ -50,7 +50,8 @@ def restart_with(machine: Machine, lines: str) -> None:
 
 
 def follow_quick_start(nas: Machine, desk: Machine, laptop: Machine) -> None:
-    create, join, _, add_folder = blocks_under("command-line.md", "Commands on three machines")
+    """Leave out the cluster lock, which would rule out autolock. test_lock_guides.py takes that step."""
+    create, join, *_, add_folder = blocks_under("command-line.md", "Commands on three machines")
     invitations = re.findall(r"dfs1-\w\S+", follow(nas, create))
     nas.run("dfs-core recovery show > sheet.txt && dfs-core recovery confirm")
     for machine, invitation in zip((desk, laptop), invitations, strict=True):

@@ -41,7 +41,7 @@ def settings(text: str) -> str:
 
 (INSTALL,) = scripts(section(ROOT / "docs/quickstart.md", "Three machines"))
 _COMMANDS = section(ROOT / "docs/command-line.md", "Commands on three machines")
-FIRST_MACHINE, OTHER_MACHINE, ADMIT_USER, ADD_FOLDER = scripts(_COMMANDS)
+FIRST_MACHINE, OTHER_MACHINE, ADMIT_USER, _, ADD_FOLDER = scripts(_COMMANDS)
 UPGRADE = command_after("2. Run", section(ROOT / "docs/upgrading.md", "Upgrading a cluster"))
 
 _PACKAGE = section(ROOT / "docs/installing.md", "Installing it")
