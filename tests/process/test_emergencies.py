@@ -9,7 +9,7 @@ from tests.support.emergencies import FOLLOWED, PROCEDURES
 
 NO_PROCEDURES = ("What happened?", "What happened", "Disasters", "What cannot be saved")
 NO_PROCEDURES += ("Rare recoveries", "Files that only a vault lists", "Special cases of `force-quorum`")
-NO_PROCEDURES += ("Files that the cluster has lost",)
+NO_PROCEDURES += ("Files that the cluster has lost", "Files whose newest version is not on the vaults")
 
 
 @pytest.mark.smoke
