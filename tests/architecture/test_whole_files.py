@@ -7,7 +7,7 @@ from .source_tree import sources_with
 ALLOWED = [
     "dfs_core/db/rewrite.py",  # a file that this process has just written from its memory
     "dfs_core/gateway/drive/page_files.py",  # a part of the program
-    "dfs_core/reader/__init__.py",  # a part of the program
+    "dfs_core/reader/originals.py",  # a part of the program
     "dfs_core/reader/read_dfs.py",  # the kernel's list of mounts
     "dfs_core/util/installation.py",  # Python has read this file before dfs starts
 ]
