@@ -66,7 +66,9 @@ PERMISSION_NEEDED = dict.fromkeys(
 # The actions that are offered only while the cluster can agree on a change, or while any node answers.
 NEEDS_MAJORITY = frozenset(PERMISSION_NEEDED) - {"disconnect", "ban", "stolen", "remove_node"}
 NEEDS_MAJORITY |= {"cut", "undo", "redo", "synchronise", "shared_address", "replace_authority"}
-NEEDS_NODE = frozenset(("retrieve", "look", "history", "trash", "moment", "verify", "repair_now", "s3", "recovery"))
+NEEDS_NODE = frozenset(
+    ("retrieve", "look", "history", "trash", "moment", "verify", "repair_now", "s3", "recovery", "lock")
+)
 # The actions that stop, drain or remove something. Menus and the help list them last, so that none is preselected.
 DISRUPTIVE = frozenset(
     (
@@ -316,6 +318,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("alerts", "", "Alerts", "choose who is told about problems"),
         Action("recovery", "E", "Recovery sheet", "show the sheet, and confirm that it is safe"),
         ReadAction("save_sheet", "", "Save the sheet", "write the recovery sheet to a file"),
+        Action("lock", "", "Lock the cluster", "so that one stolen machine gives away nothing"),
         Action("new_secrets", "", "New secrets", "replace the secret, the sheet and access keys"),
         ReadAction("recover_files", "", "Purged files", "get purged or replaced files back from a vault"),
         ReadAction("drill", "", "Drill", "test a restore from the vaults"),

@@ -48,6 +48,7 @@ SYNONYMS: Mapping[str, str] = {
     "new_secrets": "rotate sheet seen leaked exposed",
     "recover_files": "vault recover ransomware missing",
     "autolock": "encrypt stolen",
+    "lock": "encrypt theft prove test sheet finish",
     "save_sheet": "export print",
     "drill": "yearly disaster rehearse",
     "doctor": "diagnose troubleshoot",

@@ -88,6 +88,7 @@ from dfs_tui.own_node.rejoin_actions import RejoinActions
 from dfs_tui.own_node.setup_actions import SetupActions
 from dfs_tui.peers.actions import PeerActions
 from dfs_tui.repair.actions import RepairActions
+from dfs_tui.repair.lock_actions import LockActions
 from dfs_tui.repair.sheet_actions import SheetActions
 from dfs_tui.settings.actions import ClusterSettings
 from dfs_tui.sharing.actions import AccessActions, AccessPoller
@@ -223,8 +224,9 @@ class DfsApp(BaseApp):
         self.unlocking = UnlockActions(self)
         self.links = PeerActions(self)
         self.repair = RepairActions(self)
-        self.sheet = SheetActions(self)
-        self.upkeep = UpkeepActions(self)
+        self.sheet: SheetActions = SheetActions(self)
+        self.locking: LockActions = LockActions(self)
+        self.upkeep: UpkeepActions = UpkeepActions(self)
         self.space = SpaceActions(self)
         self.chaos = Chaos(self)
         self.logs = LogActions(self)

@@ -184,9 +184,10 @@ class Controller:
                 main.holds_repaints = False
                 TASK_ORIGIN.reset(before)
 
-    def renew_origin(self) -> None:
+    def renew_origin(self) -> TaskOrigin:
         """Let the running task open dialogs as if it had started now, with the cluster that is on screen."""
-        TASK_ORIGIN.set(TaskOrigin(self.bridge, self.app.last_key_at, self.app.focused))
+        TASK_ORIGIN.set(origin := TaskOrigin(self.bridge, self.app.last_key_at, self.app.focused))
+        return origin
 
     def _report_cluster_changed(self) -> None:
         self.show_message("Nothing was done, because the dashboard has switched to another cluster.", Level.WARNING)

@@ -6,6 +6,8 @@ import signal
 from collections.abc import Sequence
 from typing import NamedTuple
 
+_WITH_SECRETS = ("autolock", "init", "invite", "join", "lock", "recovery", "unlock")
+
 
 class CoreCommand(NamedTuple):
     """The `arguments` of `dfs-core`. They are shown and recorded, so they never contain a secret.
@@ -19,18 +21,19 @@ class CoreCommand(NamedTuple):
     machine: str = ""
     selects_node: bool = True
     program: str = ""
+    gets_sheet: bool = False  # on its standard input, as the command of a printer does
 
     @property
     def has_secrets(self) -> bool:
         """Whether a sheet, passphrase or invitation may appear on the terminal while it runs."""
         if self.arguments[:2] == ("recovery", "lift"):
             return False
-        return self.arguments[0] in ("autolock", "init", "invite", "join", "recovery", "unlock")
+        return self.gets_sheet or self.arguments[0] in _WITH_SECRETS
 
     @property
     def is_report(self) -> bool:
         """Whether it prints more than a screen holds, asks nothing, and has an exit code that only sums that up."""
-        return self.arguments[0] == "doctor"
+        return not self.program and self.arguments[0] == "doctor"
 
     def words(self, program: Sequence[str], node_options: Sequence[str]) -> list[str]:
         """Return the whole command line."""

@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import AccessEntry, LinkEntry, NodeStatus, OperatorStatus, WorkerStatus
+from dfs_core.problems.suggestion_kinds import NO_CLUSTER_LOCK
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, DrainReport, LocalNode, ProcessState
 from dfs_tui.widgets import format as fmt
@@ -187,6 +188,13 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
     def own_node(self) -> str:
         """The id of this machine's node. Empty for an operator, and for a local cluster, whose nodes are all here."""
         return self.reference.node if self.is_here and self.reference is not None else ""
+
+    @property
+    def is_lock_due(self) -> bool:
+        """Whether the cluster is offered the cluster lock, and its owner has neither taken nor declined it."""
+        if self.reference is None or self.reference.cluster_lock.is_on:
+            return False
+        return any(each.kind == NO_CLUSTER_LOCK.name for each in self.reference.problems)
 
     @property
     def is_of_vault(self) -> bool:

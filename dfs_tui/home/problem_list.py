@@ -15,6 +15,7 @@ from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.problems.advice import START, UPGRADE, it
 from dfs_core.problems.cluster_kinds import (
     FOLDER_FAILING,
+    LOCK_UNFINISHED,
     NODE_FULL,
     QUOTA_HISTORY_LARGE,
     QUOTA_NEARLY_FULL,
@@ -26,8 +27,8 @@ from dfs_core.problems.dashboard_kinds import LOCAL_NODE_FAILED
 from dfs_core.problems.health_kinds import LOCKED, NO_MAJORITY
 from dfs_core.problems.kinds import NODE_KINDS, gravest_first
 from dfs_core.problems.machine_kinds import FOLDER_NOT_SYNCED
-from dfs_core.problems.problem import Problem
-from dfs_core.problems.suggestion_kinds import NO_FUSE, SHARED_LINK_PAUSED
+from dfs_core.problems.problem import ERROR, Problem
+from dfs_core.problems.suggestion_kinds import NO_CLUSTER_LOCK, NO_FUSE, SHARED_LINK_PAUSED
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.state import ClusterView, ConnectionState
 from dfs_tui.follow_up.plans import with_steps_joined
@@ -36,6 +37,7 @@ from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
+_LOCK_STEPS = (NO_CLUSTER_LOCK.name, LOCK_UNFINISHED.name)
 _KEY_HINTS = {  # an action, and its effect
     LOCKED.name: ("unlock", "unlocks it"),
     SHEET_UNCONFIRMED.name: ("recovery", "shows it"),
@@ -60,7 +62,17 @@ def all_problems(view: ClusterView, of_machine: Sequence[Problem] = ()) -> list[
     if view.is_of_vault:  # it has no files to mount
         of_machine = [each for each in of_machine if each.kind != NO_FUSE.name]
     problems = with_steps_joined(problems)
-    return gravest_first([*map(_with_subject, problems), *_failed_processes(view), *of_machine])
+    return _with_lock_first(gravest_first([*map(_with_subject, problems), *_failed_processes(view), *of_machine]))
+
+
+def _with_lock_first(ranked: list[Problem]) -> list[Problem]:
+    """Put the last step of building a cluster first. Only errors stay ahead, except that of the sheet it replaces."""
+    if not any(each.kind in _LOCK_STEPS for each in ranked):
+        return ranked
+    return sorted(
+        ranked,
+        key=lambda each: (each.severity != ERROR or each.kind == SHEET_UNCONFIRMED.name, each.kind not in _LOCK_STEPS),
+    )
 
 
 def _with_subject(problem: Problem) -> Problem:

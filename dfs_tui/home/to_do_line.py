@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, ClassVar
 from textual.binding import Binding, BindingType
 
 from dfs_core.problems.problem import SUGGESTION
+from dfs_core.problems.suggestion_kinds import NO_CLUSTER_LOCK
 from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.home.health import current_problems
 from dfs_tui.home.problem_list import is_for_practice
@@ -42,7 +43,11 @@ def to_do_text(view_model: ViewModel, *, has_enter: bool = False) -> Cell:
     """Return the line. The lines above it name the problems, so it names only a suggestion."""
     start: Cell = (("enter/C" if has_enter else "C", "accent"), (" To do: ", ""))
     suggestions = [each for each in current_problems(view_model) if each.severity == SUGGESTION]
-    if problems := count_problems(view_model):
+    problems = count_problems(view_model)
+    if suggestions and suggestions[0].kind == NO_CLUSTER_LOCK.name:
+        more = f", {fmt.plural(problems, 'problem')}" if problems else ""
+        return (*start, ("lock the cluster", "warn"), (more, "warn"))
+    if problems:
         more = f", {fmt.plural(len(suggestions), 'suggestion')}" if suggestions else ""
         return (*start, (fmt.plural(problems, "problem"), "warn"), (more, "dim"))
     if view_model.view.connection is not ConnectionState.LIVE:

@@ -301,7 +301,7 @@ class NodeActions(Controller):
             items += self.menu_items("disks", "autolock", "rename_node")
         if self.app.key_context == BOARD:  # Home during an outage, when it shows the repair
             items += self.menu_items("limit_less", "limit_more")
-        items += self.menu_items("settings", "alerts", "recovery", "drill", "doctor", "operators")
+        items += self.menu_items("settings", "alerts", "recovery", "lock", "drill", "doctor", "operators")
         self.ask_action(f"What to do with {names_of(rows)}, or the cluster", items, self.app.do)
 
     def open_add(self, new: NewNode, error: str = "") -> None:

@@ -20,13 +20,15 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
 POLL_S = 1.0
+_LOCK_NEXT = "One step is left: lock the cluster, so that one stolen machine gives away nothing."
 HIDDEN = "dfs1-... (hidden for the screenshot)"
 
 
 class InvitationDialog(Dialog[list[str]]):
     """A dialog that makes an invitation with `invite`, which may return an error message instead.
 
-    If the user wants to remove a replaced node, its result is the ids of the nodes in question.
+    If the user wants to remove a replaced node, its result is the ids of the nodes in question. An empty list means
+    that the user goes on to lock the cluster.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -99,6 +101,11 @@ class InvitationDialog(Dialog[list[str]]):
             self._begin()
         elif self._progress.replaceable:
             self.dismiss([node.node for node in self._progress.replaceable])
+        elif self._is_lock_next():
+            self.dismiss([])
+
+    def _is_lock_next(self) -> bool:
+        return bool(self._progress.nodes) and self._bridge.view.is_lock_due
 
     def action_copy(self) -> None:
         if self._invitation is not None:
@@ -125,8 +132,10 @@ class InvitationDialog(Dialog[list[str]]):
         elif self._progress.has_joined:
             dead = self._progress.replaceable
             remove = [("enter", f"Remove {name_of(dead[0]) if len(dead) == 1 else 'one'} ...")] if dead else []
-            self._text.set_lines(progress_lines(self._progress, self.glyphs))
-            self._below.set_lines(["", self._status(), self.buttons([*remove, close])])
+            lock = [("enter", "Lock the cluster ...")] if self._is_lock_next() and not dead else []
+            last_step = [cell(""), cell(_LOCK_NEXT, "warn")] if lock else []
+            self._text.set_lines([*progress_lines(self._progress, self.glyphs), *last_step])
+            self._below.set_lines(["", self._status(), self.buttons([*remove, *lock, close])])
         else:
             self._text.set_lines(self._instructions(self._invitation))
             self._below.set_lines(["", self._status(), self.buttons([("c", "Copy the invitation"), TEXT_KEY, close])])

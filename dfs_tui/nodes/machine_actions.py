@@ -99,7 +99,7 @@ class MachineActions(Controller):
             bridge,
             self.glyphs,
         )
-        self.ask(dialog, self._remove_replaced)
+        self.ask(dialog, lambda nodes: self._remove_replaced(nodes) if nodes else self.app.locking.do_lock())
 
     async def _invite(self, bridge: Bridge, role: str, can: str, command: CoreCommand, replaced: str) -> Invitation:
         """Make the invitation that `command` stands for. Raises SourceError if that fails."""

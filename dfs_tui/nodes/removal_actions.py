@@ -29,14 +29,14 @@ from dfs_tui.nodes.state import RESPONDING, NodeRow, full_node_besides, node_row
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.cells import Cell, cell
-from dfs_tui.widgets.confirm_dialogs import ask_name
+from dfs_tui.widgets.confirm_dialogs import Choice, ask_name
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_tui.app.event_bridge import Bridge
 
 HEIGHT_FOR_SHARES = 30  # in a window with fewer lines, the preview omits how much each node would store
-_THIEF_CAN_READ = "The files on its disk stay readable for the thief, unless autolock protects them."
+_THIEF_CAN_READ = "The files on its disk stay readable for the thief, unless a lock protects them."
 
 
 class _Removal(NamedTuple):
@@ -207,7 +207,7 @@ class RemovalActions(Controller):
         ask_again = partial(self.ask_remove, [row, *removal.next_rows], stolen=removal.stolen)
         check_again = Answer("Check again", ask_again, harmless=True)
 
-        if preview.can_force and needs_new_node:
+        if preview.is_last_keeper or (preview.can_force and needs_new_node):
             reason = problem_without_advice
             remedy = Answer(self.app.label_of("add"), partial(self.app.machines.add, "node"), harmless=True)
         elif preview.can_force and can_be_drained and row.is_draining:
@@ -224,9 +224,19 @@ class RemovalActions(Controller):
         if preview.can_force and not preview.peer.too_old:  # an upgrade brings its files back
             answers.append(Answer("Force it", partial(self._ask_name, removal)))
         if preview.is_last_keeper:
+            answers.append(Answer("Turn off a lock", partial(self._leave_lock, row), harmless=True))
             answers.append(Answer("It is stolen", partial(ask_again, stolen=True), key="s"))
         lines = [cell(fmt.sentence(reason), "warn"), (), *self._preview_lines(layout)]
         self.confirm(f"{row.name} cannot be removed yet", lines, *answers)
+
+    def _leave_lock(self, keeper: NodeRow) -> None:
+        """Let the user take a node that depends on `keeper` out of the cluster lock."""
+        rows = [row for row in node_rows(self.bridge.view) if row.role == "full" and row.node != keeper.node]
+        choices = [Choice(row.name, partial(self.app.upkeep.leave_lock, row)) for row in rows]
+        if len(choices) == 1:
+            choices[0].run()
+        else:
+            self.choose_from("Turn off the lock of which node?", choices)
 
     def _ask_name(self, removal: _Removal) -> None:
         """Have the user confirm the removal by typing the node's name. For an absent machine, ask about theft first."""

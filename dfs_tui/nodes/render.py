@@ -10,6 +10,8 @@ from rich.cells import cell_len
 
 from dfs_core.client import DiskReport, LayoutPreviewed, NodeStatus, OperatorStatus
 from dfs_core.client.texts.change_preview_text import Effect, changed_shares, effects_of
+from dfs_core.client.texts.practice_cluster import is_practice_cluster
+from dfs_core.client.texts.theft_exposure import what_a_thief_gets
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.state import ClusterView, ConnectionState
 from dfs_tui.key_names import KEY_OF
@@ -141,7 +143,7 @@ def node_cells(
         "state": ((state, "dim" if row.stale else state_tone),),
         **_address(row, row_tone, changeable=changeable),
         "release": cell(fmt.printable(row.version) or glyphs.dash, row_tone),
-        "autolock": cell(row.autolock or glyphs.dash, row_tone),
+        "autolock": cell("cluster" if row.is_cluster_lock else row.autolock or glyphs.dash, row_tone),
         "chunks": ((chunks, row_tone), (glyphs.trend(trend), "accent")),
         "=chunks": cell(chunks),
         "bytes": cell(fmt.size(row.size_bytes) if row.size_bytes >= 0 else glyphs.dash, row_tone),
@@ -234,6 +236,7 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
         lines += _continuation_lines(row.note, _note_tone(row))
     if view_model.changeable:
         lines += _action_hints(row)
+    lines += _thief_line(row, view_model.view)
     lines += _detail_line("load", load)
     if row.capacity_bytes > 0 and row.size_bytes >= 0:
         used = fill_bar(row, _BAR_WIDTH, glyphs)
@@ -251,7 +254,7 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
     if row.pid and row.state not in GONE:
         lines += _detail_line("process", f"{row.pid}, up for {fmt.duration(row.up_s)}" if row.up_s else str(row.pid))
     lines += _detail_line("release", row.version)
-    lines += _detail_line("autolock", row.autolock)
+    lines += _detail_line("autolock", "the cluster lock" if row.is_cluster_lock else row.autolock)
     lines += _detail_line("node id", fmt.short_id(row.node))
     lines += _detail_line("gateway", ", ".join(row.gateways))
     reports = (received.report for received in view_model.view.reports.values())
@@ -259,6 +262,17 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
     if own_report is not None and row.state not in GONE:
         lines += _report_lines(own_report)
     return lines
+
+
+def _thief_line(row: NodeRow, view: ClusterView) -> list[Cell]:
+    """Return what a thief of the node's machine would get. A vault does not know that."""
+    if view.reference is None or view.is_of_vault or is_practice_cluster(view.reference):
+        return []
+    peers = view.reference.peers
+    peer = next((each for each in peers if each.node == row.node), None)
+    if peer is None or (peer.role == "full" and peer.autolock is None and row.state not in (*GONE, NodeState.LOCKED)):
+        return []  # it has not reported yet
+    return _detail_line("if stolen", f"a thief gets: {what_a_thief_gets(peer, peers)}")
 
 
 def _disk_lines(disk: DiskReport) -> list[Cell]:

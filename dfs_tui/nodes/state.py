@@ -76,6 +76,7 @@ class NodeRow(msgspec.Struct, frozen=True):
     pid: int = 0
     version: str = ""
     autolock: str = ""  # "on" or "off"; empty if it is not known, and for a vault, which has no keys to lock
+    is_cluster_lock: bool = False
     gateways: tuple[str, ...] = ()
     drives: tuple[RunningDrive, ...] = ()
     load: Load = msgspec.field(default_factory=Load)
@@ -387,6 +388,7 @@ def _with_details(
         role=last.report.role if last is not None else row.role,
         full=status is not None and status.full,
         autolock="on" if row.state is NodeState.LOCKED else _autolock_of(status),
+        is_cluster_lock=bool(status and status.autolock and status.autolock.is_cluster_lock),
     )
 
 

@@ -207,7 +207,12 @@ class UpkeepActions(Controller):
         about = "The key file, for example on a USB stick."
         key_file = partial(self._ask_path, row, title, about, partial(turn_on, "--key-file"))
         passphrase = partial(turn_on, "--passphrase")
-        if row.autolock == "on":
+        status = self.bridge.view.reference
+        lock = Choice(self.app.label_of("lock"), partial(self.app.perform, "lock"), "any two machines open it")
+        if row.is_cluster_lock or (status is not None and status.cluster_lock.is_on):  # it has one kind of lock
+            text = "its disk then gives away the files"
+            choices = [lock._replace(text=""), Choice("Turn off", partial(self.leave_lock, row), text)]
+        elif row.autolock == "on":
             choices = [
                 Choice("Set a passphrase", passphrase, "it replaces the previous one"),
                 Choice("Set a key file", key_file, "it replaces the previous one"),
@@ -220,7 +225,14 @@ class UpkeepActions(Controller):
                 Choice("Turn on with a passphrase", passphrase, "that unlocks it, too"),
                 Choice("Turn on with a key file", key_file, "that unlocks it, too"),
             ]
+            if status is not None and status.lock_obstacles == []:
+                choices.insert(0, lock)
         self.choose_from(title, choices)
+
+    def leave_lock(self, row: NodeRow) -> None:
+        """Offer to take a node out of the cluster lock."""
+        text = "The node restarts, and decrypts its files. The cluster lock ends once that was done on each full node."
+        self._offer(row, f"Turn off the lock of {row.name}", text, "autolock", "off")
 
 
 async def rename_node(bridge: Bridge, row: NodeRow, name: str) -> Literal[True] | str:

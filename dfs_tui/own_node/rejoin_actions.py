@@ -6,6 +6,7 @@ Modules are imported late, because most sessions never need them.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -47,7 +48,9 @@ class RejoinActions(Controller):
 
         self.show_dialog(dialog, closed)
 
-    async def _rejoin(self, machine: Machine, invitation: Invitation, gets_files: bool) -> bool | str:
+    async def _rejoin(
+        self, machine: Machine, invitation: Invitation, gets_files: bool, options: Sequence[str]
+    ) -> bool | str:
         from dfs_tui.own_node.commands import command_on
 
         async def succeeds(*words: str, stdin: str = "") -> bool:
@@ -60,7 +63,7 @@ class RejoinActions(Controller):
                 return "The node is still locked. Enter tries again."
             if gets_files and not await self.app.recovered_files.save(machine.directory, invitation.addresses):
                 return "Not all files were saved, so this machine has not joined. Enter tries again."
-            if not await succeeds("recovery", "rejoin", "-", *place, stdin=f"{invitation.to_line()}\n"):
+            if not await succeeds("recovery", "rejoin", "-", *place, *options, stdin=f"{invitation.to_line()}\n"):
                 return "This machine has not joined. Enter tries again; a pasted invitation replaces this one."
         except (DfsError, OSError) as error:
             return fmt.printable(str(error))

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
-from typing import Any
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, ClassVar
 
 from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
 
 from dfs_core.client.texts.pasted_invitation import Invitation
 from dfs_core.local.machine_state import Machine
 from dfs_tui.own_node.invitation_field import InvitationField
+from dfs_tui.own_node.lock_switch import LockSwitch
 from dfs_tui.widgets.cells import Glyphs
 from dfs_tui.widgets.form_dialog import FormDialog
 from dfs_tui.widgets.text_lines import Lines
@@ -23,14 +25,18 @@ _LOSES_FILES = "The cluster may then delete the data of files that only this mac
 
 
 class RejoinDialog(FormDialog[str, bool]):
-    """A form for the invitation. `rejoin` gets it, and whether to get the files first; it returns True or an error."""
+    """A form for the invitation.
+
+    `rejoin` gets it, whether to get the files first, and the command's options. It returns True or an error.
+    """
 
     takes_text = True
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("ctrl+t", "switch_lock", show=False, priority=True)]
 
     def __init__(
         self,
         machine: Machine,
-        rejoin: Callable[[Invitation, bool], Coroutine[Any, Any, bool | str]],
+        rejoin: Callable[[Invitation, bool, Sequence[str]], Coroutine[Any, Any, bool | str]],
         glyphs: Glyphs,
         *,
         invitation: str,
@@ -41,10 +47,16 @@ class RejoinDialog(FormDialog[str, bool]):
         self.heading = "Join again"
         self._machine, self._rejoin = machine, rejoin
         self._invitation = InvitationField(invitation)
+        self._lock = LockSwitch()
         self._text = Lines("setup-text")
 
     def compose(self) -> ComposeResult:
         yield self.frame(self.heading, self.field("invitation", self._invitation), self._text)
+
+    def action_switch_lock(self) -> None:
+        if not self.is_working:
+            self._lock.switch(self._read()[0])
+            self.draw()
 
     def draw(self) -> None:
         if self.outcome is not None:
@@ -61,10 +73,11 @@ class RejoinDialog(FormDialog[str, bool]):
             text.append(_GETS_FILES)
         elif self._machine.is_left_out and has_choice:
             text.append(_LOSES_FILES)
-        about = self.status_lines(self._read()[1]) or self.paragraphs(text, self.line_width)
+        invitation, problem = self._read()
+        about = self.status_lines(problem) or self.paragraphs([*text, *self._lock.advice(invitation)], self.line_width)
         keys = [("enter", "Join"), *[("up down", "Steps")] * has_choice, ("esc", "Cancel")]
         choices = self.choice_lines("steps".ljust(11)) if has_choice else []
-        self._text.set_lines([*choices, (), *about, (), self.buttons(keys)])
+        self._text.set_lines([*self._lock.lines(invitation), *choices, (), *about, (), self.buttons(keys)])
 
     def _read(self) -> tuple[Invitation | None, str]:
         invitation, problem = self._invitation.read()
@@ -81,4 +94,4 @@ class RejoinDialog(FormDialog[str, bool]):
             self.error = problem or "Paste the invitation first."
             return None
         self._invitation.select_all()  # after a failure, a new invitation replaces this one
-        return self._rejoin(invitation, self.choice == _FILES_FIRST)
+        return self._rejoin(invitation, self.choice == _FILES_FIRST, self._lock.options(invitation))

@@ -8,6 +8,7 @@ because most sessions never need them.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
@@ -19,8 +20,9 @@ from dfs_core.paths import expand_path, operator_dir
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.known_clusters import Cluster, joined_cluster, own_cluster
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.state import ConnectionState
+from dfs_tui.cluster.state import ClusterView, ConnectionState
 from dfs_tui.key_names import KEY_OF
+from dfs_tui.nodes.state import node_rows
 from dfs_tui.own_node.give_up_actions import REPLACEABLE
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.answers import Answer
@@ -32,6 +34,7 @@ if TYPE_CHECKING:
     from dfs_tui.own_node.commands import Setup
 
 _FIRST_REPORT_S = 30.0
+_FIRST_VOTE_S = 120.0
 _POLL_S = 0.1
 _FAILURES = {
     "create_cluster": "No cluster was created. Enter tries again.",
@@ -245,6 +248,16 @@ class SetupActions(Controller):
             self.app.do("recovery")
             return
         self.bridge.note(Level.INFO, "This machine has joined the cluster.")
+        if setup.invitation.role == "full":
+            self.run(self._go_on_to_lock(), "setup")
+
+    async def _go_on_to_lock(self) -> None:
+        """Begin the last step if this node makes the cluster qualify. If the user is busy by then, To do has it."""
+        origin, members = self.renew_origin(), len(node_rows(self.bridge.view))
+        is_due = await self._comes_true(lambda view: view.is_lock_due, _FIRST_VOTE_S)
+        is_last = len(node_rows(self.bridge.view)) == members  # otherwise the dashboard of a later machine goes on
+        if is_due and is_last and not self.is_typing(origin):
+            self.app.locking.do_lock()
 
     def _offer_existing(self, title: str, machine: Machine) -> None:
         practice = self._practice()
@@ -268,12 +281,15 @@ class SetupActions(Controller):
 
     async def _answers(self) -> bool:
         """Wait for the first report of the cluster on screen, and return whether it has come."""
+        return await self._comes_true(lambda view: view.reference is not None, _FIRST_REPORT_S)
+
+    async def _comes_true(self, condition: Callable[[ClusterView], bool], within_s: float) -> bool:
         bridge = self.bridge
         with suppress(TimeoutError):
-            async with asyncio.timeout(_FIRST_REPORT_S):
-                while bridge is self.bridge and bridge.view.reference is None:
+            async with asyncio.timeout(within_s):
+                while bridge is self.bridge and not condition(bridge.view):
                     await bridge.clock.sleep(_POLL_S)
-        return bridge is self.bridge and bridge.view.reference is not None
+        return bridge is self.bridge and condition(bridge.view)
 
     async def _stop_practice(self) -> None:
         from dfs_core.local import LocalCluster

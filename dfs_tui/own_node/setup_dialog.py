@@ -19,6 +19,7 @@ from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.own_node.commands import Setup, Way
 from dfs_tui.own_node.invitation_field import InvitationField
+from dfs_tui.own_node.lock_switch import LockSwitch
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.fields import Field
@@ -86,6 +87,7 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         self.wants_restore = False
         self._has_autolock = False
         self._ignores_full_nodes = False
+        self._lock = LockSwitch()
         self._leaves_practice = leaves_practice
         self._folders = () if way is Way.RESTORE else folders
         self._takes_folders = True
@@ -126,10 +128,14 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         self.draw()
 
     def action_switch_theft(self) -> None:
-        """Switch whether a restore goes ahead although the old full nodes still run."""
-        if self._way is Way.RESTORE and not self.is_working:
+        """Switch whether a restore goes ahead although the old full nodes still run, and otherwise the lock."""
+        if self.is_working:
+            return
+        if self._way is Way.RESTORE:
             self._ignores_full_nodes = not self._ignores_full_nodes
-            self.draw()
+        else:
+            self._lock.switch(self._read_invitation()[0])
+        self.draw()
 
     def _offered_folders(self, invitation: Invitation | None) -> Sequence[SyncedFolder]:
         return () if invitation is not None and invitation.role == "vault" else self._folders
@@ -157,6 +163,7 @@ class SetupDialog(FormDialog[RunMode, Setup]):
             lines.append((("autolock".ljust(11), "dim"), (state, ""), ("  ctrl+o", "accent")))
             fate = "stolen; restore even if they still run" if self._ignores_full_nodes else "lost; switch if stolen"
             lines.append((("old nodes".ljust(11), "dim"), (fate, ""), ("  ctrl+t", "accent")))
+        lines += self._lock.lines(invitation)
         if self._offered_folders(invitation):
             lines.append(self._folders_line())
         if has_node:
@@ -172,8 +179,7 @@ class SetupDialog(FormDialog[RunMode, Setup]):
             text = [cell(f"This machine becomes {_ROLES[invitation.role]}.", "good")]
             if invitation.asks_for_autolock:
                 text.append("Like the inviting node, it gets autolock.")
-            if invitation.asks_for_cluster_lock:
-                text.append("The cluster is locked, so it is encrypted.")
+            text += self._lock.advice(invitation)
         elif self._joins:
             text = ["To get an invitation, press A in the dashboard of the cluster."]
         elif self._way is Way.RESTORE:
@@ -204,7 +210,7 @@ class SetupDialog(FormDialog[RunMode, Setup]):
         try:
             typed = self._directory.value.strip()
             directory = expand_home(typed).absolute() if typed else self._directories[self.choice]
-            options = self._options()
+            options = [*self._options(), *self._lock.options(invitation)]
         except SourceError as error:
             self.error = fmt.printable(str(error))
             return None

@@ -34,17 +34,20 @@ _EXPLAIN = "Press e for its explanation."
 
 
 class SheetDialog(Question[str]):
-    """The recovery sheet dialog. Its result is "confirm" if the sheet is in a safe place, "save" or "show".
+    """The recovery sheet dialog. Its result is "confirm" if the sheet is in a safe place, "save", "print" or "show".
 
     `read` returns the sheet or an error message. If it is None, only a command can show the sheet. The sheet is
-    secret, so the dialog discards it on closing and before a screenshot.
+    secret, so the dialog discards it on closing and before a screenshot. `news` says where the sheet has just gone.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("s", "dismiss('save')", show=False),
+        Binding("p", "print", show=False),
         Binding("e", "explain", show=False),
     ]
+    heading = "Recovery sheet"
     cancel_label = "Close"
+    about = _ABOUT
 
     def __init__(
         self,
@@ -53,10 +56,12 @@ class SheetDialog(Question[str]):
         *,
         confirmed: bool = False,
         is_saved: bool = False,
+        can_print: bool = False,
+        news: str = "",
     ) -> None:
         super().__init__(glyphs)
         self._read = read
-        self._confirmed = confirmed
+        self._confirmed, self._can_print, self._news = confirmed, can_print, news
         self._may_be_kept = is_saved or read is None  # only a sheet that the user has had can be confirmed
         self._sheet: Sheet | None = None
         self._error = ""
@@ -66,7 +71,7 @@ class SheetDialog(Question[str]):
         self._is_explaining = False
 
     def compose(self) -> ComposeResult:
-        self._frame = self.frame("Recovery sheet", self._sides, self._explanation, self._below)
+        self._frame = self.frame(self.heading, self._sides, self._explanation, self._below)
         yield self._frame
 
     def on_mount(self) -> None:
@@ -83,6 +88,10 @@ class SheetDialog(Question[str]):
         self._sheet = None
         self._is_explaining = False
         self.draw()
+
+    def action_print(self) -> None:
+        if self._can_print:
+            self.dismiss("print")
 
     def action_explain(self) -> None:
         self._is_explaining = self._sheet is not None and not self._is_explaining
@@ -120,7 +129,8 @@ class SheetDialog(Question[str]):
         elif self._sheet is not None:
             lines, code, beside = self._layout(self._sheet)
             width = TEXT_WIDTH + (GAP + size_of(code)[0]) * beside
-        below = self.answer_lines(("e", "Code") if self._is_explaining else ("s", "Save"))
+        ways = [("p", "Print"), ("s", "Save to USB")] if self._can_print else [("s", "Save")]
+        below = self.answer_lines(*[("e", "Code")] if self._is_explaining else ways)
         self._explanation.display = self._is_explaining
         self._sides.display = not self._is_explaining
         self._frame.styles.width = MARGIN + max(width, *(len(text_of(line)) for line in below))
@@ -150,7 +160,8 @@ class SheetDialog(Question[str]):
     def _about(self) -> list[Cell]:
         """Return the explanation that the dialog shows while the sheet is hidden."""
         state = "The sheet is confirmed to be in a safe place." if self._confirmed else _KEEP_SAFE
-        text: list[str | Cell] = [_ABOUT, "", state]
+        text: list[str | Cell] = [self.about, "", state]
+        text += ["", cell(printable(self._news), "good")] if self._news else []
         text += ["", cell(printable(self._error), "warn")] if self._error else []
         return self.paragraphs(text, CLOSED_WIDTH)
 
@@ -166,6 +177,21 @@ class SheetDialog(Question[str]):
         beside = TEXT_WIDTH + GAP + wide <= width and high + BUTTON_LINES <= height
         fits = beside or lines + SAFE_LINES + high + BUTTON_LINES <= height
         return (code, beside) if fits else ((), False)
+
+
+class NewSheetDialog(SheetDialog):
+    """The dialog for the sheet that will lock the cluster. "confirm" means that the user has a copy to type from."""
+
+    heading = "The new recovery sheet"
+    cancel_label = "Cancel"
+    about = (
+        "This sheet replaces the old one, and alone opens every node. It must not touch a disk of the cluster's"
+        " machines, so dfs keeps it only in memory."
+    )
+
+    def answers(self) -> list[Answer]:
+        show, *kept = super().answers()
+        return [*(answer._replace(label="Go on", harmless=True) for answer in kept), show]
 
 
 def _parts_of(sheet: Sheet) -> tuple[str, list[str], list[str]]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,10 +19,13 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.nodes.secret_dialog import SecretDialog
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.answers import Answer
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
+    from dfs_core.crypto.recovery import RecoverySheet
     from dfs_tui.app.event_bridge import Bridge
+    from dfs_tui.repair.sheet_copies import Copied, SheetCopies
 
 _CONFIRMED = "confirmed: the recovery sheet is in a safe place"
 _REMOVABLE_PLACES = ("/media", "/run/media")
@@ -31,33 +35,61 @@ _STICK_FORMATS = ("vfat", "exfat")  # a disk with another one may well hold the 
 class SheetActions(Controller):
     """The controller of the recovery sheet."""
 
-    def _with_secrets(self, *arguments: str) -> CoreCommand:
+    def with_secrets(self, *arguments: str) -> CoreCommand:
         """Return a command that reads the secrets from the files of a full node."""
         if self.app.terminal.is_remote or self.bridge.view.is_of_vault:
             return CoreCommand(arguments, machine="the machine of a full node")
         return CoreCommand(arguments, sudo=self.app.terminal.is_system_node)
 
-    def do_recovery(self) -> None:
-        self._open_sheet(is_saved=False)
+    @property
+    def can_read(self) -> bool:
+        """Whether a sheet may pass through this dashboard. It never goes over the network, or to a browser."""
+        return self.app.terminal.can_hand_over and not self.with_secrets().machine
 
-    def _open_sheet(self, *, is_saved: bool) -> None:
+    def _lock_state(self) -> str:
+        report = self.bridge.view.reference
+        return report.cluster_lock.state if report is not None else ""
+
+    def _divert_while_locking(self) -> bool:
+        """Return whether the cluster is being locked, and then lead to the end of that."""
+        if self._lock_state() != "locking":
+            return False
+        text = ["The cluster is being locked with a new sheet, which only you have. It can be shown once that is done."]
+        finish = Answer("Finish the locking", self.app.locking.do_lock, harmless=True)
+        self.confirm("Recovery sheet", text, finish)
+        return True
+
+    def do_recovery(self) -> None:
+        if not self._divert_while_locking():
+            self._open_sheet(is_saved=False)
+
+    def _open_sheet(self, *, is_saved: bool, news: str = "") -> None:
         from dfs_tui.repair.recovery_sheet import SheetDialog  # imported late, to keep startup fast
 
         report = self.bridge.view.reference
         if report is None:
             self.show_message("No node answers.", Level.WARNING)
             return
-        can_read = self.app.terminal.can_hand_over and not self._with_secrets().machine
-        read = partial(self._read, self.bridge) if can_read else None
-        dialog = SheetDialog(read, self.glyphs, confirmed=report.recovery_confirmed, is_saved=is_saved)
+        dialog = SheetDialog(
+            partial(self._show, self.bridge) if self.can_read else None,
+            self.glyphs,
+            confirmed=report.recovery_confirmed,
+            is_saved=is_saved,
+            can_print=self.can_read and report.cluster_lock.is_on,
+            news=news,
+        )
         self.ask(dialog, self._use_sheet)
 
     def _use_sheet(self, answer: str) -> None:
         if answer == "show":
             text = ["The sheet is never sent over the network, or to a browser."]
-            self.app.terminal.offer("Show the recovery sheet", text, self._with_secrets("recovery", "show"))
+            self.app.terminal.offer("Show the recovery sheet", text, self.with_secrets("recovery", "show"))
         elif answer == "save":
             self.do_save_sheet()
+        elif answer == "print":
+            self._copies().ask_printer()
+        elif self._lock_state() == "locked":  # the slots of the lock follow only a proof
+            self.app.locking.prove()
         else:
             self.run(self._confirm_sheet(self.bridge), "confirm")
 
@@ -73,28 +105,51 @@ class SheetActions(Controller):
         dialog = SecretDialog("Test the new sheet", text, "Confirm", submit, self.glyphs)
         self.ask(dialog, lambda _: bridge.note(Level.INFO, _CONFIRMED.capitalize()))
 
-    async def _read(self, bridge: Bridge) -> Sheet | str:
-        """Return the sheet, or an error message. If it takes sudo or a passphrase, the command reads it."""
-        from dfs_core.local.recovery_sheet_builder import BYTES_MAX, parse_sheet, qr_matrix, read_recovery_sheet
+    async def _show(self, bridge: Bridge) -> Sheet | str:
+        found = await bridge.result_or_error(self.read(bridge))
+        return found if isinstance(found, str) else shown_sheet(found)
+
+    async def read(self, bridge: Bridge) -> RecoverySheet:
+        """Return the current sheet. If it takes sudo or a passphrase, the command reads it. Raises SourceError."""
+        from dfs_core.local.recovery_sheet_builder import named_vaults, parse_sheet, read_recovery_sheet
 
         try:
             found = await bridge.source.call(read_recovery_sheet)
-            bridge.end(bridge.begin("dfs-core recovery show", ":recovery"), "shown")
-            printed = found.text()
         except SourceError as error:
             if not isinstance(error.__cause__, NotAllowed):
-                return str(error)
-            command = self._with_secrets("recovery", "show")
-            outcome = await self.app.terminal.hand_over(command, capture=True, pause=False)
-            if outcome.code:
-                return "The sheet was not read: the command failed or was interrupted."
-            found = parse_sheet(outcome.output)
-            printed = outcome.output.strip()  # `found` lacks the vaults
-        text = found.qr_text()
-        return Sheet(printed, tuple(map(tuple, qr_matrix(text))) if len(text) <= BYTES_MAX else ())
+                raise
+        else:
+            bridge.end(bridge.begin("dfs-core recovery show", ":recovery"), "shown")
+            return found
+        peers = await bridge.source.call(lambda client: client.peers())
+        outcome = await self.app.terminal.hand_over(self.with_secrets("recovery", "show"), capture=True, pause=False)
+        if outcome.code:
+            raise SourceError("The sheet was not read: the command failed or was interrupted.")
+        return replace(parse_sheet(outcome.output), vaults=named_vaults(peers))
+
+    def _copies(self) -> SheetCopies:
+        from dfs_tui.repair.sheet_copies import SheetCopies
+
+        def done(copied: Copied | None) -> None:
+            if copied is not None:
+                self._open_sheet(is_saved=True, news=copied.text)
+
+        return SheetCopies(self, partial(self.read, self.bridge), done)
+
+    def _save_when_locked(self) -> None:
+        if self.can_read:
+            self._copies().ask_stick()
+            return
+        text = ["In a locked cluster, FILE must be on a USB stick. Or pipe the sheet to a printer ('| lp')."]
+        self.app.terminal.offer("Save the recovery sheet", text, self.with_secrets("recovery", "export", "FILE"))
 
     def do_save_sheet(self) -> None:
-        if self._with_secrets().machine or not self.app.terminal.can_hand_over:
+        if self._divert_while_locking():
+            return
+        if self._lock_state() == "locked":
+            self._save_when_locked()
+            return
+        if not self.can_read:
             self._save("recovery-sheet.txt")
             return
         stick = removable_disk(mount_table())
@@ -113,9 +168,7 @@ class SheetActions(Controller):
             if outcome.code == 0 and report is not None and not report.recovery_confirmed:
                 self._open_sheet(is_saved=True)
 
-        self.app.terminal.offer(
-            "Save the recovery sheet", text, self._with_secrets("recovery", "export", path), confirm
-        )
+        self.app.terminal.offer("Save the recovery sheet", text, self.with_secrets("recovery", "export", path), confirm)
 
     def can_drill(self) -> bool:
         report = self.bridge.view.reference
@@ -132,6 +185,14 @@ class SheetActions(Controller):
             " for that sheet, and changes nothing."
         ]
         self.app.terminal.offer("Drill", text, CoreCommand(("recovery", "drill")))
+
+
+def shown_sheet(sheet: RecoverySheet) -> Sheet:
+    """Return the text and the QR code of `sheet`."""
+    from dfs_core.local.recovery_sheet_builder import BYTES_MAX, qr_matrix
+
+    text = sheet.qr_text()
+    return Sheet(sheet.text(), tuple(map(tuple, qr_matrix(text))) if len(text) <= BYTES_MAX else ())
 
 
 def removable_disk(mounts: Iterable[Mount]) -> Path | None:

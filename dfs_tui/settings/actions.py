@@ -31,6 +31,13 @@ class ClusterSettings(Controller):
 
         self.show_dialog(AlertsDialog(self))
 
+    def add_heartbeat(self) -> None:
+        """Open Alerts, and ask for the address of a heartbeat."""
+        from dfs_tui.settings.alerts_dialog import AlertsDialog
+
+        self.show_dialog(dialog := AlertsDialog(self))
+        dialog.ask_address("heartbeat")
+
     def ask_mute(self, problem: Problem) -> None:
         """Ask for how long the alerts of all problems like `problem` are to be muted."""
         choices = [Choice(label, partial(self._mute, problem.kind, each)) for each, label in _MUTE_DURATIONS.items()]

@@ -133,9 +133,9 @@ class AlertsDialog(FetchedListDialog):
 
     def action_add_receiver(self) -> None:
         items = [MenuItem(name, name, kind.summary) for name, kind in KINDS.items()]
-        self._controller.ask(MenuDialog("Where should alerts go?", items, self.glyphs), self._ask_address)
+        self._controller.ask(MenuDialog("Where should alerts go?", items, self.glyphs), self.ask_address)
 
-    def _ask_address(self, kind: str) -> None:
+    def ask_address(self, kind: str) -> None:
         title = "Send a heartbeat" if kind == "heartbeat" else f"Send alerts by {kind}"
         label = KINDS[kind].label
         text: list[str | Cell] = [KINDS[kind].explanation]

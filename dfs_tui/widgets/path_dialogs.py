@@ -71,8 +71,13 @@ class PathDialog(AskDialog[Result]):
 
     def on_drop_input_text_pasted(self, message: DropInput.TextPasted) -> None:
         message.stop()
-        words = split(message.text)
-        message.field.insert_pasted(words[0] if len(words) == 1 else message.text)  # a dropped path may be quoted
+        insert_path(message)
+
+
+def insert_path(pasted: DropInput.TextPasted) -> None:
+    """Insert pasted text into its field. A dropped path may be quoted."""
+    words = split(pasted.text)
+    pasted.field.insert_pasted(words[0] if len(words) == 1 else pasted.text)
 
 
 def choice_lines(choices: Sequence[str], width: int, glyphs: Glyphs) -> list[Cell]:

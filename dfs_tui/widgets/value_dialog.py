@@ -9,14 +9,17 @@ from textual.widgets import Input
 
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.dialog import Dialog, Prose, Result
-from dfs_tui.widgets.fields import Field
+from dfs_tui.widgets.fields import Field, ListDirectory, PathInput
 from dfs_tui.widgets.format import printable
+from dfs_tui.widgets.path_dialogs import choice_lines, insert_path
 
 
 class ValueDialog(Dialog[Result]):
     """A prompt that closes with the result of `submit(text)`. If that is an error message, the text can be edited."""
 
     takes_text = True
+    cancel_label = "Cancel"
+    more_keys: Sequence[tuple[str, str]] = ()
 
     def __init__(
         self,
@@ -29,6 +32,7 @@ class ValueDialog(Dialog[Result]):
         verb: str,
         max_length: int = 0,
         is_secret: bool = False,
+        field: Field | None = None,
     ) -> None:
         super().__init__(glyphs)
         self.heading = title
@@ -37,7 +41,7 @@ class ValueDialog(Dialog[Result]):
         self._verb = verb
         self._is_secret = is_secret
         self._above = Prose("answer-above", [*text, ""])
-        self._field = Field(id="answer", compact=True, select_on_focus=False, max_length=max_length)
+        self._field = field or Field(id="answer", compact=True, select_on_focus=False, max_length=max_length)
         self._below = Prose("answer-below")
         self._is_working = False
 
@@ -78,5 +82,33 @@ class ValueDialog(Dialog[Result]):
         else:  # ctrl+c has opened a question above this dialog
             self._show(())
 
-    def _show(self, message: Cell) -> None:
-        self._below.set_lines([message, self.buttons([("enter", self._verb), ("esc", "Cancel")])])
+    def _show(self, *lines: Cell) -> None:
+        keys = [("enter", self._verb), *self.more_keys, ("esc", self.cancel_label)]
+        self._below.set_lines([*lines, self.buttons(keys)])
+
+
+class PathValueDialog(ValueDialog[Result]):
+    """A `ValueDialog` for a local path, with tab completion."""
+
+    more_keys = (("tab", "complete"),)
+
+    def __init__(
+        self,
+        title: str,
+        text: Sequence[str | Cell],
+        submit: Callable[[str], Awaitable[Result | str]],
+        list_directory: ListDirectory,
+        glyphs: Glyphs,
+        *,
+        verb: str,
+    ) -> None:
+        field = PathInput(list_directory, id="place")
+        super().__init__(title, text, submit, glyphs, label="path", verb=verb, is_secret=True, field=field)
+
+    def on_path_input_choices_found(self, message: PathInput.ChoicesFound) -> None:
+        message.stop()
+        self._show(*choice_lines(message.choices, self.line_width, self.glyphs) or [()])
+
+    def on_drop_input_text_pasted(self, message: PathInput.TextPasted) -> None:
+        message.stop()
+        insert_path(message)

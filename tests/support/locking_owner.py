@@ -31,7 +31,7 @@ async def lock(world: World) -> RecoverySheet:
     return sheet
 
 
-async def lock_partly(world: World, converted: int = 1) -> RecoverySheet:
+async def lock_partly(world: World, converted: int = 1, wait_s: float = 5) -> RecoverySheet:
     """Begin to lock the cluster, and interrupt the owner's command while the node number `converted` restarts."""
     sheet, steps = await new_lock_sheet(world.client), []
 
@@ -42,7 +42,8 @@ async def lock_partly(world: World, converted: int = 1) -> RecoverySheet:
 
     with suppress(InterruptedError):
         await world.client.lock_cluster(sheet.text(), interrupt)
-    await advance(5)
+    if wait_s:  # which needs virtual time
+        await advance(wait_s)
     return sheet
 
 

@@ -11,7 +11,7 @@ __all__ = ["Invitation", "has_secret", "invitation_in", "is_recovery_sheet"]
 
 _FRAME = re.compile("[│┃|]")  # a selection in a dialog includes its frame
 _WRAPPED = re.compile(rf"{PREFIX}[\w\s]*", re.IGNORECASE)
-_SHEET = re.compile(r"dfs recovery sheet|\bdfsr1-\w", re.IGNORECASE)
+_SHEET = re.compile(r"dfs recovery sheet|\bdfsr1-\s*\w", re.IGNORECASE)
 _INVITATION = re.compile(rf"{PREFIX}\w{{32}}", re.IGNORECASE)  # a name or a path may contain the prefix alone
 _STARTING_OPTIONS = ("--system", "--start")
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace as changed
 
 from dfs_core.client import KeyEntry, Load, NodeStatus, PeerStatus, Repair, WorkerStatus
 from dfs_core.encoding.space_messages import DataSize, Room
+from dfs_core.model.autolock_report import AutolockSetup
 from dfs_core.model.ids import NodeId
 from dfs_core.problems import wordings
 from dfs_core.problems.health_kinds import FEW_COPIES
@@ -351,6 +352,7 @@ def _peer(node, other, held, chunks, leads, now, rng, load):
         free=CAPACITY_BYTES - held,
         version="demo",
         error="it is banned on this node for a while ('dfs-core peers ban')" if refused else "",
+        autolock=AutolockSetup() if liveness in ("self", "up") else None,
         banned_s=banned_s,
         gateways=[GATEWAY] if other.name == "n1" and liveness in ("self", "up") else [],
         up_s=now - other.up_since if liveness == "up" else 0.0,

@@ -96,7 +96,7 @@ async def test_enter_leads_on_from_every_problem_and_runs_only_harmless_commands
             await drive.press("escape", "escape", "1")
     commands.update(entry.line.removeprefix("dfs-core ") for entry in drive.app.bridge.activity.entries.values())
     harmless = ("autolock on", "doctor", "held", "local add", "lost", "peers allow", "scrub", "workers")
-    harmless += ("recovery files",)
+    harmless += ("autolock status", "recovery files")
     assert [each for each in commands if not each.startswith(harmless) or "--give-up" in each] == []
 
 

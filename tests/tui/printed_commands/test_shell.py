@@ -279,6 +279,7 @@ async def _incomplete(user):
     """Run the commands that a sentence only names, or that keep running, with the arguments that a user would add."""
     listen = "--listen 127.0.0.1:0"
     await user.run("dfs-core folder add", more=" all")
+    await user.run("dfs-core lock", more=" --reader .")  # tests/cluster/test_locking.py has the machines for the rest
     await user.run("dfs-core init", more=f" --data-dir DIRECTORY {listen}", selects=False)
     invitation = (await user.client.invite("operator")).line
     await user.run("dfs-core join", more=f" {shell_word(invitation)} --data-dir operator", selects=False)

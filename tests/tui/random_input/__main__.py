@@ -41,6 +41,7 @@ from tests.tui.virtual_pilot import virtual_pilot
 
 # None of these clusters is locked; tests/tui/test_locked_nodes.py types into the dialog for that.
 NEVER_SHOWN = {"Dialog", "FetchedListDialog", "FormDialog", "ListDialog", "Question", "SecretDialog", CLUSTERS}
+NEVER_SHOWN |= {"LockProgressDialog", "NewSheetDialog", "PathValueDialog"}  # see tests/tui/test_cluster_lock.py
 NEVER_SHOWN |= {"RejoinDialog", "StepsPage"}  # nor was any node removed or lost; see tests/emergencies/dashboard
 
 
