@@ -614,7 +614,7 @@ class NodeLocked(NodeNotRunning):
     def __init__(self, data_dir: str, reasons: Mapping[str, str] | None = None) -> None:
         self.data_dir, self.reasons = data_dir, dict(reasons or {})
         why = "".join(f"; {sentence}" for sentence in self.reason_sentences())
-        advice = "Run 'dfs-core unlock' with its passphrase or the recovery sheet"
+        advice = "Run 'dfs-core unlock' with the recovery sheet, or its passphrase if it has one"
         DfsError.__init__(self, Explanation(f"the node in {data_dir} is locked{why}", advice, ". "))
 
     def reason_sentences(self) -> list[str]:

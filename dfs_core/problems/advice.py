@@ -79,7 +79,7 @@ UNLOCK = Advice(
     "if the machine is in your hands, run 'dfs-core unlock {node}'; if it was stolen, 'dfs-core remove {node}'"
 )
 UNLOCK_EACH = Advice("'dfs-core autolock status' lists them; unlock those in your hands, and remove stolen ones")
-UNLOCK_HERE = Advice("run 'dfs-core unlock', and give the passphrase or the recovery sheet")
+UNLOCK_HERE = Advice("run 'dfs-core unlock', and give the recovery sheet, or a passphrase if the node has one")
 TURN_ON_AUTOLOCK = Advice("run 'dfs-core autolock on' there")
 FIND_KEEPER = Advice("add a node on another machine, or start the others, which then become keepers")
 LOCK = Advice("run 'dfs-core lock'")

@@ -73,4 +73,4 @@ async def test_remove_and_rotate_say_what_a_disk_with_autolock_gives_away(own_wo
         await output_with(world, f"{name} unknown", "autolock", "status")
     said = await output_with(world, "removed ", "remove", name, "--yes")
     assert ("a recovery sheet or its passphrase still opens it" in said) == is_online
-    assert ("stay readable" in said and "is not known: erase it" in said) != is_online
+    assert ("stay readable" in said and "unless the cluster lock or autolock" in said) != is_online

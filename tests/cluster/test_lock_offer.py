@@ -26,14 +26,20 @@ async def until_obstacles(world, *wanted):
     return [each.kind for each in status.problems if each.severity == SUGGESTION]
 
 
-async def join_as(world, name, role="full"):
-    """Run `join` on a machine of its own, and start the node. Returns the output."""
+async def join_as(world, name, role="full", *, start=True):
+    """Run `join` on a machine of its own. Returns the output."""
     world.machines[name] = world.variables["DFS_TEST_MACHINE"] = name
     invitation = await world.node.invite(role, 600)
     code, output = await world.run("join", invitation, "--name", name, *NEW_NODE, folder=name)
     assert code == 0, output
-    await world.start(name)
+    if start:
+        await world.start(name)
     return output
+
+
+async def test_join_names_the_lock_also_while_the_second_machine_has_not_started(own_world):
+    await join_as(own_world, "n2", start=False)
+    assert "dfs-core lock" in await join_as(own_world, "n3")
 
 
 @pytest.mark.parametrize("third", ["full", "witness"])

@@ -73,9 +73,9 @@ async def test_a_restore_starts_locked_or_says_before_its_question_that_it_does_
     async with LostCluster(tmp_path) as cluster:
         command = ("recovery", "restore", cluster.sheet.code(), "--from", cluster.vault_address, "--ignore-full-nodes")
         _, said = await cluster.run(*command, "--data-dir", str(tmp_path / "clear"))
-        assert said.index("gets no autolock") < said.index("Continue?")
+        assert said.index("is not encrypted") < said.index("Continue?")
         _, said = await cluster.run(*command, "--data-dir", str(tmp_path / "locked"), "--autolock")
-        assert "gets no autolock" not in said
+        assert "is not encrypted" not in said
         assert_locked(tmp_path / "locked", cluster.sheet, written)
 
 

@@ -184,7 +184,10 @@ def _power_cut_lines(status: AutolockStatus) -> Iterator[str]:
 def _cluster_lock_lines(status: AutolockStatus) -> Iterator[str]:
     obstacles = status.lock_obstacles
     if status.cluster_lock == "locked" and not status.exposure.without_autolock:
-        yield "Yes: any two machines open it, and one alone opens nothing."
+        if status.power_cut.sheet_on:
+            yield f"Yes, but only the recovery sheet opens {some_names(status.power_cut.sheet_on)}."
+        else:
+            yield "Yes: any two machines open it, and one alone opens nothing."
         return
     answer = {"locked": "Only in part", "locking": "Its locking is not finished"}.get(status.cluster_lock, "No")
     if not obstacles:

@@ -88,8 +88,8 @@ _SHEET_PROMPT = (
 )
 _RETURN_SECRET = "if any sheet has that secret, stop a full node and run 'dfs-core recovery restore SHEET' there"
 _NO_AUTOLOCK = (
-    "the new node gets no autolock, even if the lost nodes had it: to encrypt its secrets and its list of files,"
-    " restore with --autolock, or later run 'dfs-core lock' on three machines, or 'dfs-core autolock on'"
+    "the new node is not encrypted, even if the lost nodes were: run 'dfs-core lock' once the cluster has three"
+    " machines again. For autolock instead, restore with --autolock"
 )
 _MAY_RUN = (
     "You can do that after the restore. Such a vault cannot tell whether a full node still runs, and may not list its"

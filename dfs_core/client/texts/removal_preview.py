@@ -74,7 +74,7 @@ class RemovalPreview:
         autolock = self.peer.autolock
         if self.peer.role != "full":
             return ""
-        if autolock and autolock.is_cluster_lock:
+        if self.peer.locked or (autolock and autolock.is_cluster_lock):
             return "its disk is encrypted, but the recovery sheet still opens it, and it may have remnants from before"
         if autolock and autolock.on:
             ways = ["a recovery sheet"]
@@ -84,11 +84,8 @@ class RemovalPreview:
                 f"autolock has encrypted its disk, but {' or '.join(ways)} still opens it, and it may have remnants"
                 " from before autolock"
             )
-        unless = "" if autolock else ", unless it has autolock, which is not known"
-        return (
-            f"the files on its disk stay readable, even after 'dfs-core rotate'{unless}: erase it before you give it"
-            " away"
-        )
+        readable = "the files on its disk stay readable, even after 'dfs-core rotate': erase it before you give it away"
+        return readable if autolock else f"unless the cluster lock or autolock has encrypted it, {readable}"
 
 
 async def preview_removal(

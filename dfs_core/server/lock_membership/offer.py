@@ -7,7 +7,14 @@ from collections.abc import Callable
 
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.autolock_report import AutolockSetup
-from dfs_core.model.cluster_lock_offer import NO_VOTE_YET, LockCandidate, LockObstacle, LockReadiness, lock_obstacles
+from dfs_core.model.cluster_lock_offer import (
+    NO_VOTE_YET,
+    OFFLINE,
+    LockCandidate,
+    LockObstacle,
+    LockReadiness,
+    lock_obstacles,
+)
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import Member
 from dfs_core.replication.log.node_context import FullContext
@@ -61,7 +68,8 @@ class LockOffer:
         if _takes_part(joiner):
             running = self._candidate(joiner)._replace(is_online=True, has_autolock=has_autolock, readiness=readiness)
             candidates.append(running._replace(is_on_link=await self.is_local(link, readiness)))
-        return all(each.kind == NO_VOTE_YET for each in self._obstacles(candidates))
+        # People also join all machines first, and start them afterwards.
+        return all(each.kind in (NO_VOTE_YET, OFFLINE) for each in self._obstacles(candidates))
 
     def last_setups(self) -> dict[NodeId, AutolockSetup]:
         """Return the setup of each full node as it has last reported it, also if it is offline now."""
