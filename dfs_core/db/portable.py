@@ -7,7 +7,8 @@ It offers no locks and no write-ahead log, and has no page checksums, which the 
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from dfs_core.disk.io_error_classification import NO_ROOM
 
 SUFFIX = ".portable"
 _NAME = "dfs-portable"
+_PENDING_PAGES_MAX = 256
 
 
 def portable_path(path: Path) -> Path:
@@ -26,15 +28,24 @@ def portable_path(path: Path) -> Path:
     return path.with_name(path.name + SUFFIX)
 
 
-def _sqlite_error(error: OSError) -> Exception:
-    """Translate an error, so that SQLite and `translate_errors` treat it like one of an ordinary file."""
-    if error.errno in NO_ROOM:
-        return apsw.exception_for(apsw.SQLITE_FULL)
-    return apsw.exception_for(apsw.SQLITE_IOERR_DATA if isinstance(error, BlockDamaged) else apsw.SQLITE_IOERR)
+@contextmanager
+def _sqlite_errors() -> Iterator[None]:
+    """Translate errors, so that SQLite and `translate_errors` treat them like those of an ordinary file."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno in NO_ROOM:
+            raise apsw.exception_for(apsw.SQLITE_FULL) from error
+        code = apsw.SQLITE_IOERR_DATA if isinstance(error, BlockDamaged) else apsw.SQLITE_IOERR
+        raise apsw.exception_for(code) from error
 
 
 class _File(apsw.VFSFile):
-    """The plaintext of a file. The base class answers SQLite's questions about the device."""
+    """The plaintext of a file. The base class answers SQLite's questions about the device.
+
+    Pages are collected until the next other operation or commit, and adjacent ones are written together. A page is
+    smaller than a block of the file, so writing each alone would decrypt and encrypt every block several times.
+    """
 
     def __init__(self, name: apsw.URIFilename, flags: list[int]) -> None:
         super().__init__("unix-none", name, flags)
@@ -42,29 +53,44 @@ class _File(apsw.VFSFile):
         disk_key = key_for(path)
         assert disk_key is not None
         self._plain = EncryptedFile(path.open("r+b" if flags[0] & apsw.SQLITE_OPEN_READWRITE else "rb"), disk_key)
+        self._pending: dict[int, bytes] = {}  # by offset; without a journal, SQLite writes only whole pages
+
+    def _write_pending(self) -> None:
+        runs: list[tuple[int, bytearray]] = []
+        for offset, page in sorted(self._pending.items()):
+            if runs and runs[-1][0] + len(runs[-1][1]) == offset:
+                runs[-1][1].extend(page)
+            else:
+                runs.append((offset, bytearray(page)))
+        for offset, pages in runs:
+            self._plain.write_at(offset, bytes(pages))
+        self._pending.clear()
 
     def xRead(self, amount: int, offset: int) -> bytes:  # noqa: N802
-        try:
+        with _sqlite_errors():
+            self._write_pending()
             return self._plain.read_at(offset, amount)
-        except OSError as error:
-            raise _sqlite_error(error) from error
 
     def xWrite(self, data: bytes, offset: int) -> None:  # noqa: N802
-        try:
-            self._plain.write_at(offset, bytes(data))
-        except OSError as error:
-            raise _sqlite_error(error) from error
+        self._pending[offset] = bytes(data)
+        if len(self._pending) >= _PENDING_PAGES_MAX:
+            with _sqlite_errors():
+                self._write_pending()
 
     def xTruncate(self, newsize: int) -> None:  # noqa: N802
-        try:
+        with _sqlite_errors():
+            self._write_pending()
             self._plain.truncate(newsize)
-        except OSError as error:
-            raise _sqlite_error(error) from error
 
     def xFileSize(self) -> int:  # noqa: N802
-        return self._plain.size()
+        with _sqlite_errors():
+            self._write_pending()
+            return self._plain.size()
 
     def xFileControl(self, op: int, pointer: int) -> bool:  # noqa: N802
+        if op == apsw.SQLITE_FCNTL_SYNC:  # each commit sends it, also with `synchronous = OFF`, and fails if it fails
+            with _sqlite_errors():
+                self._write_pending()
         return False  # a hint about the size would extend the encrypted file
 
     def xClose(self) -> None:  # noqa: N802
