@@ -58,7 +58,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--cases", nargs="+", choices=network.CASES, help="rows of the table network")
     parser.add_argument("--queue", choices=("pfifo_fast", "pfifo"), default="pfifo_fast", help="of each machine's port")
     parser.add_argument("--tls", action="store_true", help="add a client over TLS to the table native")
-    parser.add_argument("--autolock", action="store_true", help="add dfs with autolock, and CPU times, to native")
+    parser.add_argument("--autolock", action="store_true", help="add autolock and CPU times to native and s3")
     parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[], help="add these earlier releases")
     parser.add_argument("--idle-seconds", type=float, default=60, help="the table idle waits, then measures, this long")
     parser.add_argument(IN_NAMESPACE, action="store_true", help=argparse.SUPPRESS)
@@ -100,9 +100,7 @@ def measure(name: str, options: argparse.Namespace) -> str:
     if name == "idle":
         return idle.compare([systems.dfs_local, *releases], options.peers, options.idle_seconds, *rounds)
     comparison = loopback.COMPARISONS[name]
-    own = [comparison.own]
-    with_autolock = options.autolock and name == "native"
-    own += [systems.dfs_autolock] if with_autolock else []
+    own = [comparison.own, comparison.with_autolock] if options.autolock else [comparison.own]
     if name == "native":
         own += [systems.dfs_remote] if options.tls else []
         own += releases
@@ -114,7 +112,7 @@ def measure(name: str, options: argparse.Namespace) -> str:
     if name != "s3":
         sizes = [size for size in sizes if size not in S3_SIZES]
     if sizes:
-        tables.append(loopback.compare(own, peers, sizes, *rounds, with_cpu=with_autolock))
+        tables.append(loopback.compare(own, peers, sizes, *rounds, with_cpu=options.autolock))
     if has_backup(name, options):
         tables.append(restic_backup.compare(own, peers, *rounds))
     return "\n\n".join(tables)

@@ -43,18 +43,22 @@ LISTINGS = 5  # one takes only a second, so each round counts the median of seve
 
 
 class Comparison(NamedTuple):
-    """One table: how dfs is used, the other systems by their programs, their client, and the default workloads."""
+    """One table: dfs without and with autolock, the other systems by program, their client, and the default sizes."""
 
     own: Start
+    with_autolock: Start
     peers: Mapping[str, Start]
     client: str
     sizes: Sequence[str]
 
 
 COMPARISONS = {
-    "native": Comparison(systems.dfs_local, {"weed": systems.seaweed}, "curl", ("4KiB", "100KB", "1MB", "1GiB")),
+    "native": Comparison(
+        systems.dfs_local, systems.dfs_autolock, {"weed": systems.seaweed}, "curl", ("4KiB", "100KB", "1MB", "1GiB")
+    ),
     "s3": Comparison(
         systems.dfs_s3,
+        systems.dfs_s3_autolock,
         {"minio": systems.minio, "garage": systems.garage, "weed": systems.seaweed_s3},
         "rclone",
         ("few", "four", "256MiB"),
@@ -139,6 +143,8 @@ def compare(
             names[start], found, spent = one_turn(start, folder, sources)
             for row, seconds in spent.items():
                 cpu_s[row][start].append(seconds)
+                if with_cpu:
+                    print(f"round {number}, {names[start]}: {row}: {seconds:.2f}", file=sys.stderr)
             for row, figure in found.items():
                 figures[row][start].append(figure)
                 print(f"round {number}, {names[start]}: {row}: {figure:,.0f}", file=sys.stderr)

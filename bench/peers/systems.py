@@ -117,18 +117,24 @@ def dfs_local(folder: Path) -> Iterator[System]:
 
 
 @contextmanager
-def dfs_autolock(folder: Path) -> Iterator[System]:
-    """Run dfs with autolock on every node, and a local client."""
+def nodes_with_autolock(folder: Path) -> Iterator[Sequence[LocalNode]]:
     with dfs_nodes(folder) as nodes:
         data_dirs = [node.data_dir for node in nodes]
         for data_dir in data_dirs:
             run(*PROGRAM, "autolock", "on", "--yes", "--sheet", folder / SHEET_NAME, "--data-dir", data_dir)
         try:
-            yield with_dfs_core("dfs with autolock", pids_of(nodes), [("--control", node.control) for node in nodes])
+            yield nodes
         finally:
             for path in map(Path, data_dirs):
                 if slots := read_slots(path):
                     forget(path, slots.key_id)
+
+
+@contextmanager
+def dfs_autolock(folder: Path) -> Iterator[System]:
+    """Run dfs with autolock on every node, and a local client."""
+    with nodes_with_autolock(folder) as nodes:
+        yield with_dfs_core("dfs with autolock", pids_of(nodes), [("--control", node.control) for node in nodes])
 
 
 def environment_of(release: str) -> dict[str, str]:
@@ -227,12 +233,26 @@ def with_restic(folder: Path, repository: Mapping[str, str]) -> System:
 
 
 @contextmanager
+def with_gateway(
+    name: str, nodes: Sequence[LocalNode], environment: Mapping[str, str] | None = None
+) -> Iterator[System]:
+    with gateway_of(nodes, environment) as (gateway, url, key):
+        yield with_rclone(name, [gateway, *pids_of(nodes)], Store(url, key["access_key_id"], key["secret_access_key"]))
+
+
+@contextmanager
 def dfs_s3(folder: Path, release: str = "") -> Iterator[System]:
     """Run this checkout, or the earlier `release`, with an S3 gateway."""
     environment = environment_of(release) if release else None
-    with dfs_nodes(folder, environment) as nodes, gateway_of(nodes, environment) as (gateway, url, key):
-        store = Store(url, key["access_key_id"], key["secret_access_key"])
-        yield with_rclone(f"dfs {release}".strip(), [gateway, *pids_of(nodes)], store)
+    with dfs_nodes(folder, environment) as nodes, with_gateway(f"dfs {release}".strip(), nodes, environment) as system:
+        yield system
+
+
+@contextmanager
+def dfs_s3_autolock(folder: Path) -> Iterator[System]:
+    """Run dfs with autolock on every node, and an S3 gateway."""
+    with nodes_with_autolock(folder) as nodes, with_gateway("dfs with autolock", nodes) as system:
+        yield system
 
 
 @contextmanager
