@@ -93,7 +93,7 @@ class LockActions(Controller):
         from dfs_core.local.lock_sheet import PRICE
 
         if status.lock_obstacles:
-            reasons = [cell(fmt.sentence(each.text), "warn") for each in status.lock_obstacles]
+            reasons = [cell(fmt.printable(f"- {each.text}"), "warn") for each in status.lock_obstacles]
             text = "The lock is for three or more voting machines that are always on, and on one network."
             self.confirm("The cluster cannot be locked", [text, "", *reasons])
             return
