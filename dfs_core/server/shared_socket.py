@@ -11,7 +11,8 @@ from functools import partial
 from pathlib import Path
 
 from dfs_core.encoding.alert_messages import AddAlert
-from dfs_core.encoding.autolock_switch_messages import PreviewAutolock, SwitchAutolock
+from dfs_core.encoding.autolock_switch_messages import EndClusterLock, PreviewAutolock, SwitchAutolock
+from dfs_core.encoding.cluster_lock_node_messages import ConvertToLock, PrepareLock
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.machine.node_record import RecordedNode
@@ -46,7 +47,7 @@ async def _handle(handler: Handler, exchange: Exchange) -> None:
     match exchange.request:
         case AddAlert(kind="mail"):
             raise NotAllowed("only root may add a mail receiver, which can run a command as the node: use sudo")
-        case PreviewAutolock() | SwitchAutolock():
+        case PreviewAutolock() | SwitchAutolock() | PrepareLock() | ConvertToLock() | EndClusterLock():
             raise NotAllowed("only root may change the autolock of the system node: run the same command with sudo")
         case Invite(role="full"):
             raise NotAllowed("only root may invite a full node, which gets the cluster's secrets: sudo dfs-core invite")

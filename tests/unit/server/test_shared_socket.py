@@ -7,7 +7,8 @@ import pwd
 import pytest
 
 from dfs_core.client import Client
-from dfs_core.encoding.autolock_switch_messages import SwitchAutolock
+from dfs_core.encoding.autolock_switch_messages import EndClusterLock, SwitchAutolock
+from dfs_core.encoding.cluster_lock_node_messages import ConvertToLock
 from dfs_core.errors import NotAllowed, PeerUnreachable
 from dfs_core.machine.node_record import RecordedNode, system_record_path, write_record
 from dfs_core.machine.system_node import shared_socket
@@ -36,8 +37,9 @@ async def test_members_store_files_but_get_no_secrets_and_other_users_get_nothin
         with pytest.raises(NotAllowed, match="only root"):
             await client.add_alert("mail", "cat secrets/1")
     link = await connect_local(socket)
-    with pytest.raises(NotAllowed, match="with sudo"):
-        await link.call(SwitchAutolock(b"id", on=False), timeout_s=10)
+    for request in (SwitchAutolock(b"id", on=False), ConvertToLock(b"id", 2, bytes(32)), EndClusterLock()):
+        with pytest.raises(NotAllowed, match="with sudo"):
+            await link.call(request, timeout_s=10)
     await link.close()
     with pytest.raises(PeerUnreachable):
         await Client.connect(data_dir=data_dir)  # the unrestricted socket
