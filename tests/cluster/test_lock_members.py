@@ -6,9 +6,10 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.db import page_encryption
-from dfs_core.errors import Refused
+from dfs_core.errors import Refused, StoreFull
 from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
 from dfs_core.server.alerts import delivery
+from dfs_core.server.autolock import lock_keeper
 from tests.cluster.problems.cluster_setup import vault_with_restore_point
 from tests.cluster.problems.machine_setup import succeed
 from tests.cluster.problems.table import listed_on, until_gone, until_listed
@@ -193,3 +194,27 @@ async def test_after_a_restore_to_do_leads_back_to_the_lock(machines, sheet):
     for _ in range(2):
         await machines.join(autolock=None)
     await until_listed(lambda: listed_on(world.node, "no_cluster_lock"))
+
+
+async def test_a_node_becomes_intermittent_only_once_it_has_left_the_lock(machines, sheet):
+    world, away = machines.world, ("layout", "set", "n3", "--away", "3d")
+    code, output = await world.run(*away)
+    assert code and "'dfs-core autolock off' on n3" in output, output
+    await succeed(world, "autolock", "off", "--yes", folder="n3")
+    await advance(5)
+    await succeed(world, *away)
+
+
+async def test_the_last_keeper_stays_also_if_its_full_disk_fails_the_rehearsals(machines, sheet):
+    world = machines.world
+    await world.end(machines.node("n3"))
+    await advance(5)
+    await succeed(world, "remove", "n3", "--yes", "--force")
+    await advance(5)
+    with patch.object(lock_keeper, "save_lock_keys", side_effect=StoreFull("the disk is full")):
+        await world.stop(machines.node("n2"))
+        await world.start("n2")
+        await until_listed(lambda: listed_on(world.node, "no_keeper_reached"))
+        await advance(5)
+        code, output = await world.run("remove", "n2", "--yes", "--force")
+    assert code and "n2 is the last keeper" in output, output

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection
 from dfs_core.encoding.peer_messages import MemberRecord, Redeem
 from dfs_core.errors import NotAllowed
 from dfs_core.model.cluster_lock_offer import JOINS_WITH_AUTOLOCK, JOINS_WITH_LOCK, JOINS_WITHOUT_LOCK
+from dfs_core.model.copies.layout import Layout
 from dfs_core.problems.advice import GET_NEW_INVITATION, RETRY_SOON, explained
 from dfs_core.problems.suggestion_kinds import NO_CLUSTER_LOCK
 from dfs_core.replication.log.member_list import member_of
@@ -49,6 +50,20 @@ class LockAdmission:
             raise NotAllowed(cannot_join_lock("is not connected to the inviting node by one Ethernet or Wi-Fi network"))
         if self._secret_of(lock.epoch, lock.hash) is None:  # an older sheet would open the new node
             raise NotAllowed(explained("the inviting node is still fetching the cluster's secret", RETRY_SOON()))
+
+    async def layout_refusal(self, before: Layout, after: Layout) -> str:
+        """Return why the change would strand a node under the lock, or "". Such a node could not have joined either."""
+        away = {each.node for each in before.members if each.is_intermittent}
+        setups = self._offer.last_setups()
+        for member in after.members:
+            if not (member.holds_secrets and member.is_intermittent) or member.node in away:
+                continue
+            setup = setups.get(member.node)
+            if setup.is_cluster_lock if setup else (await asyncio.to_thread(self._catalog.cluster_lock)).is_on:
+                name = member.node.short
+                problem = f"{name} is under the cluster lock, and would stay locked away from its network"
+                return f"{problem}: first run 'dfs-core autolock off' on {name}"
+        return ""
 
     async def is_lock_next(self, record: MemberRecord, request: Redeem, link: Link) -> bool:
         """Return whether To do will offer the lock once the node that was just admitted runs."""

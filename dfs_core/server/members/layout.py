@@ -76,10 +76,12 @@ class LayoutApi:
         only_on: OnlyOn,
         removal: RemovalCheck,
         held_here: HeldHere,
+        lock_refusal: Callable[[Layout, Layout], Awaitable[str]],
     ) -> None:
         """`held_by(node)` returns how many referenced chunks that node holds, or -1 if that is unknown.
 
         Only the leader has these counts. `only_on` is `AuditService.only_on`, and `held_here` is `ChunkStore.which`.
+        `lock_refusal` is `LockAdmission.layout_refusal`.
         """
         self._context = context
         self._consensus = context.consensus
@@ -92,6 +94,7 @@ class LayoutApi:
         self._only_on = only_on
         self._removal = removal
         self._held_here = held_here
+        self._lock_refusal = lock_refusal
 
     @answers(GetLayout)
     async def _get(self, exchange: Exchange, _: GetLayout) -> None:
@@ -215,7 +218,8 @@ class LayoutApi:
 
     async def _refusal(self, before: Layout, after: Layout) -> str:
         """Return why the change to `after` must be rejected, or "" if it is acceptable."""
-        return rejection_reason(after) or str(await second_node_refusal(self._context, before, after) or "")
+        reason = rejection_reason(after) or self._info.names.in_text(await self._lock_refusal(before, after))
+        return reason or str(await second_node_refusal(self._context, before, after) or "")
 
     async def _without_existing_copies(self, estimate: Preview) -> Preview:
         """Return `estimate` without the moves to nodes that hold those chunks already."""

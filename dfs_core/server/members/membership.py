@@ -128,7 +128,9 @@ class RemovalCheck:
         for other, setup in self._setups().items():
             # Two dead nodes that keep only each other's keys could otherwise never be removed.
             matters = setup.is_cluster_lock and not running.isdisjoint((node, other))
-            if matters and listed.intersection(setup.keepers) == {node.short}:
+            # A keeper whose rehearsals fail, as on a full disk, still has its earlier key.
+            keepers = listed.intersection(setup.keepers) or listed.intersection(setup.unrehearsed)
+            if matters and keepers == {node.short}:
                 problem = f"{node.short} is the last keeper of {other.short}, which would need the sheet at each reboot"
                 raise Refused(LAST_KEEPER, explained(problem, LEAVE_LOCK(node=other.short)))
 

@@ -228,6 +228,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             full.audit.only_on,
             full.removal,
             parts.local.chunk_store.which,
+            full.lock_admission.layout_refusal,
         ),
         ReclaimApi(
             context,
