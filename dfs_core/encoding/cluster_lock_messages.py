@@ -27,6 +27,9 @@ class AdvanceLock(Message, frozen=True, tag="advance_lock"):
     senders = LOCAL
     protocol = 20
 
+    def __repr__(self) -> str:  # keeps the secrets out of logs
+        return "AdvanceLock()"
+
 
 class ProveSheet(Message, frozen=True, tag="prove_sheet"):
     """A request to record that the owner of a locked cluster has `sheet`. Older sheets then open no node."""
@@ -35,3 +38,6 @@ class ProveSheet(Message, frozen=True, tag="prove_sheet"):
     reply = Done
     senders = LOCAL
     protocol = 20
+
+    def __repr__(self) -> str:  # keeps the secrets out of logs
+        return "ProveSheet()"

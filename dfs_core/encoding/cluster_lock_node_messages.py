@@ -1,4 +1,4 @@
-"""The requests that put one full node under the cluster lock or take it out, and that give its keepers their keys."""
+"""The requests that put one full node under the cluster lock, and that give its keepers their keys."""
 
 from __future__ import annotations
 
@@ -39,14 +39,8 @@ class ConvertToLock(Message, frozen=True, tag="convert_to_lock"):
     senders = FULL | LOCAL
     protocol = 20
 
-
-class LeaveLock(Message, frozen=True, tag="leave_lock"):
-    """A request to decrypt a node that is under the cluster lock. The sender repeats it like ConvertToLock."""
-
-    id: bytes
-    reply = AutolockSwitched
-    senders = FULL | LOCAL
-    protocol = 20
+    def __repr__(self) -> str:  # keeps the secret out of logs
+        return f"ConvertToLock(epoch={self.epoch})"
 
 
 class LockKeyOffered(Message, frozen=True, tag="lock_key_offered"):

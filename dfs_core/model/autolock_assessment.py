@@ -35,9 +35,7 @@ class Exposure(msgspec.Struct, frozen=True):
     sheet_file: str = ""  # the recovery sheet that a local cluster keeps beside its nodes
     with_replaced_sheet: list[str] = []  # a sheet from before the last rotation still unlocks them
     replaced_sheets: int = 0  # each decrypts the catalog snapshots of its time, which the disk key does not cover
-    with_any_keeper: list[
-        str
-    ] = []  # under the cluster lock; each gives away the files together with any of its keepers
+    with_any_keeper: list[str] = []  # under the cluster lock, each gives away the files with any of its keepers
 
 
 class PowerCut(msgspec.Struct, frozen=True):

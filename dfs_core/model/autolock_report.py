@@ -17,7 +17,6 @@ class AutolockSetup(msgspec.Struct, frozen=True):
     is_keeper: bool = False  # it keeps a key for another node
     is_cluster_lock: bool = False  # `on` is then true too
     reached_keepers: list[str] = []  # those of `keepers` that are connected now
-    sheet_epochs: list[int] = []  # of all its sheet slots
 
 
 class UnlockRefusal(msgspec.Struct, frozen=True):

@@ -6,7 +6,7 @@ from itertools import combinations
 import pytest
 import pytest_asyncio
 
-from dfs_core.encoding.cluster_lock_node_messages import ConvertToLock, LeaveLock, PrepareLock
+from dfs_core.encoding.cluster_lock_node_messages import ConvertToLock, PrepareLock
 from dfs_core.errors import NotAllowed, PeerUnreachable, Refused, StoreFull
 from dfs_core.server import NodeConfig, process
 from dfs_core.server import node as node_module
@@ -169,9 +169,16 @@ async def test_a_keeper_with_a_damaged_file_gets_new_keys(three):
     await three.returns("n2", "n3")
 
 
-async def test_a_node_that_has_left_the_lock_is_in_the_clear_and_still_unlocks_the_others(three):
-    await three.convert("n2", LeaveLock(b"id"))
-    assert three.slots("n2") is None and not marker_of(three.world.place / "n2").has_autolock
-    await three.switch_off("n1", "n3")
-    three.switch_on("n3")
-    await three.returns("n3")
+async def test_a_former_witness_remains_a_keeper_as_long_as_it_votes(machines):
+    await machines.add("witness")
+    await advance_until(lambda: len(machines.node("n1").voters) == 3)
+    await machines.lock("n1")
+    await advance(5)
+    await machines.switch_off("n2")
+    await advance(10)
+    assert (await machines.world.run("layout", "set", "n3", "--no-witness", folder="n1"))[0] == 0
+    await advance(10)
+    assert machines.node("n3").node_id in machines.node("n1").voters
+    await machines.switch_off("n1")
+    machines.switch_on("n1")
+    await machines.returns("n1")

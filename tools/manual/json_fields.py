@@ -405,7 +405,6 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "is_keeper": "whether it keeps a key for another node",
         "is_cluster_lock": "whether it is under the cluster lock; `on` is then true too",
         "reached_keepers": "those of `keepers` to which it is connected",
-        "sheet_epochs": "the secret epochs for which it has a slot",
     },
     UnlockRefusal: {
         "node": "short id of the locked node",

@@ -27,5 +27,7 @@ def choose_keepers(node: NodeId, candidates: Iterable[Member]) -> set[NodeId]:
 
 def choose_lock_keepers(node: NodeId, candidates: Iterable[Member], voters: Collection[bytes]) -> set[NodeId]:
     """Return the keepers of `node` under the cluster lock. They include all voters, so any majority opens itself."""
-    able = [each for each in candidates if each.node != node and (each.role == "full" or each.witness)]
-    return choose_keepers(node, able) | {each.node for each in able if each.node.digest in voters}
+    others = [each for each in candidates if each.node != node]
+    able = [each for each in others if each.role == "full" or each.witness]
+    # A former witness votes on for as long as the majority needs it.
+    return choose_keepers(node, able) | {each.node for each in others if each.node.digest in voters}

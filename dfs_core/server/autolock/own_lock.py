@@ -1,4 +1,4 @@
-"""Put this full node under the cluster lock, or take it out.
+"""Put this full node under the cluster lock.
 
 The node is encrypted only with a disk key that two keepers have just handed back. That key and its slots are in memory
 until the conversion commits, so a kill before that leaves the node as it was. The secret of the sheet is never written.
@@ -15,7 +15,7 @@ from dfs_core.autolock.disk_key import key_in_use
 from dfs_core.autolock.slots import KEY_BYTES, KeeperSlot, KeySlots, SheetSlot, id_of
 from dfs_core.db import page_encryption
 from dfs_core.encoding.autolock_switch_messages import AutolockSwitched
-from dfs_core.encoding.cluster_lock_node_messages import ConvertToLock, LeaveLock, LockPrepared, PrepareLock
+from dfs_core.encoding.cluster_lock_node_messages import ConvertToLock, LockPrepared, PrepareLock
 from dfs_core.errors import DfsError, InvalidInput, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
@@ -26,7 +26,6 @@ from dfs_core.server.autolock.kept_keys import rules_in
 from dfs_core.server.autolock.key_offers import SAME_MACHINE, KeyOffers, rehearsal_problem
 from dfs_core.server.autolock.key_request import ask_keeper
 from dfs_core.server.autolock.slot_renewal import SlotRenewal
-from dfs_core.server.autolock.switch import AutolockChange
 from dfs_core.server.dispatch import answers
 from dfs_core.server.node_names import NameRegistry
 from dfs_core.store.data_dir import DataDir
@@ -38,7 +37,7 @@ _POLL_S = 0.1
 
 
 class OwnLock:
-    """Handles PrepareLock, ConvertToLock and LeaveLock. `renewal` is None unless the node is encrypted."""
+    """Handles PrepareLock and ConvertToLock. `renewal` is None unless the node is encrypted."""
 
     def __init__(
         self,
@@ -72,15 +71,6 @@ class OwnLock:
             raise InvalidInput(f"a cluster secret has {KEY_BYTES} bytes, and an epoch of at least 1")
         begin = self._begin_conversion if self._directory.slots is None else self._add_sheet_slot
         return AutolockSwitched(await self._conversions.change(request.id, partial(begin, request)))
-
-    async def leave(self, request: LeaveLock) -> AutolockSwitched:
-        """Begin to decrypt this node, or report that it is not under the cluster lock. It goes on keeping keys."""
-
-        async def begin() -> None:
-            if self._directory.marker.has_cluster_lock:
-                self._conversions.restart(request.id, "leaving the cluster lock", AutolockChange().apply)
-
-        return AutolockSwitched(await self._conversions.change(request.id, begin))
 
     def _check_lockable(self) -> None:
         if self._directory.slots is not None and not self._directory.slots.is_cluster_lock:
@@ -144,7 +134,3 @@ class OwnLock:
     @answers(ConvertToLock)
     async def _answer_convert(self, exchange: Exchange, request: ConvertToLock) -> None:
         await exchange.respond(await self.convert(request))
-
-    @answers(LeaveLock)
-    async def _answer_leave(self, exchange: Exchange, request: LeaveLock) -> None:
-        await exchange.respond(await self.leave(request))

@@ -31,7 +31,6 @@ def _own_setup(directory: DataDir, renewal: SlotRenewal | None, keeper: Keeper) 
         is_keeper=keeper.keeps_keys,
         is_cluster_lock=slots.is_cluster_lock,
         reached_keepers=[node.short for node in renewal.reached_keepers()] if renewal else [],
-        sheet_epochs=sorted({slot.epoch for slot in slots.sheets}),
     )
 
 

@@ -3,6 +3,8 @@
 import re
 
 from dfs_core.encoding.admin_messages import BanPeer, MemberChange
+from dfs_core.encoding.cluster_lock_messages import AdvanceLock, ProveSheet
+from dfs_core.encoding.cluster_lock_node_messages import ConvertToLock
 from dfs_core.encoding.control_messages import (
     CopyKey,
     ListKeys,
@@ -54,6 +56,7 @@ def test_a_whole_inventory_and_a_full_page_fit_a_message():
 
 def test_the_repr_of_a_message_hides_secrets():
     secret = b"very-secret-bytes-of-a-cluster!!"
-    for said in (HoldSecret(2, secret), SecretTold(secret), LaneOffered(b"token", secret)):
+    of_lock = ConvertToLock(b"id", 2, secret), AdvanceLock(b"id", secret.decode()), ProveSheet(secret.decode())
+    for said in (HoldSecret(2, secret), SecretTold(secret), LaneOffered(b"token", secret), *of_lock):
         assert "very-secret" not in repr(said) + str(said)
     assert repr(LaneOffered(b"token", secret)) == "LaneOffered()"
