@@ -74,6 +74,9 @@ class Home:
                 machine.create("0.0.0.0:7420", "join", patiently(client.invite).line)
         with first.connect() as client:
             patiently(lambda: client.store("file", b"content"))
+        self.lock()
+
+    def lock(self) -> None:
         for machine in self.machines:
             request = ConvertToLock(os.urandom(16), EPOCH, SECRET)
             eventually_sync(lambda: asyncio.run(_is_converted(machine, request)))  # noqa: B023
@@ -88,6 +91,13 @@ class Home:
         for number, machine in enumerate(self.machines, 1):
             options = "nodad" if ":" in pattern else ""
             machine.network.shell(f"ip address add {pattern.format(number)} dev lan {options}")
+
+    def connect_by_tunnel(self, stack: ExitStack, flags: str) -> None:
+        """Let n3 reach n1 at 10.2.0.1."""
+        run_beside(stack, self.switch, _TUNNEL, flags)
+        for machine, device, number in ((self.machines[0], "near", 1), (self.machines[2], "far", 3)):
+            self.switch.shell(f"ip link set {device} netns {machine.network.pid}")
+            machine.network.shell(f"ip address add 10.2.0.{number}/24 dev {device}; ip link set {device} up")
 
     def cut_power(self) -> None:
         for machine in self.machines:
@@ -177,10 +187,7 @@ def assert_stays_locked(home: Home, address: str, reason: str, listen: str = "0.
 
 @pytest.mark.parametrize("flags", ["1001", "1002"], ids=["tun", "tap"])
 def test_a_machine_that_asks_through_a_tunnel_stays_locked(home, stack, flags):
-    run_beside(stack, home.switch, _TUNNEL, flags)
-    for machine, device, number in ((home.machines[0], "near", 1), (home.machines[2], "far", 3)):
-        home.switch.shell(f"ip link set {device} netns {machine.network.pid}")
-        machine.network.shell(f"ip address add 10.2.0.{number}/24 dev {device}; ip link set {device} up")
+    home.connect_by_tunnel(stack, flags)
     assert_stays_locked(home, "10.2.0.1:7420", "refuses it, because it asks through a tunnel")
 
 

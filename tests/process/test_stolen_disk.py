@@ -32,8 +32,9 @@ pytestmark = pytest.mark.needs("sqlite3mc")
 
 # The files that may be readable. A kind of file that is added to this list must reveal no content, name or secret.
 HARMLESS = re.compile(
-    r"(identity/)?(marker|autolock|node\.toml)|node\.(lock|start|end|stamp)|log\.end|reserve|control\.path"
-    r"|certificates/\d+/(authority\.crt|hosts)"
+    r"(identity/)?(marker|autolock|node\.toml|disks\.json)|node\.(lock|start|end|stamp)|log\.end|reserve"
+    r"|lock-keys"  # they open only other machines
+    r"|control\.path|certificates/\d+/(authority\.crt|hosts)"
     r"|README-dfs\.txt|read_dfs\.py|format\.md"  # the same on every node
     r"|(chunks|packs)/.+|chunks\.(count|sums)|tmp/[0-9a-f]{64}\.\d+"  # chunks are sealed
     r"|(quarantine/)?\w+\.sqlite-(wal|shm)(\.\w+)?"  # as encrypted as their database
@@ -45,6 +46,13 @@ SEALED = ("small-content", "large-content", "access-secret", "purged-name")  # o
 
 def marked(name: str) -> str:
     return f"marked-{name}"
+
+
+def assert_encrypted_or_harmless(data_dir: Path, files: list[Path]) -> None:
+    for path in files:
+        name, start = os.path.relpath(path, data_dir), path.read_bytes()[: len(SQLITE_HEADER)]
+        is_encrypted = start.startswith(PREFIX) or (DATABASE.fullmatch(name) and start != SQLITE_HEADER)
+        assert is_encrypted or HARMLESS.fullmatch(name) or not start, name
 
 
 class Victim:
@@ -161,10 +169,7 @@ class Victim:
         disk_key = read_slots(self.data_dir).open_with_secrets(self.epochs)
         for key in (disk_key, disk_key.hex().encode(), key_text(disk_key).encode()):
             assert not [path for path in (*files, self.log) if key in path.read_bytes()]
-        for path in files:
-            name, start = os.path.relpath(path, self.data_dir), path.read_bytes()[: len(SQLITE_HEADER)]
-            is_encrypted = start.startswith(PREFIX) or (DATABASE.fullmatch(name) and start != SQLITE_HEADER)
-            assert is_encrypted or HARMLESS.fullmatch(name) or not start, name
+        assert_encrypted_or_harmless(self.data_dir, files)
 
 
 @asynccontextmanager
