@@ -182,3 +182,27 @@ async def test_a_former_witness_remains_a_keeper_as_long_as_it_votes(machines):
     await machines.switch_off("n1")
     machines.switch_on("n1")
     await machines.returns("n1")
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_a_keeper_that_cannot_catch_up_unlocks_a_node_unless_a_vault_knows_of_its_removal(three, is_removed):
+    world = three.world
+    await three.add("vault")
+    if is_removed:  # so that a majority remains without n2 and n3
+        await three.add()
+        await three.add()
+        await advance_until(lambda: len(world.node.voters) == 5)
+    await world.stop(three.node("n2"))
+    if is_removed:
+        await three.switch_off("n3")
+        await advance(10)
+    change = ("remove", "n3", "--yes", "--force") if is_removed else ("layout", "set", "n3", "--capacity", "2G")
+    code, output = await world.run(*change, folder="n1")
+    assert code == 0, output
+    await advance(10)
+    await three.switch_off(*(world.folders[node] for node in list(world.nodes)))
+    await world.start("n4")
+    await world.start("n2")
+    await advance(10)
+    three.switch_on("n3")
+    await (three.stays_locked("n3", n2="was removed") if is_removed else three.returns("n3"))

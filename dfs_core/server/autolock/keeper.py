@@ -223,6 +223,7 @@ class Keeper:
             raise no_key_error()
         context.peers.releases.record_compatible(node)  # a locked node has no other handshake after its upgrade
         self._member_rules.check_absent(node)
+        self._member_rules.check_caught_up()
         self._count_absences()
         kept_key = self._kept.keys[node.digest]
         waived_until = self._waived_until.pop(node, -math.inf)  # a waiver serves one request

@@ -110,6 +110,7 @@ class LockKeeper:
         # A witness that has lost its member list gets it back only from a node that it unlocks.
         if not rules.is_member(node) and (rules.is_removed(owner) or rules.is_member(self._context.node)):
             raise no_key_error()
+        await rules.check_with_peers(node)
         rules.check_absent(node)
         self._context.events.record("info", f"unlocked {node.short}, which asked from {request.host}")
         return key

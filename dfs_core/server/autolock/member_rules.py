@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from dfs_core.errors import NotAllowed
+from dfs_core.encoding.peer_messages import AskMembers
+from dfs_core.errors import DfsError, NotAllowed
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 
 STARTUP_S = 3.0  # until then, this node may not have connected to a running node, or have learned of a removal
+_ASK_TIMEOUT_S = 5.0
+_CATCHING_UP = "is catching up with the list of members"
 
 
 def no_key_error() -> NotAllowed:
@@ -37,12 +40,28 @@ class MemberRules:
             await self._members_applied()
 
     def check_absent(self, node: NodeId) -> None:
-        """Raise NotAllowed if `node` is connected, or if a peer may know of its removal."""
-        alive = self._context.peers.alive()
-        if node in alive:
+        """Raise NotAllowed if `node` is connected."""
+        if node in self._context.peers.alive():
             raise NotAllowed("is still connected to it, so this may be a copy of its data directory")
-        if any(map(self._has_newer_member_list, alive)):
-            raise NotAllowed("is catching up with the list of members")
+
+    def check_caught_up(self) -> None:
+        """Raise NotAllowed if a peer may know of a removal that this node does not."""
+        if any(map(self._has_newer_member_list, self._context.peers.alive())):
+            raise NotAllowed(_CATCHING_UP)
+
+    async def check_with_peers(self, node: NodeId) -> None:
+        """Raise NotAllowed if a peer with a newer member list knows that `node` was removed.
+
+        Waiting for that list would not do: it comes only from a leader, and there may be none until `node` is unlocked.
+        """
+        peers, request = self._context.peers, AskMembers(self._context.members.revision)
+        for peer in [each for each in peers.alive() if self._has_newer_member_list(each)]:
+            try:
+                known = await peers.call(peer, request, timeout_s=_ASK_TIMEOUT_S)
+            except DfsError as error:
+                raise NotAllowed(_CATCHING_UP) from error
+            if any(each.node == node.digest and each.state == "removed" for each in known.members):
+                raise no_key_error()
 
     def _has_newer_member_list(self, peer: NodeId) -> bool:
         link = self._context.peers.link(peer)
