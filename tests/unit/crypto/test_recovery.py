@@ -8,7 +8,6 @@ from blake3 import blake3
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from dfs_core.cli.commands.recovery import qr_image
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import (
     POINTER_BYTES_MAX,
@@ -22,6 +21,7 @@ from dfs_core.crypto.recovery import (
 )
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import InvalidInput, SealBroken
+from dfs_core.local.qr_pictures import qr_image
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.reader import read_dfs
 from dfs_core.replication.snapshot_content import RootChunk

@@ -9,6 +9,7 @@ from dfs_core.encoding.commands import Outcome, SecretEpoch
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskSecret, HoldSecret, MembersKnown, SecretTold
 from dfs_core.errors import NoMajority, PeerUnreachable, Refused
+from dfs_core.model.cluster_lock import ClusterLock
 from dfs_core.model.consensus.raft_types import Configuration
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.member_list import MemberList
@@ -37,7 +38,9 @@ class World:
         others = [record(4, "vault"), record(5, state="removed")]
         self.members = MemberList(MembersKnown(9, 3, [record(1), record(2), record(3), *others]))
         parts = {"members": self.members, "clock": ManualClock(), "token": lambda size: bytes(range(size))}
-        self.rotation = Rotation(context(node=ME, consensus=self, peers=self, **parts), self, self.refresh)
+        self.rotation = Rotation(
+            context(node=ME, consensus=self, peers=self, catalog=self, **parts), self, self.refresh
+        )
 
     def save(self, number, secret):
         self.happened.append(("held here", number, secret))
@@ -47,6 +50,9 @@ class World:
 
     async def refresh(self):
         self.happened.append("refreshed")
+
+    def cluster_lock(self):
+        return ClusterLock()
 
     async def catch_up(self):
         return True

@@ -46,7 +46,7 @@ def test_control_requests_are_for_clients_and_not_for_nodes():
     assert sent_by("operator") - sent_by("local") == {"ask_members"}, "whose keys it may trust from now on"
     to_the_leader = {"get_layout", "free_space", "measure_space"}  # it alone knows which node holds what
     to_nodes_with_an_alarm = {"lift_forced_hold"}
-    to_full_nodes = {"record_drill", "list_invitations"}
+    to_full_nodes = {"record_drill", "list_invitations", "prepare_lock", "convert_to_lock"}
     assert sent_by("local") & sent_by("full") == to_the_leader | to_nodes_with_an_alarm | to_full_nodes
     assert not sent_by("local") & sent_by("vault")
     assert {"get_status", "store_file", "remove_member"} <= sent_by("local")
