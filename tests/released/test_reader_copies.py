@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.cli.commands.recovery import qr_image
 from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.local.qr_pictures import qr_image
 from tests.support.odd_vaults import ODD_VAULTS, SHEET
 
 from .old_programs import is_before, run_script
