@@ -163,6 +163,7 @@ class ItemsListed(Message, frozen=True, tag="items_listed"):
 
 SEARCHING = "searching"  # the reason of a refusal that reports progress; repeating the request continues the work
 LAST_KEEPER = "last_keeper"  # the reason for refusing a removal that only the report of a theft overrides
+ONE_COPY = "one_copy"  # the reason for refusing a removal that would leave one storage node
 
 
 class AskItems(Message, frozen=True, tag="ask_items"):

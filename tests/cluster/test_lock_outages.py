@@ -267,7 +267,7 @@ async def test_a_stolen_machine_stays_locked_once_its_keepers_know_of_its_remova
     await home.kill(stolen)
     await home.switch_off(*late)
     await advance(10)
-    await home.remove(stolen, "--stolen", "--force")  # of two full nodes, it leaves one copy
+    await home.remove(stolen, "--stolen")
     await home.boot(*late)
     await advance(5)
     refusals = {slot.name: "was removed" for slot in home.slots(stolen).keepers}

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dfs_core.encoding.admin_messages import LAST_KEEPER, LayoutPreviewed, MemberChange
+from dfs_core.encoding.admin_messages import LAST_KEEPER, ONE_COPY, LayoutPreviewed, MemberChange
 from dfs_core.problems.advice import RETRY_SOON, with_advice
 
 if TYPE_CHECKING:
@@ -48,8 +48,8 @@ class RemovalPreview:
         return self.layout.removal_refusal_kind == LAST_KEEPER
 
     def for_theft(self) -> RemovalPreview:
-        """Return the preview for a machine that is reported as stolen, which may be the last keeper of another."""
-        if not self.is_last_keeper:
+        """Return the preview for a machine that is reported as stolen, which no longer serves as a keeper or a copy."""
+        if self.layout.removal_refusal_kind not in (LAST_KEEPER, ONE_COPY):
             return self
         return RemovalPreview(
             self.peer, msgspec.structs.replace(self.layout, removal_refused="", removal_refusal_kind="")

@@ -265,7 +265,7 @@ class LayoutApi:
         try:
             async with self._removal.mentioning_drain(node):
                 await self._removal.check(node, force, lost)
-                self._removal.check_keepers(node)  # last, because the report of a theft ignores only this refusal
+                self._removal.check_keepers(node)  # last, because the report of a theft ignores this refusal
         except Refused as error:
             return self._info.names.in_text(str(error)), error.reason
         return "", ""

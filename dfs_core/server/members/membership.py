@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 
-from dfs_core.encoding.admin_messages import LAST_KEEPER, SEARCHING, ItemsListed
+from dfs_core.encoding.admin_messages import LAST_KEEPER, ONE_COPY, SEARCHING, ItemsListed
 from dfs_core.encoding.commands import SetMember
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
@@ -72,14 +72,17 @@ class RemovalCheck:
             more = f"; the operators are {operators}" if operators else ""
             raise InvalidInput(f"{error}, and 'dfs-core rm' removes a key{more}") from error
 
-    async def check(self, node: NodeId, force: bool, found: ItemsListed | None = None) -> None:
+    async def check(
+        self, node: NodeId, force: bool, found: ItemsListed | None = None, *, is_stolen: bool = False
+    ) -> None:
         """Check that `node` may be removed. `found` is the result of `only_on`, if the caller already has it.
 
         Raises Refused if `node` is this node or not a member, or if the voters would lose their majority. Unless
         `force` is set or `node` is an operator, also raises Refused in these cases:
 
         - Files would be lost (the message names some), or it is not known yet whether they would.
-        - Only one storage node would be left, although the target is several copies.
+        - Only one storage node would be left, although the target is several copies. The copies on a machine that
+          `is_stolen` are gone anyway, and its keepers must learn of the removal at once.
 
         It is no obstacle that files would be under-replicated for a while, because the other nodes restore the copies.
         """
@@ -109,12 +112,12 @@ class RemovalCheck:
             ) from error
         if found.items or found.key:
             raise Refused("last_copies", self._explain_last_copies(node, found))
-        if not self._leaves_one(member):
+        if is_stolen or not self._leaves_one(member):
             return
         in_use = await asyncio.to_thread(self._catalog.copies_in_use)
         if (target := max(in_use.values(), default=0)) > 1:
             raise Refused(
-                "one_copy",
+                ONE_COPY,
                 explained(
                     f"without {name}, only one copy of each file would be left, but the target is {target}",
                     add_instead_of([(member.role, member.capacity)]),
@@ -134,13 +137,13 @@ class RemovalCheck:
                 problem = f"{node.short} is the last keeper of {other.short}, which would need the sheet at each reboot"
                 raise Refused(LAST_KEEPER, explained(problem, LEAVE_LOCK(node=other.short)))
 
-    async def prepare(self, node: NodeId, force: bool) -> None:
+    async def prepare(self, node: NodeId, force: bool, *, is_stolen: bool = False) -> None:
         """Check a removal like `check`, and make sure that no upload invalidates the result before it is carried out.
 
         Where one copy is a write quorum, an upload could put it on `node` after the check. The node is therefore set
         to draining, which ends that (`counted_copies.py`), and checked again.
         """
-        await self.check(node, force)
+        await self.check(node, force, is_stolen=is_stolen)
         layout = self._members.layout
         if force or node not in layout.storing_nodes:
             return
@@ -148,7 +151,7 @@ class RemovalCheck:
         if all(layout.durable_copies(copies) > 1 for copies in (0, *folders.values())):
             return
         await self._consensus.propose(SetMember(self._token(16), node.digest, state="draining"))
-        await self.check(node, force)
+        await self.check(node, force, is_stolen=is_stolen)
 
     @asynccontextmanager
     async def mentioning_drain(self, node: NodeId) -> AsyncIterator[None]:

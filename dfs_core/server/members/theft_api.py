@@ -46,7 +46,7 @@ class TheftApi:
         else:
             node = self._removal.resolve(request.node)
             async with self._removal.mentioning_drain(node):
-                await self._removal.prepare(node, request.force)
+                await self._removal.prepare(node, request.force, is_stolen=True)
                 await finish_future(self._remove(node))  # a client that goes away must not leave it half done
 
     def _already_removed(self, text: str) -> tuple[NodeId, str] | None:

@@ -62,7 +62,7 @@ async def test_an_operator_or_a_vault_needs_only_the_review(own_world):
     vault = await world.join("vault")
     await world.end(vault)
     await succeed(world, "remove", "pad", "--stolen")
-    await succeed(world, "remove", vault.node_id.short, "--stolen", "--force")
+    await succeed(world, "remove", vault.node_id.short, "--stolen")
     (review,) = await until_steps(world.node, "theft_review")
     assert "An operator holds no secrets" in review.details and "A vault holds no secrets" in review.details
     await succeed(world, "dismiss", "theft_review")

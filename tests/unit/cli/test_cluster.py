@@ -199,7 +199,7 @@ async def test_remove_changes_nothing_without_a_confirmation(at, world, monkeypa
 async def test_a_stolen_node_is_removed_and_can_be_reported_again(own_at, own_world):
     await own_world.join("vault")
     (vault,) = [peer for peer in await own_world.client.peers() if peer.role == "vault"]
-    removed = await own_at("remove", vault.node[:12], "--stolen", "--force", "--yes")
+    removed = await own_at("remove", vault.node[:12], "--stolen", "--yes")
     assert removed.code == 0 and "; all nodes now reject it" in removed.out, removed
     assert "shows each further step" in removed.err
     again = await own_at("remove", vault.node, "--stolen", "--yes")
