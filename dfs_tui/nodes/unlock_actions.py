@@ -66,7 +66,7 @@ class UnlockActions(Controller):
 
     def _ask_for_secret(self) -> None:
         bridge = self.bridge
-        text = ["Type the passphrase, or type or paste the recovery sheet."]
+        text = ["Type or paste the recovery sheet, or the passphrase if the node has one."]
         if bridge.view.locked:
             text = [f"{bridge.view.locked[:1].upper()}{bridge.view.locked[1:]}.", "", *text]
         dialog = SecretDialog(

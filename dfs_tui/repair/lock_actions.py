@@ -40,6 +40,11 @@ _CURRENT_CODE = (
     "",
     f"If you have no copy, cancel, and press {KEY_OF['recovery']} to print one.",
 )
+_VOID = (
+    "The cluster has been locked with another new sheet. Keep the copy from which its code was typed.",
+    "",
+    "Destroy any copy of the sheet that this dashboard has made, because it looks almost the same.",
+)
 _OTHER_SHEET = "this is not the sheet that was just made"
 
 
@@ -218,10 +223,19 @@ class _NewSheet:
         from dfs_tui.repair.recovery_sheet import NewSheetDialog
 
         steps = {"print": self._copies.ask_printer, "save": self._copies.ask_stick, "confirm": self._ask_for_reader}
+        steps["void"] = partial(self._actions.confirm, "This sheet opens nothing", _VOID)
         dialog = NewSheetDialog(
-            self._shown, self._actions.glyphs, is_saved=self._is_handed_out, can_print=True, news=self._news
+            self._shown, self._is_void, self._actions.glyphs, is_saved=self._is_handed_out, news=self._news
         )
         self._actions.ask(dialog, lambda answer: steps[answer]())
+
+    def _is_void(self) -> bool:
+        """Several dashboards offer the lock at once, and their sheets differ only in the last lines."""
+        status, secrets = self._actions.bridge.view.reference, self._sheet.secrets
+        if status is None or not status.cluster_lock.is_on:
+            return False
+        lock = status.cluster_lock
+        return lock.epoch == secrets.current and lock.hash != secrets.hash(secrets.current)
 
     def _copied(self, copied: Copied | None) -> None:
         if copied is not None:

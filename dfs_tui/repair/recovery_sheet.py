@@ -24,6 +24,7 @@ from dfs_tui.widgets.text_lines import Lines
 CLOSED_WIDTH, TEXT_WIDTH, GAP = 70, 52, 2  # text width with the sheet hidden and shown; gap before the QR code
 FRAME_LINES, BUTTON_LINES, SAFE_LINES = 4, 2, 3
 WIDEST, HIGHEST = 0.96, 0.92  # maximum size as a fraction of the screen, as in the style sheet
+VOID_CHECK_S = 0.25
 _ABOUT = (
     "With this sheet and a vault node, the cluster can be restored after all full nodes are lost. Anyone who has it "
     "can read every stored file."
@@ -180,7 +181,10 @@ class SheetDialog(Question[str]):
 
 
 class NewSheetDialog(SheetDialog):
-    """The dialog for the sheet that will lock the cluster. "confirm" means that the user has a copy to type from."""
+    """The dialog for the sheet that will lock the cluster. "confirm" means that the user has a copy to type from.
+
+    It closes with "void" as soon as `is_void()` says that the cluster is locked with another sheet.
+    """
 
     heading = "The new recovery sheet"
     cancel_label = "Cancel"
@@ -188,6 +192,25 @@ class NewSheetDialog(SheetDialog):
         "This sheet replaces the old one, and alone opens every node. It must not touch a disk of the cluster's"
         " machines, so dfs keeps it only in memory."
     )
+
+    def __init__(
+        self,
+        read: Callable[[], Awaitable[Sheet | str]],
+        is_void: Callable[[], bool],
+        glyphs: Glyphs,
+        *,
+        is_saved: bool,
+        news: str,
+    ) -> None:
+        super().__init__(read, glyphs, is_saved=is_saved, can_print=True, news=news)
+        self._is_void = is_void
+
+    def on_mount(self) -> None:
+        self.set_interval(VOID_CHECK_S, self._close_if_void)
+
+    def _close_if_void(self) -> None:
+        if self.is_active and self._is_void():
+            self.dismiss("void")
 
     def answers(self) -> list[Answer]:
         show, *kept = super().answers()

@@ -56,7 +56,7 @@ async def test_a_joining_node_is_encrypted_opens_with_the_proved_sheet_and_retur
 
     await machines.add("vault")
     output = " ".join((await world.run("autolock", "status"))[1].split())
-    assert "n4: nothing, unless another machine is taken too n5: nothing " in output
+    assert "n4: only synced folders, unless another machine is taken n5: only synced folders " in output
     assert "It returns without a person" in output and "Yes: any two machines" in output
     assert "unlock_within" not in output and "None" not in output
     kinds = {each.kind for each in (await world.node.status()).problems}

@@ -10,7 +10,7 @@ import pytest
 
 from dfs_core import reader
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.errors import NotAllowed
+from dfs_core.errors import NotAllowed, Refused
 from dfs_core.local import recovery_sheet_builder
 from dfs_core.local.lock_sheet import new_lock_sheet
 from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
@@ -78,7 +78,7 @@ async def test_to_do_leads_through_the_locking_and_the_new_secret_is_only_on_pap
         await drive.press("enter")
         await drive.sees("Send a heartbeat")
         await drive.press("escape", "escape", "2")
-        await drive.sees("a thief gets: nothing, unless another machine is taken too")
+        await drive.sees("a thief gets: only synced folders, unless another machine is taken")
         everything = f"{seen} {drive.app.preferences.saved_state} {caplog.text}"
     sheet = RecoverySheet.parse(paper.read_text())
     assert opened_by(machines, sheet) == set(NAMES)
@@ -86,6 +86,23 @@ async def test_to_do_leads_through_the_locking_and_the_new_secret_is_only_on_pap
     assert not [*Path.home().glob("recovery-sheet*")]
     for secret in (sheet.code()[-40:], paper.read_text().splitlines()[-2].strip(), "dfsr1"):
         assert secret not in everything
+
+
+async def test_a_new_sheet_is_withdrawn_once_the_cluster_is_locked_with_another(own_world):
+    await three_machines(own_world)
+    other = await new_lock_sheet(own_world.client)
+    async with dashboard_of(own_world) as drive:
+        await drive.sees("To do: lock the cluster")
+        await drive.press("C", "enter")
+        await reads(drive, "ALL FILES ARE LOST")
+        await drive.press("enter")
+        await drive.sees("The new recovery sheet")
+        await drive.press("v")
+        await lock(own_world)
+        await reads(drive, "Destroy any copy of the sheet that this dashboard has made")
+        assert "Print" not in drive.text
+    with pytest.raises(Refused, match="do not rely on this sheet"):
+        await own_world.client.prove_sheet(other.code())
 
 
 async def test_an_interrupted_locking_goes_on_and_a_rotated_sheet_is_proved(own_world):

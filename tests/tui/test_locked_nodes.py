@@ -47,7 +47,7 @@ async def test_a_waiting_node_takes_a_secret_that_appears_nowhere(own_world, wit
     async with waiting_elsewhere(node) as waiting, attached_to(node) as drive:
         seen = []
         drive.app.bridge.tap = seen.append  # all that is logged or recorded
-        await drive.sees("Type the passphrase")
+        await drive.sees("Type or paste the recovery sheet")
         await drive.enter("a marked mistake")
         await drive.sees("the passphrase is wrong")
         if with_sheet:  # the first lines as a terminal without bracketed paste sends them
@@ -112,7 +112,7 @@ async def test_a_local_cluster_starts_after_its_passphrase(tmp_path, monkeypatch
                     await cluster.up(1)
             source = LiveSource(clock, "local", cluster=cluster)
             async with dashboard(source=source, clock=clock) as drive:
-                await drive.sees("Type the passphrase")
+                await drive.sees("Type or paste the recovery sheet")
                 await drive.enter(PASSPHRASE)
                 await drive.sees("HEALTHY")
                 await source.close(stop_nodes=False)  # waits until the start has ended

@@ -211,4 +211,4 @@ async def test_the_key_that_unlocks_asks_which_of_several_locked_nodes_is_meant(
         await drive.sees("Locked: n2, n3.  K unlocks.")
         await drive.press("K")
         await drive.choose("n3")
-        assert "Type the passphrase" in drive.text
+        assert "Type or paste the recovery sheet" in drive.text

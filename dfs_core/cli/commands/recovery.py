@@ -257,7 +257,7 @@ def _old_disks_warning(peers: Sequence[PeerStatus]) -> str:
     full = [peer for peer in peers if peer.role == "full" and peer.member_state != "removed"]
     has_autolock = [bool(peer.autolock and peer.autolock.on) for peer in full]
     if full and all(peer.autolock and peer.autolock.is_cluster_lock for peer in full):
-        return "the old sheet opens every node until you have entered the code of the new one with 'dfs-core lock'"
+        return "the old sheet opens every node until you have entered the new one with 'dfs-core recovery confirm'"
     if full and all(has_autolock):
         return (
             "all full nodes have autolock, but an old sheet still decrypts the earlier files on their disks: destroy it"

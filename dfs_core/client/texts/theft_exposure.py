@@ -15,9 +15,10 @@ if TYPE_CHECKING:
 ALL_FILES = "all files"
 WITH_KEY_FILE = "all files, if its key file is on the machine"
 UNKNOWN = "unknown, because it is offline"
-ONLY_WITH_KEEPER = "nothing, unless another machine is taken too"
-NOTHING = "nothing"
-_ORDER = (ALL_FILES, WITH_KEY_FILE, UNKNOWN, ONLY_WITH_KEEPER, NOTHING)
+# No lock covers synced folders, and a node does not know of all that its machine has.
+ONLY_WITH_KEEPER = "only synced folders, unless another machine is taken"
+NOTHING_STORED = "only synced folders"
+_ORDER = (ALL_FILES, WITH_KEY_FILE, UNKNOWN, ONLY_WITH_KEEPER, NOTHING_STORED)
 
 
 def what_a_thief_gets(peer: PeerStatus, peers: Sequence[PeerStatus]) -> str:
@@ -35,11 +36,11 @@ def _shares_machine(one: PeerStatus, other: PeerStatus) -> bool:
 def _of_node(peer: PeerStatus, keepers: set[str]) -> str:
     setup = peer.autolock
     if peer.role != "full":
-        return ONLY_WITH_KEEPER if short_id(peer.node) in keepers or (setup and setup.is_keeper) else NOTHING
+        return ONLY_WITH_KEEPER if short_id(peer.node) in keepers or (setup and setup.is_keeper) else NOTHING_STORED
     if setup is None:
         return ONLY_WITH_KEEPER if peer.locked else UNKNOWN
     if not setup.on:
         return ALL_FILES
     if setup.key_file:
         return WITH_KEY_FILE
-    return ONLY_WITH_KEEPER if setup.keepers or setup.unrehearsed else NOTHING
+    return ONLY_WITH_KEEPER if setup.keepers or setup.unrehearsed else NOTHING_STORED

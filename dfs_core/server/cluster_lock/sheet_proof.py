@@ -34,7 +34,9 @@ class SheetProof:
         lost = await self._recovery.rotation.fetch_missing()
         hashes = {number: sheet.secrets.hash(number) for number in sheet.epochs}
         required = [each for each in epochs if each not in lost or each is epochs[-1]]
-        if missing := [each.number for each in required if hashes.get(each.number) != each.hash]:
+        if others := [each.number for each in required if hashes.get(each.number, each.hash) != each.hash]:
+            raise Refused("sheet", f"do not rely on this sheet: the cluster got {epochs_text(others)} from another one")
+        if missing := [each.number for each in required if each.number not in hashes]:
             raise Refused("sheet", f"this sheet is out of date: it lacks {epochs_text(missing)}")
         return epochs[-1].number if epochs else 0
 

@@ -27,19 +27,19 @@ def theft_suggestions(
         summary = f"no node keeps a key for {_names(alone)}, so a reboot needs the passphrase or the recovery sheet"
         yield kinds.NO_KEEPER(summary, advice.FIND_KEEPER(), nodes=alone)
     exposed = [node for node, setup in setups.items() if not setup.on]
-    if not exposed or lock.state == "locking":
+    if not exposed or lock.state in ("locking", "declined"):
         return
     names = _names(exposed)
-    if not obstacles and lock.state != "declined":
+    if not obstacles:
         subject = f"the cluster lock leaves out {names}" if lock.is_on else "the cluster is not locked"
         yield kinds.NO_CLUSTER_LOCK(f"{subject}: whoever takes one machine can read all files", advice.LOCK())
     elif lock.is_on:
         summary = f"the cluster lock leaves out {names}: {_THEFT}"
         yield kinds.OUTSIDE_LOCK(summary, advice.LOCK_LATER(), details=f"{summary}; {obstacles[0].text}", nodes=exposed)
-    elif lock.state == "none" and lock.epoch:
+    elif lock.epoch:
         summary = "the cluster is no longer locked: whoever takes one machine can read all files"
         yield kinds.OUTSIDE_LOCK(summary, advice.LOCK_LATER(), details=f"{summary}; {obstacles[0].text}", nodes=exposed)
-    elif lock.state == "declined" or not is_undecided(obstacles):  # autolock would stand in the way of the lock
+    elif not is_undecided(obstacles):  # autolock would stand in the way of the lock
         summary = f"autolock is off on {names}: {_THEFT}"
         yield kinds.NO_AUTOLOCK(summary, advice.TURN_ON_AUTOLOCK(), nodes=exposed, run_on=exposed[0])
 

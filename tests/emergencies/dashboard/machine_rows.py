@@ -112,9 +112,9 @@ def a_power_cut(site, dashboard):
     reboot(desk.data_dir)
     desk.run("sudo systemctl start dfs")
     screen = dashboard(desk)
-    screen.sees("Type the passphrase")
+    screen.sees("Type or paste the recovery sheet")
     screen.press(ESC, "LOCKED .* ▸ Unlock it")
-    screen.enter("Type the passphrase")
+    screen.enter("Type or paste the recovery sheet")
     screen.paste((desk.home / "sheet.txt").read_text())
     screen.enter("Unlocked this machine")
     return screen
