@@ -41,6 +41,7 @@ from dfs_core.replication.log import base_level
 from dfs_core.replication.workers import worker
 from dfs_core.replication.workers.worker import WorkerRunner
 from dfs_core.server import Node, NodeConfig
+from dfs_core.server.config import PORT_DEFAULT
 from dfs_core.server.creation import cluster_init
 from dfs_core.server.creation.cluster_init import InitResult, init
 from dfs_core.server.creation.cluster_join import join
@@ -190,6 +191,8 @@ class World:
         node_stack = await self._stack.enter_async_context(AsyncExitStack())
         with patch.object(worker, "WorkerRunner", self._runner), self._without_own_pauses():
             config = NodeConfig.load(self.place / name, settings)
+            if config.listen.endswith(f":{PORT_DEFAULT}"):  # as after a restore; tests run at once, and on loopback
+                config = NodeConfig.load(self.place / name, {**settings, "listen": "127.0.0.1:0"})
             node = await node_stack.enter_async_context(Node(config, environment))
         self._node_stacks[node.node_id], self.nodes[node.node_id] = node_stack, node
         self.chunks[node.node_id], self.folders[node.node_id] = store, name

@@ -73,6 +73,7 @@ def test_purged_files_that_were_restored_outlast_the_deletion_hold(tmp_path, vau
     async def scenario(cluster: RecoveryCluster) -> None:
         first, *vaults = cluster.nodes
         await store(cluster, {"edited": FIRST})
+        await asyncio.sleep(10.0)  # a chunk serves as a base only once its copies are in their places
         bases = needed_chunks(first, ["edited"])
         await store(cluster, FILES)
         sheet, needed = sheet_of(cluster), needed_chunks(first, list(FILES))

@@ -20,6 +20,7 @@ WRITTEN_KEY = re.compile(
 # They name the keys of a dialog or of another program, or describe the defaults.
 WITH_FIXED_KEYS = (
     *("*_dialog*.py", "follow_up/page.py", "own_node/invitation_field.py", "repair/recovery_sheet.py"),
+    "repair/sheet_copies.py",
     *("widgets/plain_text.py", "widgets/answers.py", "web/*", "__main__.py", "app/config.py", "app/help.py"),
 )
 DIALOG_HINTS = ("r reloads", "r repeats it", "tab completes, enter runs it, esc closes")

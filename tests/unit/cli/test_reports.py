@@ -91,7 +91,7 @@ TABLE = [
 WITHOUT_ROW = """
     folder queue get mount unmount check cat ls tree du diff stat find history share status doctor health peers invite
     layout drain rename remove copies quota settings alerts expect dismiss access shared-address collect held scrub
-    repair verify lost workers recovery rotate init join node service disk autolock unlock local completion
+    repair verify lost workers recovery rotate init join node service disk autolock lock unlock local completion
     serve help version
 """
 

@@ -57,13 +57,13 @@ def test_on_a_full_disk_a_starting_node_uses_its_reserve_and_then_waits_for_free
     init(tmp_path / "node", listen="127.0.0.1:0", capacity=GIB)
     (tmp_path / "node" / RESERVE_NAME).write_bytes(b"room")
 
-    async def start_with_room(node: Node) -> None:
+    async def start_with_room(node: Node, **options) -> None:
         if (number := next(starts)) == 5:
             assert not (tmp_path / "node" / RESERVE_NAME).exists()
             os.kill(os.getpid(), signal.SIGTERM)  # a node that runs by then ends, too
         if is_stopped or number < 5:
             raise StoreFull("no room for log.sqlite-shm")
-        await start(node)
+        await start(node, **options)
 
     monkeypatch.setattr(Node, "start", start_with_room)
     monkeypatch.setattr(process, "FULL_WAIT_S", 0.001)
