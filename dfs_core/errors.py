@@ -609,14 +609,11 @@ class NodeLocked(NodeNotRunning):
     code = "locked"
     fields = ("data_dir", "reasons")
 
-    KEEPER_IS_OFF = "is off"
     socket = ""
 
     def __init__(self, data_dir: str, reasons: Mapping[str, str] | None = None) -> None:
         self.data_dir, self.reasons = data_dir, dict(reasons or {})
         why = "".join(f"; {sentence}" for sentence in self.reason_sentences())
-        if any(reason.startswith(self.KEEPER_IS_OFF) for reason in self.reasons.values()):
-            why += "; it opens by itself once such a machine is back"
         advice = "Run 'dfs-core unlock' with the recovery sheet, or its passphrase if it has one"
         DfsError.__init__(self, Explanation(f"the node in {data_dir} is locked{why}", advice, ". "))
 

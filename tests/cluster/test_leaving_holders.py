@@ -109,9 +109,9 @@ async def test_a_node_that_gets_a_file_just_after_the_check_of_its_removal_is_no
     removal = own_world.node.full.removal
     check = removal.check
 
-    async def overtaken(*arguments):
+    async def overtaken(*arguments, **options):
         patched.stop()
-        await check(*arguments)
+        await check(*arguments, **options)
         await own_world.client.store("film", FILM)
 
     (patched := patch.object(removal, "check", overtaken)).start()

@@ -177,5 +177,6 @@ def _why_no_key(error: DfsError, is_cluster_lock: bool) -> str:
     """Return what follows the name of a keeper that gave no key."""
     if isinstance(error, PeerUnreachable | PeerTimeout):
         # With autolock, a locked node opens no port, so it looks like one that is off.
-        return f"{NodeLocked.KEEPER_IS_OFF}{'' if is_cluster_lock else ' or locked too'}, or {reason_of(error)}"
+        state = "would unlock it, but is off" if is_cluster_lock else "is off or locked too"
+        return f"{state}, or {reason_of(error)}"
     return reason_of(error) if isinstance(error, NotAllowed | PeerError) else f"has failed ({error})"
