@@ -37,6 +37,7 @@ COMMANDS = {
     f"join INVITATION {NEW} {LISTEN} --passphrase-file HUGE": TOO_LARGE,
     f"join INVITATION {NEW} {LISTEN} --key-file HUGE": TOO_LARGE,
     f"join - {NEW} {LISTEN} < HUGE": TOO_LARGE,
+    "lock --new-sheet HUGE": "cannot be locked",  # it would only create the file, like `recovery export`
     "recovery check HUGE": TOO_LARGE,
     "recovery check < HUGE": TOO_LARGE,
     "recovery drill HUGE": TOO_LARGE,

@@ -55,6 +55,7 @@ async def test_to_do_leads_through_the_locking_and_the_new_secret_is_only_on_pap
         await drive.press("enter")
         await drive.sees("The new recovery sheet")
         await drive.press("c", "s")  # there is no going on before the sheet has left
+        await drive.sees("Save the sheet on a USB stick")
         assert drive.app.focused.value == ""
         await drive.enter(str(Path.home()))
         await reads(drive, "on the file system of the home directory")
@@ -125,8 +126,9 @@ async def test_an_interrupted_locking_goes_on_and_a_rotated_sheet_is_proved(own_
 
         await world.client.rotate_secret()
         rotated = await read_recovery_sheet(world.client)
-        await drive.until(lambda: not drive.app.bridge.view.reference.recovery_confirmed)
+        await drive.until(lambda: getattr(drive.app.bridge.view.reference, "secret_epoch", 0) == 3)
         await drive.press("E", "s")
+        await drive.sees("Save the sheet on a USB stick")
         assert drive.app.focused.value == ""
         await drive.press("escape", "E", "v", "c")
         await give(drive, sheet.text())
