@@ -198,7 +198,8 @@ class GcSimulation:
     async def _inject_faults(self) -> None:
         loop = self.cluster.loop
         end = loop.time() + FAULT_PHASE_S
-        while loop.time() < end:
+        # The faults of some seeds let no upload or no purge through in that time, so nothing would have raced.
+        while loop.time() < end + (0 if self.stats.stored and self.stats.purged else 4 * FAULT_PHASE_S):
             await asyncio.sleep(self.random.expovariate(1.5))
             self.cluster.check_failures()
             kinds = (
