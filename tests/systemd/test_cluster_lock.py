@@ -52,7 +52,7 @@ def test_one_machine_stays_locked_until_a_second_one_has_power(machines):
     desk, attic, _ = machines
     on_each(machines, Machine.cut_power)
     attic.start()
-    attic.soon("systemctl show --property=StatusText dfs | grep 'is locked.*desk is off'")
+    attic.soon("systemctl show --property=StatusText dfs | grep 'is locked.*desk would unlock it, but is off'")
     assert attic.attempt("dfs-core cat note.txt").returncode == 18
     desk.start()
     assert_works(desk, attic)

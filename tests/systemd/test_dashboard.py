@@ -262,6 +262,7 @@ def restore_in_two_sessions(machine: Machine, vault: Machine, sheet: str) -> Das
     dashboard.terminal.press(f"yes{ENTER}")
     dashboard.returns_after("Done")
     dashboard.at("files 1")
+    dashboard.at("nodes 2/2")  # only then does the vault trust the restored node, as when that removes it
     return dashboard
 
 
