@@ -214,7 +214,7 @@ def test_a_machine_that_asks_through_a_router_stays_locked(home, stack, kind):
     refusal = "refuses it, because it asks through a router"
     if kind == "proxy ARP":  # as with address translation, the stolen machine seems to be in the keeper's subnet
         keeper.shell("ip address add dev lan 10.4.0.1/16")
-        refusal = "is off, or cannot be reached (it does not answer, or a router is in between)"
+        refusal = "would unlock it, but is off, or cannot be reached (it does not answer, or a router is in between)"
     else:
         keeper.shell(f"ip address add dev lan {near}1/{length}; ip route add {far}3 via {near}9")
     address = f"[{near}1]:7420" if kind == "IPv6" else f"{near}1:7420"
