@@ -585,6 +585,19 @@ def has_sync_base(cluster: str, folder: Path, key: str) -> bool:
     return (path := _sync_base_path(cluster, folder, key)) is not None and presence.exists(path)
 
 
+def sample_keys() -> Iterator[str]:
+    """Yield one key of each sync base that a sync has used. Does blocking I/O.
+
+    A base is named only by a hash, so the folders above its key are the candidates for `has_sync_base`.
+    """
+    bases = default_path(_FOLDER)
+    with contextlib.suppress(OSError):  # a sync cannot read them either
+        for path in presence.matching(bases, f"*/{SYNC_BASE_NAME}") if bases else ():
+            if not presence.exists(path.with_name(_UNUSED_MARK)):
+                with contextlib.closing(StateFile(path, schema="")) as state_file:
+                    yield from [key.decode() for (key,) in state_file.read("SELECT key FROM agreed LIMIT 1")]
+
+
 def _sync_base_path(cluster: str, folder: Path, key: str) -> Path | None:
     named = b"\0".join((cluster.encode(), os.fsencode(os.path.realpath(folder)), key.encode()))
     return default_path(_FOLDER, blake3(named).hexdigest()[:32], SYNC_BASE_NAME)
