@@ -13,7 +13,7 @@ import contextlib
 import functools
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -152,7 +152,7 @@ def retrieve(
         downloads = await plan_download(client, names, output, KeyOptions(recursive, version or 0, at))
         job = _job_of(downloads)
         failure_codes: set[int] = set()
-        async with _progress_bar(client, job, downloads, version or 0, at, part):
+        async with _restoring(client, downloads), _progress_bar(client, job, downloads, version or 0, at, part):
             for download in downloads:
                 exit_code = await retrieve_one(client, job, download)
                 if exit_code != OK:
@@ -200,6 +200,29 @@ def _job_of(downloads: Sequence[Download]) -> RunningJob:
     outputs = [download.output or "." for download in downloads]
     places = ["standard output" if output == STDOUT else output for output in outputs]
     return RunningJob("retrieve", job_name(names), place=job_name(list(dict.fromkeys(places))))
+
+
+@contextlib.asynccontextmanager
+async def _restoring(client: Client, downloads: Sequence[Download]) -> AsyncIterator[None]:
+    """Keep a sync from taking those of several downloads that do not arrive for deleted files."""
+    if len(downloads) < 2 or downloads[0].output == STDOUT:
+        yield
+        return
+    from dfs_core.client.folders.record.begun_restores import restoring  # a single file starts faster without it
+
+    targets = [(_target_of(each), each.key.rstrip("/")) for each in downloads]
+    async with restoring((await client.status()).cluster, targets):
+        yield
+
+
+def _target_of(download: Download) -> Path:
+    if download.is_folder:
+        return _directory_for(download.key, download.output)
+    return _destination(download.key, download.output, None).path
+
+
+def _directory_for(name: str, output: str | None) -> Path:
+    return Path(output if output is not None else file_name(name.rstrip("/").rpartition("/")[2]))
 
 
 def _progress_bar(
@@ -363,7 +386,7 @@ async def _retrieve_folder(
     use_one_heap()  # saves memory and time when many threads allocate large buffers
     await warn_if_expired(client, at)
     prefix = name.rstrip("/")
-    target = Path(output if output is not None else file_name(prefix.rpartition("/")[2]))
+    target = _directory_for(name, output)
     report = RetrieveReport(job, verbose=verbose)
     policy = IfExists(if_exists or IfExists.FAIL)
     try:

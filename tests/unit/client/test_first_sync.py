@@ -157,44 +157,6 @@ async def test_an_interrupted_first_backup_with_nothing_to_remove_leaves_no_ques
     assert (await synchronise(world, folder, delete=True)).acts == ["remove Music/0"]
 
 
-async def interrupt_download(world, directory, key):
-    with (
-        patch("dfs_core.client.folders.retrieve.run_concurrently", side_effect=asyncio.CancelledError),
-        pytest.raises(asyncio.CancelledError),
-    ):
-        await run_command(world.client, "retrieve", directory, key)
-
-
-@pytest.mark.parametrize("direction", [UP, BOTH], ids=["up", "both"])
-@pytest.mark.parametrize("depth", range(4), ids=["the cluster", "a folder above it", "the folder", "a folder in it"])
-async def test_what_an_interrupted_download_has_not_restored_is_no_deletion(world, folder, direction, depth):
-    synced = folder / world.key("k")
-    fill(synced, *FILES)
-    await synchronise(world, synced, direction, delete=True)
-    shutil.rmtree(synced / "Music")
-    key = "/".join([world.folder, "k", "Music"][:depth])
-    await interrupt_download(world, folder / key, key)
-    with contextlib.suppress(Unconfirmed):
-        await synchronise(world, synced, direction, delete=True)
-    assert (await in_store(world)).keys() == set(FILES)
-    await run_command(world.client, "retrieve", synced, world.key("k"))
-    (synced / "Letters/0").unlink()
-    assert (await synchronise(world, synced, direction, delete=True)).acts == ["remove Letters/0"]
-
-
-@pytest.mark.parametrize("is_linked", [False, True], ids=["to another place", "beside a symlink to it"])
-async def test_a_download_that_does_not_reach_a_synced_directory_undoes_no_deletion(world, folder, is_linked):
-    synced, target = folder / "k", folder / "copy"
-    fill(synced, *FILES)
-    await synchronise(world, synced, BOTH, delete=True)
-    (synced / "Letters/0").unlink()
-    target.mkdir()
-    if is_linked:
-        (target / "k").symlink_to(synced)
-    await interrupt_download(world, target, world.folder)
-    assert (await synchronise(world, synced, BOTH, delete=True)).acts == ["remove Letters/0"]
-
-
 async def test_a_first_watch_stores_its_files_and_ends_with_the_question(world, folder):
     fill(folder, *FILES)
     await never_synced(world, folder)

@@ -100,7 +100,8 @@ def foreign_facts(seen: Observation, foreign: ForeignSteps) -> list[str]:
     """Return the sentences that name the foreign files which wait."""
     facts = []
     if removed := sorted(foreign.removed_files):
-        facts.append(f"{_named(seen, removed)} in {seen.root.key}/ did not come from this directory")
+        origin = "did not come from this directory, or an unfinished download left them out"
+        facts.append(f"{_named(seen, removed)} in {seen.root.key}/ {origin}")
     return [*facts, *_waiting_upload_facts(seen, foreign.replaced_files)]
 
 
@@ -118,7 +119,7 @@ def _foreign_question(seen: Observation, foreign: ForeignSteps, facts: list[str]
         effect += f" and replace {len(foreign.replaced_files):,}"
     advice = (
         "To keep what is stored, sync to a folder that nothing else uses, or exclude these files. Only if nobody needs"
-        f" them, run sync once with --yes to {effect}. To restore them on a new machine, {_run_download(seen)}"
+        f" them, run sync once with --yes to {effect}. To restore them, {_run_download(seen)}"
     )
     text = Explanation(fact, advice, ". ")
     return Unconfirmed(str(seen.real_folder), text, len(keys), effect, fact, keys_digest(keys))

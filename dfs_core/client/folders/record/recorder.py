@@ -17,6 +17,7 @@ from dfs_core.client.folders.observe.directory_modes import created_directories
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import DOWNLOADS, Plan, Step, SyncAction, basic_steps
 from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry
+from dfs_core.client.folders.record.begun_restores import begun_restore
 from dfs_core.client.folders.record.enclosing_backups import tell_enclosing_backups
 from dfs_core.client.folders.record.excluded_records import record_excluded
 from dfs_core.client.folders.record.sync_checkpoint import advance_checkpoint
@@ -66,6 +67,7 @@ class Recorder:
             sync_base.write(early)
         if seen.is_backup:
             self._record_ownership(plan)
+        self._restores_begin(plan)
         for key, owner in seen.journal_owners.items():
             sync_base.write_journal_owner(key, owner)
         if plan.judgement.records is not None:
@@ -92,6 +94,13 @@ class Recorder:
         removals = (step for step in basic_steps(plan.steps) if step.action is SyncAction.REMOVE)
         if own := {step.pair.key: step.base for step in removals if step.base and not step.never_shared}:
             self._sync_base.record_own_versions(own)
+
+    def _restores_begin(self, plan: Plan) -> None:
+        """Keep the synced files that the pass is to bring back from looking deleted, if it never gets to them."""
+        seen = self._seen
+        missing = (step for step in plan.steps if step.base is not None and step.pair.found is None)
+        keys = (step.pair.key for step in missing if step.action in DOWNLOADS)
+        self._begin({key: begun_restore(seen.root.key, seen.key_on_disk(key)) for key in keys})
 
     def begin_batch(self, steps: Iterable[Step]) -> Recorder:
         """Return a recorder for one batch of the plan, whose results can be saved before those of the pass."""

@@ -141,6 +141,7 @@ class BegunChange(NamedTuple):
     """A change that a pass was about to make (see `record.begun_changes`). `path` is relative to the synced directory.
 
     The other fields describe the stored version and its future entry. For `recorded_mode`, see `StepModes.recorded`.
+    A download without a `hash` only says that the absence of its file is no deletion (`record.begun_restores`).
     """
 
     kind: ChangeKind
