@@ -175,9 +175,11 @@ async def page(device: Device, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
             yield page
 
 
-async def assert_clients_go_on(device: Device, page: FilePage, directory: Path, failure: Callable[[], object]) -> None:
+async def assert_clients_go_on(
+    home: Home, device: Device, page: FilePage, directory: Path, failure: Callable[[], object]
+) -> None:
     link = device.dfs("share family/letter.txt --drive")
-    presigned = device.dfs("share family/letter.txt")
+    presigned = device.dfs(f"share family/letter.txt {'' if home.outdated else '--s3'}")  # the default of 0.17.0
     async with AsyncExitStack() as activities:
         await activities.enter_async_context(device.backup())
         await activities.enter_async_context(device.visits(presigned))
@@ -196,7 +198,7 @@ async def assert_clients_go_on(device: Device, page: FilePage, directory: Path, 
 
 async def test_clients_go_on_during_a_rolling_upgrade(installation, device, page, tmp_path):
     home = installation
-    await assert_clients_go_on(device, page, tmp_path, home.rolling_upgrade)
+    await assert_clients_go_on(home, device, page, tmp_path, home.rolling_upgrade)
     assert {peer["version"] for peer in json.loads(home.dfs("status --json"))["peers"]} == {__version__}
     for machine in home.machines:
         machine.run(f"test ! -e {CONFIGURATION}.old")  # nobody has edited it
@@ -210,7 +212,7 @@ def test_status_names_the_machine_that_has_the_address(home):
 
 async def test_clients_go_on_after_a_power_cut(home, device, page, tmp_path):
     holder = home.holder()
-    await assert_clients_go_on(device, page, tmp_path, holder.cut_power)
+    await assert_clients_go_on(home, device, page, tmp_path, holder.cut_power)
     successor = home.holder()
     assert "gateway_offline" not in home.problems()
     holder.start()
@@ -224,7 +226,7 @@ async def test_clients_go_on_while_the_service_is_stopped(home, device, page, tm
     def stop_service() -> None:
         holder.run("systemctl stop dfs")
 
-    await assert_clients_go_on(device, page, tmp_path, stop_service)
+    await assert_clients_go_on(home, device, page, tmp_path, stop_service)
     assert home.holder() is not holder
     holder.run("systemctl start dfs")
 
