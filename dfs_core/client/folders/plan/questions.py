@@ -100,7 +100,7 @@ def foreign_facts(seen: Observation, foreign: ForeignSteps) -> list[str]:
     """Return the sentences that name the foreign files which wait."""
     facts = []
     if removed := sorted(foreign.removed_files):
-        origin = "did not come from this directory, or an unfinished download left them out"
+        origin = "did not come from this directory, or its restore is unfinished"
         facts.append(f"{_named(seen, removed)} in {seen.root.key}/ {origin}")
     return [*facts, *_waiting_upload_facts(seen, foreign.replaced_files)]
 
