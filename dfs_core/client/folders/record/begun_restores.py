@@ -29,12 +29,14 @@ Place = tuple[Path, str]  # a local path and its key, or "" for all keys
 @contextlib.asynccontextmanager
 async def restoring(cluster: str, targets: Sequence[Place]) -> AsyncIterator[None]:
     """Cover the download of the files and folders `targets`, for the syncs at, above and below them."""
-    begun = await asyncio.to_thread(_begin, cluster, targets)
+    with disk.unconfined():  # a sync may follow symlinks, and its directory may be above the download's
+        begun = await asyncio.to_thread(_begin, cluster, targets)
     try:
         yield
     finally:
         if begun:
-            await finish_future(asyncio.to_thread(_end, cluster, begun))
+            with disk.unconfined():
+                await finish_future(asyncio.to_thread(_end, cluster, begun))
 
 
 def begun_restore(prefix: str, key: str) -> BegunChange:
@@ -47,7 +49,6 @@ def missing_keys(sync_base: SyncBase, place: Place, key: str) -> list[str]:
     return [each for each, row in sync_base.below(key) if not row.was_refused and _is_absent(place, each)]
 
 
-@disk.unconfined()  # a sync may follow symlinks, and its directory may be above the download's
 def _begin(cluster: str, targets: Sequence[Place]) -> dict[Place, list[str]]:
     """Record the missing files of `targets`, and return their keys by synced directory."""
     begun = {}
@@ -60,7 +61,6 @@ def _begin(cluster: str, targets: Sequence[Place]) -> dict[Place, list[str]]:
     return {place: keys for place, keys in begun.items() if keys}
 
 
-@disk.unconfined()
 def _end(cluster: str, begun: Mapping[Place, Iterable[str]]) -> None:
     """Clear the records of the files that have arrived, so that the user can delete or rename them."""
     for place, keys in begun.items():
