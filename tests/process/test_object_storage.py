@@ -85,6 +85,8 @@ def test_the_files_come_back_from_a_bucket_with_versioning_that_was_emptied(mini
         desk.run("dfs-core recovery snapshot")
         drill = f"dfs-core recovery drill sheet.txt --from {url}"
         spare.await_output(drill, "OK: 1 vault and this sheet can restore 1 file")
+        drill_of_vault = f"dfs-core recovery drill sheet.txt --from {vault.address}"
+        spare.await_output(drill_of_vault, "OK: .* restore 1 file")  # a new vault may not know the sheet yet
         vault.crash()
         desk.crash()
         time.sleep(1)  # the times have whole seconds
@@ -97,4 +99,4 @@ def test_the_files_come_back_from_a_bucket_with_versioning_that_was_emptied(mini
         assert spare.has(f"back/{FILM}", FILM)
         spare.run(put_back.replace("BUCKET", "vaults"))
         vault.start()
-        spare.await_output(f"dfs-core recovery drill sheet.txt --from {vault.address}", "OK: .* restore 1 file")
+        spare.await_output(drill_of_vault, "OK: .* restore 1 file")
