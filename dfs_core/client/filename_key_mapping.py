@@ -72,6 +72,12 @@ def is_folder_key(key: str) -> bool:
     return key.endswith(_FOLDER_SUFFIX) or key == FOLDER_PART
 
 
+def parts_below(prefix: str, key: str) -> list[str]:
+    """Return the components of `key` that name its file or directory below the folder `prefix`."""
+    parts = key.removeprefix(f"{prefix}/").split("/")
+    return parts[:-1] if is_folder_key(key) else parts
+
+
 def folders_above(key: str) -> Iterator[str]:
     """Yield the parent folders of `key`, innermost first."""
     while "/" in key:

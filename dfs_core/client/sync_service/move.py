@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from dfs_core.client.filename_key_mapping import file_name, is_folder_key
+from dfs_core.client.filename_key_mapping import file_name, is_folder_key, parts_below
 from dfs_core.client.folders.state.sync_base import SyncBase
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.local_files import confined_disk as disk
@@ -48,9 +48,8 @@ def _compare(folder: SyncedFolder, path: Path) -> _Comparison:
     sync_base = SyncBase(folder.cluster, Path(folder.path), folder.key)
     with contextlib.closing(sync_base), disk.confined_to(path), disk.batch():
         for key, row in chain(sync_base.pending_uploads(folder.key).items(), sync_base.below(folder.key)):
-            parts = key.removeprefix(f"{folder.key}/").split("/")
             try:
-                facts = disk.lstat(path.joinpath(*map(file_name, parts[:-1] if is_folder_key(key) else parts)))
+                facts = disk.lstat(path.joinpath(*map(file_name, parts_below(folder.key, key))))
             except (OSError, ValueError):
                 missing.append(key)
                 continue

@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from dfs_core.client.filename_key_mapping import file_name, is_folder_key
+from dfs_core.client.filename_key_mapping import file_name, parts_below
 from dfs_core.client.folders.record.enclosing_backups import enclosing_places
 from dfs_core.client.folders.state.sync_base import SyncBase, has_sync_base, sample_keys
 from dfs_core.client.folders.state.sync_base_rows import BegunChange, ChangeKind
@@ -96,5 +96,4 @@ def _is_absent(place: Place, key: str) -> bool:
 
 
 def _relative_path(prefix: str, key: str) -> str:
-    parts = key.removeprefix(f"{prefix}/").split("/")
-    return "/".join(map(file_name, parts[:-1] if is_folder_key(key) else parts))
+    return "/".join(map(file_name, parts_below(prefix, key)))
