@@ -117,3 +117,16 @@ async def test_a_download_that_does_not_reach_the_directory_undoes_no_deletion(w
     with interrupted():
         await run_command(world.client, "retrieve", target, world.folder)
     assert (await synchronise(world, synced, BOTH, delete=True)).acts == ["remove Letters/0"]
+
+
+@pytest.mark.parametrize(
+    "name", ["x" * 300, f"{'x' * 300}/file", "cafe\u0301"], ids=["long", "long folder", "decomposed"]
+)
+async def test_a_download_undoes_no_purge_of_a_file_that_has_another_name_on_disk(world, folder, synced, name):
+    key = world.key(f"k/{name}")
+    await world.client.store(key, b"private")
+    await synchronise(world, synced, BOTH, delete=True)
+    await download(world, folder, 2)
+    await world.client.remove(key, purge=True)
+    await synchronise(world, synced, BOTH, delete=True)
+    assert (await in_store(world)).keys() == on_disk(synced).keys() == FILES

@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from dfs_core.client.filename_key_mapping import file_name, parts_below
+from dfs_core.client.folders.name_mapping import name_on_disk
 from dfs_core.client.folders.record.enclosing_backups import enclosing_places
 from dfs_core.client.folders.state.sync_base import SyncBase, has_sync_base, sample_keys
 from dfs_core.client.folders.state.sync_base_rows import BegunChange, ChangeKind
@@ -91,8 +92,12 @@ def _inner_places(directory: Path, prefix: str, samples: Iterable[str]) -> Itera
 
 
 def _is_absent(place: Place, key: str) -> bool:
-    directory, prefix = place
-    return disk.is_absent(directory / _relative_path(prefix, key))
+    path, prefix = place
+    if not disk.is_absent(path / _relative_path(prefix, key)):
+        return False
+    for part in parts_below(prefix, key):  # the disk may have it under a substitute name, or in another Unicode form
+        path /= name_on_disk(str(path), part, or_file=True)
+    return disk.is_absent(path)
 
 
 def _relative_path(prefix: str, key: str) -> str:
