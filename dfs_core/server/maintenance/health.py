@@ -221,19 +221,27 @@ class HealthBoard:
         return ""
 
     async def wait_for_count(self) -> None:
-        """Wait a few seconds while the report is HEALTHY, but does not include uploads that may lack copies.
-
-        To show DEGRADED at once would be a false alarm whenever the last copies follow in time.
-        """
-        if not self._is_sending() and self._clock.now() >= self._expects_missing_until:
-            return
-        log_index = self._basis().log_index
+        """Wait a few seconds while the report is older than a change that would make it misleading."""
+        may_lack_copies = self._is_sending() or self._clock.now() < self._expects_missing_until
+        log_index = self._basis().log_index if may_lack_copies else 0
         deadline = self._clock.now() + COUNT_WAIT_S
-        # The index is 0 if the report does not say what it includes, so that waiting would be in vain.
-        while 0 < self._report.basis.log_index < log_index and self._clock.now() < deadline:
-            if self.current().state != HEALTHY:
-                return
+        while (self._is_healthy_before(log_index) or self._names_removed_node()) and self._clock.now() < deadline:
             await self._clock.sleep(COUNT_POLL_S)
+
+    def _is_healthy_before(self, log_index: int) -> bool:
+        """Return whether the state is HEALTHY by a report that does not include the log up to `log_index`.
+
+        To show DEGRADED at once would be a false alarm whenever the last copies of an upload follow in time.
+        """
+        # The report's index is 0 if it does not say what it includes, so that waiting would be in vain.
+        return 0 < self._report.basis.log_index < log_index and self.current().state == HEALTHY
+
+    def _names_removed_node(self) -> bool:
+        """Return whether the report still has advice on a removed node, and the leader's next one is to be expected."""
+        if self._clock.now() - self._received_at > _OVERDUE_S:
+            return False
+        removed = {member.node.short for member in self._context.members.layout.members if not member.listed}
+        return any(removed.intersection(reason.nodes) for reason in self._report.problems)
 
     def _leaderless_reason(self, silent_s: float) -> Problem | None:
         why = self._why_leaderless(silent_s)

@@ -48,6 +48,17 @@ async def test_every_node_shows_the_leaders_count_and_lists_files_with_missing_c
             await own_world.ask(ListItems(limit=limit))
 
 
+@pytest.mark.parametrize("role", ["full", "vault"])
+async def test_health_does_not_name_a_node_that_was_just_removed(own_world, role):
+    client = own_world.client
+    await own_world.join("full")
+    absent = await own_world.join(role)
+    await own_world.stop(absent)
+    await advance_until(client.health, lambda found: "cannot be reached" in str(found.reasons))
+    await client.remove_member(str(absent.node_id))
+    assert "cannot be reached" not in str((await client.health()).reasons)
+
+
 async def test_without_a_leader_the_reason_explains_what_is_missing(world):
     consensus = world.node.full.consensus
 
