@@ -122,17 +122,23 @@ class Browser:
 
 
 @asynccontextmanager
-async def chromium(profile: Path | None = None) -> AsyncIterator[Browser]:
-    """Run a browser for the duration of the block, by default with an empty temporary profile."""
+async def chromium(profile: Path | None = None, *, home: Path | None = None) -> AsyncIterator[Browser]:
+    """Run a browser for the duration of the block, by default with an empty temporary profile.
+
+    It trusts the authorities in the certificate database of `home`.
+    """
     with tempfile.TemporaryDirectory(prefix="dfs-chromium-", ignore_cleanup_errors=True) as temporary:
         profile = profile or Path(temporary)
         port = profile / "DevToolsActivePort"
         port.unlink(missing_ok=True)
+        environment = os.environ | {"TMPDIR": temporary}  # it leaves sockets there when terminated
+        if home:
+            environment["HOME"] = str(home)
         process = await asyncio.create_subprocess_exec(
             found("chromium"),
             *FLAGS,
             f"--user-data-dir={profile}",
-            env=os.environ | {"TMPDIR": temporary},  # it leaves sockets there when terminated
+            env=environment,
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.DEVNULL,
             start_new_session=True,

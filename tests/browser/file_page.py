@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import math
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ from .chromium import Browser
 PHONE, DESKTOP = (390, 760), (1280, 760)
 KEY_CODES = {"Backspace": 8, "Tab": 9, "Enter": 13, "Escape": 27, " ": 32, "End": 35, "Home": 36, "Delete": 46}
 KEY_CODES |= {"ArrowLeft": 37, "ArrowUp": 38, "ArrowRight": 39, "ArrowDown": 40, "F2": 113}
+SECOND_TAP_PIXELS = 40
 MODIFIERS = {"Ctrl": 2, "Shift": 8}
 
 # `front` is all that the user can reach. `spot` finds a control only if a click at its centre would hit it.
@@ -21,8 +23,20 @@ for (const kind of ["error", "unhandledrejection", "securitypolicyviolation"]) {
   addEventListener(kind, (event) => faults.push(String(event.reason?.stack ?? event.message ?? event.blockedURI)));
 }
 // However slow the machine is, a notice stays and nothing times out. The pauses between retries, 2^n seconds, do end.
-const ends = (ms) => !(ms >= 10000) || Number.isInteger(Math.log2(ms / 1000));
-window.setTimeout = ((real) => (run, ms) => (ends(ms) ? real(run, ms) : 0))(setTimeout);
+window.ends = (ms) => !(ms >= 10000) || Number.isInteger(Math.log2(ms / 1000));
+window.held = new Map();
+window.setTimeout = ((real) => (run, ms) => {
+  const timer = real(run, ends(ms) ? ms : 1e9);
+  if (!ends(ms)) held.set(timer, {run, ms});
+  return timer;
+})(setTimeout);
+window.clearTimeout = ((real) => (timer) => held.delete(timer) | real(timer))(clearTimeout);
+window.expire = (ms) => [...held].filter(([, one]) => one.ms >= ms).forEach(([timer, {run}]) => {
+  clearTimeout(timer);
+  run();
+});
+window.taps = 0;
+addEventListener("touchend", () => taps++, {capture: true});
 window.front = () => [...document.querySelectorAll("dialog[open]")].at(-1) ?? document.body;
 window.spot = (label) => {
   for (const control of front()?.querySelectorAll("button:enabled, a, input, label") ?? []) {
@@ -37,6 +51,7 @@ window.spot = (label) => {
 class FilePage:
     def __init__(self, browser: Browser, url: str) -> None:
         self.browser, self.url = browser, url.rstrip("/")
+        self._clicked = {"x": 0.0, "y": 0.0}
 
     async def prepare(self) -> None:
         await self.browser.call("Page.enable")
@@ -97,12 +112,32 @@ class FilePage:
 
     async def click(self, *labels: str) -> None:
         for label in labels:
-            spot = None
-            while not spot:
-                await self.expect(f"!!spot({json.dumps(label)})")
-                spot = await self.value(f"spot({json.dumps(label)})")
-            for kind in ("mousePressed", "mouseReleased"):
-                await self.browser.call("Input.dispatchMouseEvent", type=kind, button="left", clickCount=1, **spot)
+            await self.click_at(await self.spot(label))
+
+    async def click_at(self, spot: dict[str, float]) -> None:
+        if math.dist(spot.values(), self._clicked.values()) < SECOND_TAP_PIXELS:
+            await self.mouse("mouseMoved", 0, 0)  # or the page would take it for the second half of a double click
+        self._clicked = spot
+        for kind in ("mousePressed", "mouseReleased"):
+            await self.browser.call("Input.dispatchMouseEvent", type=kind, button="left", clickCount=1, **spot)
+
+    async def spot(self, label: str) -> dict[str, float]:
+        """Wait until a control with this label can be reached, and return its centre."""
+        spot = None
+        while not spot:
+            await self.expect(f"!!spot({json.dumps(label)})")
+            spot = await self.value(f"spot({json.dumps(label)})")
+        return spot
+
+    async def tap(self, spot: dict[str, float]) -> None:
+        taps = await self.value("taps")
+        for kind, points in (("touchStart", [spot]), ("touchEnd", [])):
+            await self.browser.call("Input.dispatchTouchEvent", type=kind, touchPoints=points)
+        await self.expect("new Promise(requestAnimationFrame).then(() => taps)", taps + 1)
+
+    async def lose_patience(self) -> None:
+        """Let the page's timeouts for silent requests end now."""
+        await self.value("expire(30000)")
 
     async def press(self, *keys: str) -> None:
         for *modifiers, key in (each.split("+") for each in keys):
@@ -125,10 +160,10 @@ class FilePage:
     async def mouse(self, kind: str, x: int, y: int, **more: object) -> None:
         await self.browser.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, **more)
 
-    async def choose(self, *files: Path) -> None:
+    async def choose(self, *files: Path, chooser: str = "choose-files") -> None:
         """Answer the browser's file chooser."""
         await self.expect("!!spot('Upload')")
-        found = await self.browser.call("Runtime.evaluate", expression="document.getElementById('choose-files')")
+        found = await self.browser.call("Runtime.evaluate", expression=f"document.getElementById('{chooser}')")
         await self.browser.call(
             "DOM.setFileInputFiles", objectId=found["result"]["objectId"], files=list(map(str, files))
         )

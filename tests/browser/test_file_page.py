@@ -72,6 +72,8 @@ async def page(shared_page, tmp_path):
     await shared_page.resize(PHONE)
     yield shared_page
     assert await shared_page.value("faults") == []
+    # The next test must not learn of unfinished uploads.
+    await shared_page.value("location.origin === 'null' || (Storage.prototype.setItem = () => {}, localStorage.clear())")
 
 
 async def contents(world) -> dict[str, bytes]:
@@ -251,6 +253,7 @@ async def test_an_upload_replaces_a_file_only_if_the_user_has_agreed(world, page
     await page.drop(tmp_path / "trip")
     await page.click("Skip")
     await page.shows("2 items uploaded")
+    await page.shows("1 different file skipped")
     assert await contents(world) == expected
     await page.click("Close", "trip")
     await page.lists("day", "empty", "night")
@@ -259,7 +262,7 @@ async def test_an_upload_replaces_a_file_only_if_the_user_has_agreed(world, page
     await page.lists("a.txt")
     await page.drop(tmp_path / "trip/day/a.txt")
     await page.click("Keep both")
-    await page.lists("a (2).txt", "a.txt")
+    await page.lists("a.txt", "a (2).txt")
     expected["trip/day/a (2).txt"] = b"new"
     assert await contents(world) == expected
 
@@ -307,7 +310,7 @@ async def test_rename_move_and_delete_touch_only_what_the_user_has_seen_and_can_
     await page.click("Delete")
     await page.shows("Deleted 2 items. “b.txt” was not deleted. Somebody has changed this file meanwhile.")
     await page.click("Undo")
-    await page.shows("Restored 3 items.")
+    await page.shows("Restored 2 items with 3 files.")
     assert await contents(world) == before | {"b.txt": b"changed meanwhile"}
 
 
@@ -346,7 +349,7 @@ async def test_older_deletions_are_reached_and_a_repository_is_left_alone(world,
     await page.click("Show older")
     await page.shows("contract")
     await page.click("Restore thesis")
-    await page.shows("Restored 1 item. Left out 1 old file")
+    await page.shows("Restored “thesis” with 1 file. Left out “main”, which could damage")
     assert [*await contents(world)] == ["thesis/.git/HEAD", "thesis/notes.txt"]
 
 
@@ -368,7 +371,7 @@ async def test_a_search_shows_paths_and_its_results_can_be_used(world, page, key
     await page.click("Move here")
     await page.lists("b/Ärzte", "b/Ärzte 1.txt", "b/Ärzte 2.txt")
     await page.click("Undo")
-    await page.shows("Moved 2 items back.")
+    await page.shows("Moved back 2 items.")
     await page.lists(*results)
     assert await contents(world) == before
     await page.click(f"Actions for {results[1]}", "Delete", "Delete")

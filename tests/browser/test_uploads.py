@@ -228,7 +228,7 @@ async def test_a_conflict_at_the_end_is_asked_about_and_keeps_the_parts(world, p
 async def test_stopping_removes_the_parts_once_the_drive_is_back(world, page, link, film):
     parts = partial(stored_parts, world.client, world.folder)
     await page.click("Stop uploading", "Stop")
-    await page.expect("document.getElementById('uploads').hidden")
+    await page.shows("1 file not uploaded")
     assert await parts()
     link.mend()
     await eventually(parts, lambda left: not left)
@@ -271,7 +271,7 @@ async def test_the_page_names_a_quota_and_goes_on_once_it_is_raised(world, page,
     await page.load(login_link(page.url, key))
     await page.shows(f"500 bytes free · 0 bytes of 500 bytes used in {world.folder}")
     await page.choose(file := local_file(tmp_path / "film.bin", bytes(size)))
-    await page.shows("uses 0 B of its quota of 500 B")
+    await page.shows("The folder is too full.")
     assert not await stored_parts(world.client, world.folder)
     await world.client.set_quota(world.folder, size)
     await page.click("Retry")

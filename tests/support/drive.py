@@ -35,8 +35,11 @@ def windows_date(year: int) -> bytes:
 
 
 @asynccontextmanager
-async def serving(client: Client, ssl=None, url="https://files.example.org") -> AsyncIterator[str]:
-    """Serve the drive through `client`, and yield its URL. `url` is its public address."""
+async def serving(client: Client, ssl=None, url="https://files.example.org", shutdown_s=1.0) -> AsyncIterator[str]:
+    """Serve the drive through `client`, and yield its URL. `url` is its public address.
+
+    At the end, running requests get `shutdown_s` to finish.
+    """
     drive = Drive(client, url=url)
     server = web.Server(drive.handle)
     listening = await asyncio.get_running_loop().create_server(lambda: connection_to(server), "127.0.0.1", 0, ssl=ssl)
@@ -45,7 +48,7 @@ async def serving(client: Client, ssl=None, url="https://files.example.org") -> 
     finally:
         listening.close()
         server.pre_shutdown()
-        await server.shutdown(1.0)
+        await server.shutdown(shutdown_s)
         await drive.aclose()
 
 

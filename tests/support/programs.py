@@ -28,6 +28,8 @@ PROGRAMS = {  # what a test may need: how to get it
     "certtool": "apt install gnutls-bin",
     "systemd-analyze": "apt install systemd",
     "chromium": "apt install chromium",
+    "firefox-esr": "apt install firefox-esr",
+    "certutil": "apt install libnss3-tools",
     "zsh": "apt install zsh",
     "fish": "apt install fish",
     "rclone": "apt install rclone",

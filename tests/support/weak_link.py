@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from urllib.parse import urlsplit
@@ -21,6 +22,9 @@ class WeakLink:
         self.fatal_answer = b""  # it goes down instead of delivering an answer that starts so
         self.silent_at = math.inf  # the connection with which `sent` reaches this stays open, but forwards no more
         self.silenced = asyncio.Event()
+        self.swallows: re.Pattern[bytes] | None = None  # the next request that matches this is not forwarded
+        self.swallowed = asyncio.Event()
+        self._muted: list[asyncio.StreamWriter] = []
         self.writers: list[asyncio.StreamWriter] = []
 
     @property
@@ -30,6 +34,18 @@ class WeakLink:
     def mend(self) -> None:
         self.limit = math.inf
         self.fatal_answer = b""
+        while self._muted:
+            self._muted.pop().transport.abort()
+
+    def cut(self) -> None:
+        """Go down now."""
+        self.limit = 0
+        for writer in self.writers:
+            writer.transport.abort()
+
+    def mute(self) -> None:
+        """Keep the open connections open, but deliver no more answers on them."""
+        self._muted = [*self.writers]
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.writers.append(writer)
@@ -55,6 +71,13 @@ class WeakLink:
                 note(data)
                 if self.is_down:
                     break
+                if self.swallows and self.swallows.match(data):
+                    self.swallows = None
+                    self.swallowed.set()
+                    await reader.read()
+                    break
+                if writer in self._muted:
+                    continue
                 if self.sent >= self.silent_at and not self.silenced.is_set():
                     self.silenced.set()
                     writer.transport.pause_reading()  # or the timeout of the target would arrive

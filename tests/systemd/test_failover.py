@@ -6,7 +6,6 @@ The tests share the machines. These begin with the package of the last release, 
 
 import asyncio
 import json
-import os
 import shlex
 import shutil
 from collections.abc import Callable
@@ -16,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core import __version__
+from tests.browser.authority import CHROMIUM_DATABASE, trust
 from tests.browser.chromium import chromium
 from tests.browser.file_page import FilePage
 
@@ -149,13 +149,6 @@ def device(installation: Home) -> Device:
     return device
 
 
-def trust_in_chromium(authority: Path) -> None:
-    database = Path(os.environ["HOME"], ".pki/nssdb")
-    database.mkdir(parents=True)
-    output_of("certutil", "-d", f"sql:{database}", "-N", "--empty-password")
-    output_of("certutil", "-d", f"sql:{database}", "-A", "-n", "dfs", "-t", "C,,", "-i", authority)
-
-
 @pytest.fixture
 async def page(device: Device, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """The folder `family` in a Chromium that has only the authority which the laptop has installed."""
@@ -164,7 +157,7 @@ async def page(device: Device, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     with device.machine.its_network():
         async with chromium() as browser:
             assert (await browser.call("Page.navigate", url=device.drive))["errorText"].endswith("AUTHORITY_INVALID")
-        trust_in_chromium(tmp_path / "dfs.crt")
+        trust(tmp_path / "dfs.crt", Path.home() / CHROMIUM_DATABASE)
         async with chromium() as browser:
             page = FilePage(browser, device.drive)
             await page.prepare()

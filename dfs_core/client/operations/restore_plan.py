@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -225,22 +225,11 @@ async def plan_versions(client: Client, versions: Mapping[str, int], *, skip_cur
     return plan
 
 
-async def plan_undeletion(
-    client: Client,
-    folder: str,
-    since: datetime | None = None,
-    *,
-    is_wanted: Callable[[KeyEntry], Awaitable[bool]] | None = None,
-) -> RestorePlan:
-    """Plan to bring back the files that were deleted below `folder`, at any time or from `since` on.
-
-    With `is_wanted`, only the tombstones that pass this test are considered.
-    """
+async def plan_undeletion(client: Client, folder: str, since: datetime | None = None) -> RestorePlan:
+    """Plan to bring back the files that were deleted below `folder`, at any time or from `since` on."""
     oldest_ms = 0 if since is None else int(since.timestamp() * 1000)
     with confirmed_reads():
         removed = [one async for one in removed_below(client, folder, renamed=True) if one.stored_ms >= oldest_ms]
-        if is_wanted:
-            removed = [one for one in removed if await is_wanted(one)]
     return await plan_tombstones(client, removed)
 
 

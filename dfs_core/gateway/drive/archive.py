@@ -21,6 +21,7 @@ from dfs_core.gateway.drive.archive_names import ArchiveNames
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import Item, is_file
+from dfs_core.gateway.drive.paths import is_shown
 from dfs_core.gateway.drive.zip_format import Directory, Member
 from dfs_core.gateway.http.transfer_buffers import TransferBuffers
 from dfs_core.gateway.s3.spool import Spool
@@ -34,8 +35,12 @@ _PAGE = msgspec.msgpack.Decoder(list[KeyEntry])
 
 
 class Archive:
-    def __init__(self, request: DriveRequest, folder: str, pages: Spool) -> None:
-        """The names in the archive are relative to `folder`. The list of its members is kept in `pages`."""
+    def __init__(self, request: DriveRequest, folder: str, pages: Spool, *, only_shown: bool) -> None:
+        """The names in the archive are relative to `folder`. The list of its members is kept in `pages`.
+
+        With `only_shown`, a folder lacks the files and subfolders that the page hides.
+        """
+        self._only_shown = only_shown
         self._request = request
         self._files = request.files
         self._depth = folder.count("/") + 1 if folder else 0
@@ -117,7 +122,9 @@ class Archive:
             for prefix in await self._prefixes(folder):
                 async for page in pages_after(partial(self._page_below, prefix)):
                     for entry in page.entries:
-                        yield entry
+                        names = entry.key.split("/")[folder.count("/") + 1 :]
+                        if not self._only_shown or all(map(is_shown, names)):
+                            yield entry
 
     async def _page_below(self, prefix: str, after: str) -> KeyPage:
         read = partial(self._files.client.page_keys, prefix, after, _PAGE_KEYS, folders=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from dfs_core.client import DfsError, Refused, VersionChanged
+from dfs_core.client import DfsError, QuotaExceeded, Refused, VersionChanged
 from dfs_core.gateway.s3.errors import FULL_HEADER, S3Error
 from dfs_core.gateway.s3.request import s3_error
 
@@ -49,8 +49,11 @@ def drive_error(error: DriveError | S3Error | DfsError) -> DriveError:
     known = error if isinstance(error, S3Error) else s3_error(error)
     if isinstance(error, Refused) and known.status == 500:
         return DriveError(409, known.text)
-    if known.code == "QuotaExceeded":  # with the header, the page shows this text and not that of a full cluster
-        return DriveError(507, known.text, {QUOTA_HEADER: "exceeded"})
+    if known.code == "QuotaExceeded":  # the header tells the page what would make room
+        is_for_history = isinstance(error, QuotaExceeded) and error.is_for_history
+        return DriveError(507, known.text, {QUOTA_HEADER: "history" if is_for_history else "exceeded"})
+    if known.code == "KeyTooLongError":  # a person would take "key" for the access key
+        return DriveError(400, "This name is too long, together with the names of its folders. Choose a shorter one.")
     if FULL_HEADER in known.headers:
         return DriveError(507, _NODE_FULL, known.headers)
     if known.code in ("IncompleteBody", "RequestTimeout"):

@@ -70,7 +70,8 @@ class LinkVisits:
         self._watched_links = LookupCache(self._working_link)  # too old to decide what a request may see
         self._issuers = AccessCache(client)
         self._routes: dict[tuple[str, str], _Handler] = {key: page_routes.ROUTES[key] for key in _SHARED_ROUTES}
-        self._routes |= page_routes.archive_routes()  # a second set, so that visitors evict no member's selection
+        # A second set, so that visitors evict no member's selection. The issuer cannot know of the hidden files.
+        self._routes |= page_routes.archive_routes(only_shown=True)
 
     async def respond(self, http: web.BaseRequest) -> web.StreamResponse:
         try:

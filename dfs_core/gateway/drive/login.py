@@ -6,6 +6,7 @@ import hmac
 from base64 import b64decode
 from contextlib import suppress
 from ipaddress import ip_address
+from urllib.parse import unquote
 
 from aiohttp import web
 
@@ -17,6 +18,7 @@ from dfs_core.gateway.s3.http_sender import sender_of
 from dfs_core.gateway.s3.server import AccessCache
 
 PAGE_HEADER = "x-dfs-page"  # a form or a link on another site cannot send it
+_USER_HEADER = "x-dfs-user"  # the name that the page shows; another tab may have replaced the cookie since
 _RENEWAL_S = 3600
 _CHALLENGE = {"www-authenticate": 'Basic realm="dfs", charset="UTF-8"'}
 
@@ -85,6 +87,10 @@ def renew_cookie(request: web.BaseRequest, response: web.StreamResponse, key: Ac
         set_cookie(request, response, key)
 
 
+def _is_expected(request: web.BaseRequest, key: AccessKey) -> bool:
+    return _USER_HEADER not in request.headers or unquote(request.headers[_USER_HEADER]) == key.name
+
+
 def basic_credentials(encoded: str) -> tuple[str, bytes]:
     """Return the user name and the password of Basic authentication, which are empty if it is malformed."""
     try:
@@ -113,7 +119,7 @@ class Logins:
         else:
             token, purpose = (given, LINK) if signs_in else (request.cookies.get(_cookie_name(request), ""), COOKIE)
             key = await self._find(login_token.name_in(token))
-            if key and login_token.is_valid(token, key, purpose):
+            if key and login_token.is_valid(token, key, purpose) and (signs_in or _is_expected(request, key)):
                 return key
         is_browser = PAGE_HEADER in request.headers or "sec-fetch-site" in request.headers
         raise DriveError(401, headers={} if is_browser else _CHALLENGE)  # a browser would keep a Basic login

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import dataclasses
 import hashlib
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -12,6 +13,7 @@ from functools import partial
 from aiohttp import web
 
 from dfs_core.client import DeletedEntry
+from dfs_core.client.operations.execution import gather_each
 from dfs_core.gateway.drive import part_uploads
 from dfs_core.gateway.drive.archive import Archive
 from dfs_core.gateway.drive.deleted_files import DeletedFiles
@@ -76,9 +78,40 @@ def row_of(item: Item) -> dict[str, object]:
     return {"name": name_of(item.path), "folder": not entry, "size": size, "modified_ms": modified_ms, "etag": etag}
 
 
+async def _look(request: DriveRequest) -> web.StreamResponse:
+    """Answer with what the key sees at each selected path: a file's `etag`, the number of a folder's `files`, or null.
+
+    The page compares two such answers to learn how far a change has come.
+    """
+    files = request.files
+    paths = selected_paths(request.path, await read_selection(request))
+
+    async def describe(path: str) -> dict[str, object] | None:
+        if not path.endswith("/"):
+            item = await files.file(path)
+            return {"etag": etag_of(item.entry)} if item and item.entry else None
+        if (folder := await files.folder(path[:-1])) is None:
+            return None
+        may_count = await request.permissions.may_list_folder(folder.path)
+        totals = (await files.client.folder_totals(folder.path)).totals if may_count else []
+        return {"files": sum(total.files for total in totals)}
+
+    return json_reply(dict(zip(paths, await gather_each(paths, describe), strict=True)))
+
+
+async def _undo_mark(request: DriveRequest) -> web.StreamResponse:
+    """Answer with the cluster's version number, which separates the deletion of a folder from earlier ones.
+
+    The answer to the DELETE itself could be lost.
+    """
+    folder = await request.existing()
+    await request.permissions.require("DELETE", folder.key)
+    return json_reply((await request.files.client.page_removal(folder.key)).up_to)
+
+
 async def _versions(request: DriveRequest) -> web.StreamResponse:
     versions, item = await History(request.files).versions(request.path), await request.files.file(request.path)
-    current = item.entry.hash if item and item.entry else None
+    current = item.entry if item else None
     return json_reply(
         [
             {
@@ -86,7 +119,8 @@ async def _versions(request: DriveRequest) -> web.StreamResponse:
                 "stored_ms": each.stored_ms,
                 "modified_ms": each.mtime_ns // 10**6,
                 "size": each.size,
-                "current": each.hash == current,
+                "current": current is not None and each.hash == current.hash,
+                "etag": etag_of(current if current and each.hash == current.hash else each),
             }
             for each in versions
         ]
@@ -135,7 +169,7 @@ async def _keep_selection(request: DriveRequest, selections: Selections) -> web.
     return json_reply({"selection": selections.keep(request.user, selection)})
 
 
-async def _zip(request: DriveRequest, selections: Selections) -> web.StreamResponse:
+async def _zip(request: DriveRequest, selections: Selections, *, only_shown: bool) -> web.StreamResponse:
     if token := request.http.query["zip"]:
         folder = request.path
         paths = selected_paths(request.path, selections.find(request.user, token))
@@ -143,8 +177,10 @@ async def _zip(request: DriveRequest, selections: Selections) -> web.StreamRespo
         folder = parent_of(request.path)
         paths = [f"{request.path}/"]
     with Spool() as entries:
-        archive = Archive(request, folder, entries)
+        archive = Archive(request, folder, entries, only_shown=only_shown)
         size = await archive.collect(paths)
+        if "check" in request.http.query:  # the page does not learn why a download fails
+            return reply(204)
         del paths  # they can be many, and the client may be slow
         return await send_zip(request.http, name_of(request.path) or "files", size, archive.blocks())
 
@@ -152,10 +188,10 @@ async def _zip(request: DriveRequest, selections: Selections) -> web.StreamRespo
 async def _trash(request: DriveRequest) -> web.StreamResponse:
     query = request.http.query
     words = Words(query["name"]) if query.get("name") else None
-    found, cursor = await DeletedFiles(request).page(query["trash"], words, limit=DELETED_PER_PAGE)
-    return json_reply(
-        {"entries": [*map(_deleted_row, found)], "next": cursor, "thumbnails": request.thumbnails.extensions}
-    )
+    deleted = DeletedFiles(request)
+    found, cursor = await deleted.page(query["trash"], words, limit=DELETED_PER_PAGE)
+    head = {"may_see": bool(found) or await deleted.may_see_any(), "thumbnails": request.thumbnails.extensions}
+    return json_reply({**head, "entries": [*map(_deleted_row, found)], "next": cursor})
 
 
 def _deleted_row(entry: DeletedEntry) -> dict[str, object]:
@@ -166,8 +202,10 @@ def _deleted_row(entry: DeletedEntry) -> dict[str, object]:
 async def _undelete(request: DriveRequest) -> web.StreamResponse:
     selection = await read_selection(request)
     paths = selected_paths(request.path, selection) if selection else [f"{request.path}/"]
-    after = request.version_number("after") if "after" in request.http.query else 0
-    return json_reply((await Undeletion(request, after).restore(paths))._asdict())
+    query = request.http.query
+    after = request.version_number("after") if "after" in query else None
+    results = await Undeletion(request, after, is_undo="undo" in query).restore(paths, check_only="check" in query)
+    return json_reply({path: dataclasses.asdict(result) for path, result in results.items()})
 
 
 async def _restore(request: DriveRequest) -> web.StreamResponse:
@@ -182,12 +220,12 @@ async def _restore(request: DriveRequest) -> web.StreamResponse:
     return reply(204)
 
 
-def archive_routes() -> dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamResponse]]]:
-    """Return the routes that share the selections of one drive."""
+def archive_routes(*, only_shown: bool = False) -> dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamResponse]]]:
+    """Return the routes that share the selections of one drive. `only_shown` is that of `Archive`."""
     selections = Selections()
     return {
         ("POST", "zip"): partial(_keep_selection, selections=selections),
-        ("GET", "zip"): partial(_zip, selections=selections),
+        ("GET", "zip"): partial(_zip, selections=selections, only_shown=only_shown),
     }
 
 
@@ -198,6 +236,7 @@ ROUTES: dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamRespo
     ("POST", "cancel"): part_uploads.cancel,
     ("GET", "session"): _session,
     ("GET", "list"): _list,
+    ("POST", "look"): _look,
     ("GET", "picture"): picture,
     ("HEAD", "picture"): picture,
     ("GET", "checksum"): _checksum,
@@ -208,6 +247,7 @@ ROUTES: dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamRespo
     ("GET", "version"): _version,
     ("HEAD", "version"): _version,
     ("GET", "trash"): _trash,
+    ("GET", "mark"): _undo_mark,
     ("POST", "undelete"): _undelete,
     ("POST", "restore"): _restore,
 }

@@ -32,7 +32,8 @@ from dfs_core.gateway.drive.failed_uploads import FailedUploads
 from dfs_core.gateway.drive.files import Files
 from dfs_core.gateway.drive.locks import Locks
 from dfs_core.gateway.drive.permissions import Permissions
-from dfs_core.gateway.drive.responses import ALLOW, XML, reply
+from dfs_core.gateway.drive.responses import ALLOW, XML, json_reply, reply
+from dfs_core.gateway.drive.running_requests import RunningRequests
 from dfs_core.gateway.drive.space import SpaceCache
 from dfs_core.gateway.drive.thumbnails import Thumbnails
 from dfs_core.gateway.drive.unfilled_files import UnfilledFiles
@@ -96,6 +97,7 @@ class Drive:
         self._locks, self._static = Locks(), page_files.StaticFiles()
         self._unfilled = UnfilledFiles(client)
         self._in_flight, self._failed_uploads = 0, FailedUploads()
+        self._running = RunningRequests()
         self._thumbnails = Thumbnails(enabled=thumbnails)
         self._routes = (
             page_routes.ROUTES | page_routes.archive_routes() | link_routes.routes(url and check_drive_url(url))
@@ -127,7 +129,8 @@ class Drive:
             with self._failed_uploads.watching(request), confirmed_reads(), failing_over():
                 if self._in_flight > s3_server.REQUESTS_MAX:
                     raise DriveError(503, "The drive is busy. Try again in a moment.", {"retry-after": "1"})
-                response = await self._respond(request)
+                with self._running.watching(request):
+                    response = await self._respond(request)
         except (DriveError, S3Error, DfsError) as error:
             known = drive_error(error)
             if isinstance(cause := error.__cause__ or error, DfsError) and known.status >= 500:
@@ -160,6 +163,8 @@ class Drive:
         login.check_site(request)
         if is_visit:
             return await self._visits.respond(request)
+        if method == "POST" and "running" in query:  # without a login, because only its sender knows an id
+            return json_reply(self._running.is_running(query["running"]))
         if method == "POST" and "logout" in query:
             login.set_cookie(request, response := reply(204), None)
             return response

@@ -16,7 +16,7 @@ from dfs_core.gateway.drive.failed_uploads import FailedUploads
 from dfs_core.gateway.drive.file_changes import FileChanges
 from dfs_core.gateway.drive.files import Item
 from dfs_core.gateway.drive.late_saves import upload_or_keep
-from dfs_core.gateway.drive.paths import is_within, path_of, url_of
+from dfs_core.gateway.drive.paths import is_shown, is_within, path_of, url_of
 from dfs_core.gateway.drive.responses import ALLOW, http_date, reply, send_file
 from dfs_core.gateway.drive.upload_target import UploadTarget, committing
 from dfs_core.gateway.s3.rclone_md5 import is_rclone
@@ -65,6 +65,7 @@ async def mkcol(request: DriveRequest) -> web.StreamResponse:
     if await request.files.find(request.path):
         raise DriveError(405, "This name is taken.", ALLOW)
     _refuse_top_level(request.path)
+    _refuse_hidden(request, request.path)
     await request.permissions.require("PUT", folder_key(request.path))
     path = await request.files.new_path(request.path)
     await request.check(None, path)
@@ -90,9 +91,6 @@ async def delete(request: DriveRequest, failed_uploads: FailedUploads) -> web.St
     async def awaits_content(path: str) -> bool:
         return failed_uploads.has_failed(request.http, path) or bool(await request.unfilled.find(request.user, path))
 
-    headers = {}
-    if request.is_from_page and not item.entry:  # for Undo, which leaves earlier deletions alone
-        headers["x-dfs-after"] = str((await request.files.client.page_removal(item.key)).up_to)
     if item.is_unfilled:
         await request.check(item, item.path)
     else:
@@ -103,7 +101,7 @@ async def delete(request: DriveRequest, failed_uploads: FailedUploads) -> web.St
     else:
         await request.unfilled.end_below(item.path)
     request.locks.end_within(item.path)
-    return reply(204, headers=headers)
+    return reply(204)
 
 
 async def _rename_to_conflict(request: DriveRequest, folder: Item, check: Callable[[], Awaitable[None]]) -> None:
@@ -122,6 +120,7 @@ async def transfer(request: DriveRequest, failed_uploads: FailedUploads, *, move
     target = path_of(request.headers.get("destination", ""))
     _refuse_top_level(item.path)
     _refuse_top_level(target)
+    _refuse_hidden(request, target)
     if is_within(target, item.path) or is_within(item.path, target):
         raise DriveError(403, "The source and the target must not be the same, or contain each other.")
     await request.permissions.require("PUT", target if item.entry else folder_key(target))
@@ -173,6 +172,12 @@ async def _move_unfilled(request: DriveRequest, item: Item, target: str, replace
 
 def _overwrites(request: DriveRequest) -> bool:
     return request.headers.get("overwrite", "T").upper() == "T"
+
+
+def _refuse_hidden(request: DriveRequest, path: str) -> None:
+    """Refuse a name that the page would hide, if the request has `shown`. A person has typed it there."""
+    if "shown" in request.http.query and not is_shown(path):
+        raise DriveError(400, "The page hides .DS_Store, and names that begin with ._ or ~$. Choose another name.")
 
 
 def _refuse_top_level(path: str) -> None:

@@ -2,32 +2,27 @@
 // A command is {label, icon, run}, perhaps with a `key` and a `style`. A `view` is {folder, deleted, origin, mayWrite, mayDelete}.
 
 import * as changes from "./changes.js";
-import { report, showMenu } from "./dialogs.js";
+import { showMenu } from "./dialogs.js";
+import { download } from "./downloads.js";
 import { byId } from "./elements.js";
 import { showShare } from "./links.js";
 import { isOneFile, linkTo } from "./paths.js";
-import * as server from "./server.js";
+import { restore } from "./restores.js";
 import { showVersions } from "./versions.js";
 import { visit } from "./visit.js";
-
-const download = (entries, folder) => (isOneFile(entries) ? server.download(entries[0]) : server.downloadArchive(folder, entries).catch(report));
-
-async function versions(file, mayRestore) {
-  if (await showVersions(file, mayRestore)) changes.changed();
-}
 
 export function commandsFor(entries, view) {
   const single = entries.length === 1 && entries[0];
   const { mayWrite, mayDelete } = entries[0]?.rights ?? view; // the results of a search lie in other folders
   const mayChange = !view.deleted && mayDelete;
   return [
-    view.deleted && { label: "Restore", icon: "restore", key: "r", run: () => changes.restore(entries) },
+    view.deleted && { label: "Restore", icon: "restore", key: "r", run: () => restore(entries, view.origin) },
     (!view.deleted || isOneFile(entries)) && { label: "Download", icon: "download", key: "d", run: () => download(entries, view.folder) },
     single && !view.deleted && !visit && { label: "Share", icon: "link", key: "s", run: () => showShare(single) },
     single && mayChange && mayWrite && { label: "Rename", icon: "rename", key: "F2", run: () => changes.rename(single) },
     mayChange && { label: "Move", icon: "move", key: "m", run: () => changes.move(entries) },
     isOneFile(entries) && (view.deleted || mayDelete) && {
-      label: "Versions", icon: "versions", key: "v", run: () => versions(single, view.deleted || mayWrite),
+      label: "Versions", icon: "versions", key: "v", run: () => showVersions(single, view.deleted || mayWrite),
     },
     mayChange && { label: "Delete", icon: "trash", key: "Delete", style: "danger", run: () => changes.remove(entries) },
   ].filter(Boolean);

@@ -5,7 +5,6 @@ import { button, byId, icon, iconButton, make } from "./elements.js";
 const NOTICE_MS = 10_000;
 const notice = byId("notice");
 const noticeHome = notice.parentElement;
-let noticeTimer;
 let serial = 0;
 
 /** Move the notice into the topmost dialog, because everything outside it is covered and inert. */
@@ -14,29 +13,38 @@ function placeNotice() {
   if (notice.parentElement !== home) home.append(notice);
 }
 
-export const clearNotice = () => notice.replaceChildren();
-
-/** Show a sentence, perhaps with a command such as Undo. A problem, or a notice that is `lasting`, stays. */
-export function notify(text, { command, problem = false, lasting = problem } = {}) {
-  clearTimeout(noticeTimer);
-  placeNotice();
-  const run = () => {
-    clearNotice();
-    command.run();
-  };
-  notice.replaceChildren(
-    make("div", { class: problem && "failed", role: problem && "alert" },
-      problem && icon("warning"),
-      make("p", {}, text),
-      command && button({ ...command, run, style: "plain" }),
-      iconButton({ label: "Dismiss", icon: "close", run: clearNotice })),
-  );
-  const expire = () => {
-    if (notice.matches(":hover, :focus-within")) noticeTimer = setTimeout(expire, NOTICE_MS);
-    else clearNotice();
-  };
-  if (!lasting) noticeTimer = setTimeout(expire, NOTICE_MS);
+/** Remove the notice of `owner`, or without one all notices. */
+export function clearNotice(owner) {
+  for (const line of [...notice.children]) if (owner === undefined || line.owner === owner) line.remove();
 }
+
+/**
+ * Show a sentence, perhaps with `commands` such as Undo. A problem, or a notice that is `lasting`, stays.
+ * It replaces the other notices, except problems of another `owner` that have appeared since the user's last input.
+ */
+export function notify(text, { commands = [], problem = false, lasting = problem, owner = text } = {}) {
+  placeNotice();
+  for (const other of [...notice.children]) if (!other.isUnread || other.owner === owner) other.remove();
+  const buttonOf = ({ label, run }) => button({ label, style: "plain", run: () => {
+    line.remove();
+    run();
+  } });
+  const line = make("div", { class: problem && "failed", role: problem && "alert" },
+    problem && icon("warning"),
+    make("p", {}, text),
+    commands.length && make("div", { class: "offers" }, ...commands.map(buttonOf)),
+    iconButton({ label: "Dismiss", icon: "close", run: () => line.remove() }));
+  notice.append(Object.assign(line, { owner, isUnread: problem }));
+  const expire = () => (line.matches(":hover, :focus-within") ? setTimeout(expire, NOTICE_MS) : line.remove());
+  if (!lasting) setTimeout(expire, NOTICE_MS);
+}
+
+function markRead() {
+  if (notice.offsetHeight) for (const line of notice.children) line.isUnread = false; // the form for signing in hides them
+}
+
+addEventListener("pointerdown", markRead, { capture: true });
+addEventListener("keydown", markRead, { capture: true });
 
 export const report = (error) => notify(error.message, { problem: true });
 
@@ -69,8 +77,11 @@ export function openDialog(style, title, ...content) {
   return dialog;
 }
 
+/** The answer to a question that the page has closed, and not the user. It is falsy, like that of Cancel. */
+export const DISPLACED = null;
+
 export function closeDialogs() {
-  for (const dialog of [...document.querySelectorAll("dialog[open]")].reverse()) dialog.close();
+  for (const dialog of [...document.querySelectorAll("dialog[open]")].reverse()) dialog.finish(DISPLACED);
 }
 
 export const buttonRow = (...buttons) => make("div", { class: "buttons" }, ...buttons);
@@ -84,32 +95,42 @@ export function ask(title, content, answers, cancelLabel = "Cancel") {
   return dialog.closed;
 }
 
-/** Ask for a name and pass it to `submit`. If that fails, the dialog stays open with the name and the reason. */
-export function askName({ title, label, name = "", selected = name.length, warning, submit }) {
+/**
+ * Ask for a name, and pass it to `submit` with a function that shows a sentence. If that fails, the dialog stays open with
+ * the name and the reason. Return the name once `submit` has succeeded, even if the user has closed the dialog meanwhile.
+ */
+export async function askName({ title, label, name = "", selected = name.length, warning, submit }) {
   const input = make("input", { value: name, required: true, autocomplete: "off", autocapitalize: "none", spellcheck: "false" });
   const problem = make("p", { class: "problem", role: "alert" });
   const confirm = make("button", { class: "primary" }, label);
-  const onsubmit = async (event) => {
-    event.preventDefault();
+  const show = (text) => (dialog.open ? (problem.textContent = text) : notify(text, { problem: true, owner: dialog }));
+  let submission;
+  const trySubmit = async () => {
     const typed = input.value.trim().normalize();
     confirm.disabled = true;
     try {
       if (typed.includes("/")) throw new Error("A name cannot contain a slash.");
       if (/^\.{0,2}$/.test(typed)) throw new Error("Please enter a name.");
-      await submit(typed);
-      dialog.finish(typed);
+      await submit(typed, show);
+      clearNotice(dialog);
+      dialog.close();
+      return typed;
     } catch (error) {
-      if (!dialog.open) report(error);
-      problem.textContent = error.message;
+      show(error.message);
       confirm.disabled = false;
       input.focus();
     }
+  };
+  const onsubmit = (event) => {
+    event.preventDefault();
+    submission = trySubmit();
   };
   const cancel = button({ label: "Cancel", run: () => dialog.close() });
   const form = make("form", { onsubmit }, make("label", {}, "Name", input), warning, problem, buttonRow(cancel, confirm));
   const dialog = openDialog("question", title, form);
   input.setSelectionRange(0, selected);
-  return dialog.closed;
+  await dialog.closed;
+  return submission;
 }
 
 /** Let the up and down arrows move the focus between the buttons in `container`. */

@@ -1,12 +1,26 @@
-// The dialog that asks for the folder to which entries are moved.
+// The dialogs that ask for a folder: for a new one, and for the one to which entries are moved.
 
 import { askName, buttonRow, moveWithArrows, openDialog } from "./dialogs.js";
 import { button, iconButton, make } from "./elements.js";
 import { linkWarning } from "./links.js";
 import { sortedByName } from "./order.js";
+import { performOne } from "./outcome.js";
 import { isFolder, parentOf } from "./paths.js";
 import * as server from "./server.js";
 import { described, printable } from "./wording.js";
+
+const creating = {
+  verb: "created",
+  send: async ([{ path }]) => void (await server.createFolder(path, true)),
+  look: async ([{ path }]) => (await server.look([path])).map((found) => ({ isDone: Boolean(found) })),
+};
+
+/** Create a folder in `parent` with a name that the user types. Return its path, or undefined. */
+export async function askNewFolder(parent) {
+  const submit = (typed, show) => performOne(creating, { path: `${parent}${typed}/` }, show);
+  const name = await askName({ title: "New folder", label: "Create", submit });
+  return name && `${parent}${name}/`;
+}
 
 /** Return the chosen folder, or undefined. */
 export function pickFolder(entries, start) {
@@ -22,8 +36,8 @@ export function pickFolder(entries, start) {
   let folder;
 
   async function createFolder() {
-    const name = await askName({ title: "New folder", label: "Create", submit: (typed) => server.createFolder(`${folder}${typed}/`) });
-    if (name) enter(`${folder}${name}/`);
+    const created = await askNewFolder(folder);
+    if (created && dialog.open) enter(created);
   }
 
   async function enter(path) {
@@ -41,7 +55,7 @@ export function pickFolder(entries, start) {
       }
       if (!folders.length) list.append(make("li", { class: "quiet" }, "There are no folders in here."));
       create.disabled = !listing.mayWrite;
-      confirm.disabled = !listing.mayWrite || path === start;
+      confirm.disabled = !listing.mayWrite || entries.every((entry) => parentOf(entry.path) === path);
     } catch (error) {
       if (folder === path) list.replaceChildren(make("li", { class: "problem", role: "alert" }, error.message));
     }

@@ -20,6 +20,7 @@ export class Grid {
   #rows = new Map();
   #cursor = 0; // the only row that Tab reaches; it exists even if it is out of sight, so that it keeps the focus
   #anchor = 0; // where a selection with Shift begins
+  #beforeRange = []; // the paths that were selected before that began
   #handlers;
   #asTiles = false;
   #across = 1; // the rows on a line
@@ -56,7 +57,7 @@ export class Grid {
     this.#entries = entries;
     this.#selected = new Set(this.selection.map(({ path }) => path));
     this.#cursor = found >= 0 ? found : position.id ? Math.max(0, Math.min(this.#cursor, entries.length - 1)) : 0;
-    this.#anchor = this.#cursor;
+    this.#dropAnchor();
     byId("grid").setAttribute("aria-rowcount", entries.length + 1);
     this.#arrange();
     scroller.scrollTop = isRearranged ? this.#topOf(this.#landmark) : position.top;
@@ -77,16 +78,23 @@ export class Grid {
 
   selectAll(selected) {
     this.#selected = new Set(selected ? this.#entries.map(({ path }) => path) : []);
+    this.#beforeRange = [...this.#selected];
     this.#selectionChanged();
   }
 
   toggle(entry) {
     if (!this.#selected.delete(entry.path)) this.#selected.add(entry.path);
-    this.#anchor = this.#cursor;
+    this.#dropAnchor();
     this.#selectionChanged();
   }
 
+  #dropAnchor() {
+    this.#anchor = this.#cursor;
+    this.#beforeRange = [...this.#selected];
+  }
+
   #selectRange() {
+    this.#selected = new Set(this.#beforeRange);
     const [first, last] = [this.#anchor, this.#cursor].sort((a, b) => a - b);
     for (const entry of this.#entries.slice(first, last + 1)) this.#selected.add(entry.path);
     this.#selectionChanged();
@@ -202,7 +210,7 @@ export class Grid {
       this.#moveTo(this.#cursor + (across ?? down * this.#across));
       this.focus(column);
       if (event.shiftKey) this.#selectRange();
-      else this.#anchor = this.#cursor;
+      else this.#dropAnchor();
     } else if (across) {
       this.focus(Math.max(0, Math.min(column + across, 2)));
     } else if (event.key === " " && event.target.matches("a")) {
@@ -230,7 +238,7 @@ function makeRow(entry, index) {
     // A long path is cut in its folders first, and then before its extension.
     cell("name", make("a", { href: entry.link, title: label, "aria-label": spoken, draggable: "false" },
       above && make("span", { class: "above" }, above), make("span", { class: "stem" }, stem), extension && make("span", {}, extension))),
-    cell("size", entry.files ? counted(entry.files, "file") : entry.size !== undefined && sizeText(entry.size)),
+    cell("size", entry.files !== undefined ? counted(entry.files, "file") : entry.size !== undefined && sizeText(entry.size)),
     cell("time", entry.time && make("span", { title: exactTimeText(entry.time) }, timeText(entry.time))),
     cell("more", entry.isDeleted
       ? make("button", { class: "plain", "aria-label": `Restore ${label}` }, make("span", {}, "Restore"))

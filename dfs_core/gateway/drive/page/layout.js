@@ -1,6 +1,7 @@
 // Whether a folder is shown as a list or as tiles, and the button that changes that.
 
 import { byId, icon } from "./elements.js";
+import { isFolder } from "./paths.js";
 import { forgetAll, store, stored } from "./storage.js";
 
 const CHOICE = "tiles "; // followed by a folder: whether the user wants tiles there
@@ -16,7 +17,12 @@ export const forgetLayouts = () => forgetAll(CHOICE);
 export function chooseLayout(view, onChange) {
   const entries = view.entries ?? [];
   // The first answer stays while the folder is open, so that an upload does not rearrange it under the finger.
-  if (entries.length && !view.searched) view.opensAsTiles ??= areManyPictures(entries);
+  // If the folder had no files, the first ones that arrive decide.
+  const files = entries.filter((entry) => !isFolder(entry.path));
+  if (view.entries && !view.searched) {
+    view.hadNoFiles ??= !files.length;
+    if (files.length) view.opensAsTiles ??= areManyPictures(view.hadNoFiles ? files : entries);
+  }
   view.choseTiles ??= stored(CHOICE + view.folder);
   const hasPictures = entries.some((entry) => entry.hasThumbnail);
   const asTiles = hasPictures && (view.choseTiles ?? (view.searched ? areManyPictures(entries) : view.opensAsTiles));

@@ -1,7 +1,8 @@
 // The dialogs in which a member shares a file or folder, and sees, resumes and ends their links, and the warning about links in other dialogs.
 
-import { ask, buttonRow, notify, openDialog, report } from "./dialogs.js";
+import { ask, buttonRow, clearNotice, notify, openDialog, report } from "./dialogs.js";
 import { button, iconButton, make } from "./elements.js";
+import { performOne } from "./outcome.js";
 import { isFolder, linkTo, parentOf } from "./paths.js";
 import * as server from "./server.js";
 import { counted, printable, quoted, sizeText, timeText, titleOf, untilText } from "./wording.js";
@@ -12,6 +13,36 @@ const PAUSE_RULE = "A link works again after Undo, a restore or renaming back, a
 const PREVIEW_ROWS = 100;
 
 const problemText = (error) => make("p", { class: "problem", role: "alert" }, error.message);
+
+const describe = ([{ path }]) => `the link to ${quoted(path)}`;
+const ownLinks = async () => (await server.links()).links;
+const findLink = async (id) => (await ownLinks()).find((link) => link.id === id);
+
+/** The action for an item {path, seconds}, which gets the `link`. */
+const sharing = {
+  verb: "created",
+  describe,
+  prepare: async ([item]) => (item.earlierIds = (await ownLinks()).map(({ id }) => id)),
+  send: async ([{ path, seconds }]) => [{ isDone: true, link: await server.share(path, seconds) }],
+  async look([{ path, earlierIds }]) {
+    const link = (await ownLinks()).find((each) => each.path === path && !earlierIds.includes(each.id));
+    return [{ isDone: Boolean(link), link }];
+  },
+};
+
+const ending = {
+  verb: "ended",
+  describe,
+  send: ([{ id }]) => server.unshare(id).then(() => undefined, (error) => (error.status === 404 ? undefined : Promise.reject(error))), // it had ended already
+  look: async ([{ id }]) => [{ isDone: !(await findLink(id)) }],
+};
+
+const resuming = {
+  verb: "resumed",
+  describe,
+  send: async ([{ id }]) => void (await server.resumeLink(id)),
+  look: async ([{ id }]) => [{ isDone: (await findLink(id))?.paused === false }],
+};
 
 function copy(link) {
   const done = () => notify("The link is copied.");
@@ -64,13 +95,21 @@ export async function showShare({ path }) {
     const choices = DAYS.map((days) =>
       make("label", {}, make("input", { type: "radio", name: "days", value: days, checked: days === USUAL_DAYS }), counted(days, "day")));
     const problem = make("p", { class: "problem", role: "alert", hidden: true });
+    const show = (text) => {
+      if (!dialog.open) notify(text, { problem: true, owner: dialog });
+      problem.textContent = text;
+      problem.hidden = false;
+    };
     const create = button({ label: "Create link", style: "primary", run: async () => {
+      const item = { path, seconds: body.querySelector(":checked").value * 86400 };
       create.disabled = true;
       try {
-        showLink(await server.share(path, body.querySelector(":checked").value * 86400));
+        await performOne(sharing, item, show);
+        if (dialog.open) showLink(item.link);
+        else notify(`The link to ${quoted(path)} was created. To see or end it, choose your name, then Your links.`, { lasting: true, owner: dialog });
       } catch (error) {
-        problem.textContent = error.message;
-        problem.hidden = create.disabled = false;
+        show(error.message);
+        create.disabled = false;
       }
     } });
     const duration = make("fieldset", {}, make("legend", {}, "The link works for"), ...choices);
@@ -110,17 +149,37 @@ export async function showLinks() {
   const close = button({ label: "Close", run: () => dialog.close() });
   const dialog = openDialog("links", "Your links", list, buttonRow(close));
 
-  async function end(link) {
-    await server.unshare(link.id).then(() => notify(`The link to ${quoted(link.path)} has ended.`), report);
-    await load();
+  /** Make a change of `link`, and return whether it is done. */
+  async function change(action, { id, path }) {
+    const show = (text) => notify(text, { problem: true, owner: id });
+    try {
+      await performOne(action, { id, path }, show);
+    } catch (error) {
+      show(error.message);
+      return false;
+    }
+    clearNotice(id);
+    return true;
+  }
+
+  /** The row keeps its place and its size, so that no other link moves under the finger. */
+  async function end(link, item) {
+    const buttons = item.querySelectorAll("button");
+    for (const one of buttons) one.disabled = true;
     close.focus();
+    if (await change(ending, link)) {
+      item.classList.add("ended");
+      item.querySelector("[role=status]").textContent = "This link has ended.";
+      if (!dialog.open) notify(`The link to ${quoted(link.path)} has ended.`);
+    } else {
+      for (const one of buttons) one.disabled = false;
+    }
   }
 
   async function resume(link) {
     try {
       if (!(await confirmResume(link))) return;
-      await server.resumeLink(link.id);
-      notify(`The link to ${quoted(link.path)} works again.`);
+      if (await change(resuming, link)) notify(`The link to ${quoted(link.path)} works again.`);
     } catch (error) {
       report(error);
     }
@@ -130,23 +189,24 @@ export async function showLinks() {
 
   function row(link) {
     const place = parentOf(link.path) && `in ${printable(parentOf(link.path).slice(0, -1))}`;
-    const ending = button({ label: "End", run: () => end(link) });
-    ending.ariaLabel = `End the link to ${titleOf(link.path)}`;
-    const resuming = button({ label: "Resume", run: () => resume(link) });
-    resuming.ariaLabel = `Resume the link to ${titleOf(link.path)}`;
+    const endButton = button({ label: "End", run: () => end(link, item) });
+    endButton.ariaLabel = `End the link to ${titleOf(link.path)}`;
+    const resumeButton = button({ label: "Resume", run: () => resume(link) });
+    resumeButton.ariaLabel = `Resume the link to ${titleOf(link.path)}`;
     const copying = link.url && iconButton({ label: `Copy the link to ${titleOf(link.path)}`, icon: "copy", run: () => copy(link) });
     const pause = link.resumable ? "Paused: something else has this name now" : "Paused until it is restored or renamed back";
-    return make("li", {},
+    const item = make("li", {},
       make("div", { class: "lines" },
-        make("span", {}, titleOf(link.path)), place && make("small", {}, place), make("small", {}, untilText(link.expires_ms)),
+        make("span", {}, titleOf(link.path)), place && make("small", {}, place), make("small", { role: "status" }, untilText(link.expires_ms)),
         link.paused && make("small", { class: "paused" }, pause)),
-      link.resumable ? resuming : copying,
-      ending);
+      link.resumable ? resumeButton : copying,
+      endButton);
+    return item;
   }
 
   async function load() {
     try {
-      const { links } = await server.links();
+      const links = await ownLinks();
       const none = make("li", { class: "quiet" }, "You have no links. To make one, choose ⋯ beside a name, then Share.");
       list.replaceChildren(...(links.length ? links.map(row) : [none]));
     } catch (error) {

@@ -1,6 +1,6 @@
 // The folder on screen: load it, follow the address, and keep heading, buttons, rows and preview in step with it.
 
-import * as changes from "./changes.js";
+import * as batches from "./batch.js";
 import { commandsFor, placeCommands } from "./commands.js";
 import { closeDialogs, notify, report, showMenu } from "./dialogs.js";
 import { button, byId, icon, iconButton, make, setText } from "./elements.js";
@@ -10,6 +10,7 @@ import { chooseLayout } from "./layout.js";
 import { filtered, sorted, watchHeadings } from "./order.js";
 import { foldersTo, isFolder, linkTo, parentOf, placeOf } from "./paths.js";
 import { openPreview } from "./preview.js";
+import { restore } from "./restores.js";
 import * as server from "./server.js";
 import { showRoom } from "./space.js";
 import { loadDeleted, loadFound } from "./subfolders.js";
@@ -17,6 +18,7 @@ import { visit } from "./visit.js";
 import { counted, printable, quoted, sizeText, timeText, titleOf } from "./wording.js";
 
 const TYPING_MS = 250;
+const SCROLLING_MS = 300; // Safari limits how often the history may change
 const BACK_PATIENCE_MS = 10_000; // only for a browser that does not go back at all; a busy one must not run into it
 const [filter, further, tools, placeholder] = ["filter", "further", "tools", "placeholder"].map(byId);
 const positions = new Map(); // by link, so that going back returns to the same row
@@ -24,6 +26,7 @@ let ownFolders = [];
 let loads = 0;
 let searching = new AbortController();
 let typing;
+let scrolling;
 let preview;
 let goingBack; // the browser goes back a moment later, and would then undo a step that was taken meanwhile
 
@@ -32,7 +35,7 @@ let goingBack; // the browser goes back a moment later, and would then undo a st
  * With `isDeep`, the filter searches the subfolders. `searched` is the text for which the drive has chosen the entries.
  */
 export let view = {};
-export const grid = new Grid({ onOpen: open, onMenu: showRowMenu, onRestore: (entry) => changes.restore([entry]), onSelect: drawTools });
+export const grid = new Grid({ onOpen: open, onMenu: showRowMenu, onRestore: (entry) => restore([entry], view.origin), onSelect: drawTools });
 
 /** Begin with the folders of a login, or with `undefined` forget everything about the last one. */
 export function reset(folders) {
@@ -42,6 +45,7 @@ export function reset(folders) {
   preview = undefined;
   closeDialogs();
   positions.clear();
+  if (folders && history.state?.position) positions.set(...history.state.position); // after a reload
   grid.show([]);
   document.title = "dfs";
   if (!folders) return;
@@ -78,6 +82,13 @@ export async function followAddress() {
   const asFolder = view.entries.some(({ path }) => path === `${file}/`);
   location.replace(linkTo(asFolder ? `${file}/` : folder));
   if (!asFolder) notify(`${quoted(file)} is not in this folder.`, { problem: true });
+}
+
+/** Keep the position in the history, where it outlasts a reload. */
+function notePosition() {
+  if (!view.entries || filter.value || placeOf(location.hash).folder !== view.folder) return;
+  const position = [linkTo(view.folder, view.deleted), { ...grid.position, filter: "", pages: view.pages }];
+  history.replaceState({ ...history.state, position }, "");
 }
 
 /** Load the place again. If that fails, the rows that are on screen stay. */
@@ -155,6 +166,7 @@ function draw(position) {
   const cut = view.deleted ? "newest" : "only the first";
   const all = view.more ? `${cut} ${total?.toLocaleString()}` : total && counted(total, view.searched ? "result" : "item");
   setText(byId("count"), !total ? "" : isFiltered ? `${shown.length.toLocaleString()} of ${total.toLocaleString()}` : all);
+  byId("reused").hidden = !view.maySee;
   further.hidden = !view.entries || !(view.deleted ? view.more : isFiltered);
   setText(further, view.deleted ? "Show older" : "Search subfolders");
   placeholder.replaceChildren(...(shown.length ? [] : explainEmptiness().filter(Boolean)));
@@ -167,8 +179,9 @@ function explainEmptiness() {
     return [...lines("warning", "This folder cannot be shown", view.error.message), again];
   }
   if (!view.entries) return [make("p", { class: "late" }, "Loading…")];
-  if (view.searched) return lines("search", `No name here or in a subfolder contains “${printable(view.searched)}”`);
+  if (view.searched && view.maySee !== false) return lines("search", `No name here or in a subfolder contains “${printable(view.searched)}”`);
   if (view.entries.length) return lines("search", `No name here contains “${printable(filter.value.trim())}”`);
+  if (view.deleted && !view.maySee) return lines("restore", "You cannot see deleted files here", "That needs an access key that may delete. Ask the person who runs dfs.");
   if (view.deleted) return lines("restore", "No deleted files", "Files that are deleted from this folder appear here for a while.");
   if (!view.folder) return lines("folder", "No folder is shared with you yet", "Ask the person who runs dfs for one.");
   const hint = matchMedia("(pointer: coarse)").matches ? "Add photos and files with Upload." : "Drop files or folders here, or choose Upload.";
@@ -308,10 +321,14 @@ further.onclick = async () => {
   await refresh(view.deleted ? undefined : { top: 0 });
   if (document.activeElement !== filter) grid.focus();
 };
-changes.events.addEventListener("change", (event) => afterChange(event).catch(report));
+batches.events.addEventListener("change", (event) => afterChange(event).catch(report));
 watchHeadings(() => view.deleted, () => {
   sort();
   draw({ top: 0 });
+});
+byId("scroller").addEventListener("scroll", () => {
+  clearTimeout(scrolling);
+  scrolling = setTimeout(notePosition, SCROLLING_MS);
 });
 // Back from the preview of a deleted file changes the history, but not the address.
 addEventListener("popstate", () => view.deleted && preview && followAddress());

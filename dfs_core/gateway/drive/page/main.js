@@ -1,18 +1,23 @@
 // Start the page: sign in, and connect the listing with the address, the uploads and the account's menu.
 
-import * as changes from "./changes.js";
+import * as batches from "./batch.js";
 import { clearNotice, notify, report, showMenu } from "./dialogs.js";
 import { byId, icon, make } from "./elements.js";
 import { showKeys } from "./keyboard.js";
 import { forgetLayouts } from "./layout.js";
 import { showLinks } from "./links.js";
 import * as listing from "./listing.js";
+import * as requests from "./requests.js";
+import { retryNow } from "./retries.js";
+import { watchSecondTaps } from "./second_taps.js";
 import * as server from "./server.js";
 import { clearSpace, showSpace } from "./space.js";
+import { adoptNotes, forgetNotes, keepNotes } from "./upload_notes.js";
+import { startUploadPanel } from "./upload_panel.js";
 import { forgetParts } from "./upload_parts.js";
-import { retryNow } from "./upload_retries.js";
 import { chosenSources, droppedSources } from "./upload_sources.js";
-import { endUploads, queue, startUploads, stopUploads } from "./uploads.js";
+import { uploadStates } from "./upload_states.js";
+import { dismissUploads, endUploads, startUploads, stopUploads } from "./uploads.js";
 import { visit } from "./visit.js";
 import { startVisit } from "./visit_page.js";
 import { printable, quoted } from "./wording.js";
@@ -23,7 +28,6 @@ let user; // the name of the last login, whose uploads may still be in the queue
 
 function showLogin(problem = "") {
   listing.reset();
-  clearNotice();
   clearSpace();
   byId("files").hidden = true;
   byId("login").hidden = false;
@@ -32,8 +36,12 @@ function showLogin(problem = "") {
 }
 
 function showFiles({ name, folders }) {
-  if (name !== user) endUploads();
+  if (name !== user) {
+    clearNotice(); // it names the files of another access key
+    endUploads(new Error("The session ended during the upload, and you have signed in with another access key."));
+  }
   user = name;
+  requests.actAs(name);
   form.reset();
   form.secret.type = "password";
   byId("user").textContent = printable(name);
@@ -43,6 +51,17 @@ function showFiles({ name, folders }) {
   byId("files").hidden = false;
   listing.reset(folders);
   retryNow();
+  adoptNotes();
+}
+
+/** While the form is shown, follow another tab that has signed in. All tabs share the cookie. */
+async function followOtherTab() {
+  const session = await server.currentSession().catch(() => undefined);
+  if (!session || byId("login").hidden) return;
+  const isOther = session.name !== user;
+  if (isOther) history.replaceState(null, "", "/");
+  showFiles(session);
+  if (isOther) notify(`You are now signed in as ${printable(user)}, as in another tab.`, { lasting: true });
 }
 
 async function start() {
@@ -51,7 +70,7 @@ async function start() {
   let refusal;
   if (token) await server.signInWithToken(token).catch((error) => (refusal = error));
   try {
-    showFiles(await server.session());
+    showFiles(await server.currentSession());
     if (refusal) notify(`That QR code did not work, so you are still signed in as ${printable(user)}.`);
   } catch (error) {
     showLogin(refusal?.message ?? (error.status === 401 ? "" : error.message));
@@ -67,7 +86,7 @@ async function signIn(event) {
     return showLogin(error.message);
   }
   try {
-    showFiles(await server.session());
+    showFiles(await server.currentSession());
   } catch (error) {
     showLogin(error.status === 401 ? "The browser did not keep the session. Allow cookies for this page." : error.message);
   }
@@ -75,7 +94,17 @@ async function signIn(event) {
 
 async function signOut() {
   if (!(await stopUploads())) return;
-  await server.signOut();
+  try {
+    await server.signOut();
+  } catch (error) {
+    // Only the answer removes the cookie, so there is no doubt.
+    return notify(`You are still signed in. ${error.message}`, { problem: true, commands: [{ label: "Try again", run: signOut }] });
+  }
+  user = undefined;
+  requests.actAs(undefined);
+  clearNotice();
+  dismissUploads();
+  forgetNotes();
   forgetParts();
   forgetLayouts();
   history.replaceState(null, "", "/");
@@ -101,21 +130,22 @@ function watchDrops() {
     if (!hasFiles(event)) return;
     event.preventDefault();
     overlay.hidden = true;
-    if (isAllowed()) startUploads(listing.view.folder, droppedSources(event.dataTransfer));
+    const { folder } = listing.view;
+    if (isAllowed()) droppedSources(event.dataTransfer).then((sources) => startUploads(folder, sources), report);
   });
 }
 
 /** Show uploaded files as they arrive, but load a large folder less often. */
 function watchUploads() {
   let [isDue, isRunning] = [false, false];
-  queue.addEventListener("stored", async () => {
+  uploadStates.addEventListener("stored", async () => {
     isDue = true;
     if (isRunning) return;
     isRunning = true;
     while (isDue) {
       isDue = false;
       await listing.refresh();
-      const factor = queue.isBusy ? 1 + (listing.view.entries?.length ?? 0) / 2000 : 0.2;
+      const factor = uploadStates.isBusy ? 1 + (listing.view.entries?.length ?? 0) / 2000 : 0.2;
       await new Promise((resolve) => setTimeout(resolve, REFRESH_MS * factor));
     }
     isRunning = false;
@@ -129,27 +159,33 @@ form.reveal.onchange = () => (form.secret.type = form.reveal.checked ? "text" : 
 byId("account").onclick = () => showMenu(`Signed in as ${printable(user)}`, [
   matchMedia("(any-hover: hover), (pointer: none)").matches && { label: "Keyboard", icon: "keyboard", run: showKeys },
   { label: "Your links", icon: "link", run: showLinks },
-  { label: "Sign out", icon: "leave", run: () => signOut().catch(report) },
+  { label: "Sign out", icon: "leave", run: signOut },
 ].filter(Boolean), byId("account"));
 for (const input of ["choose-files", "choose-folder"].map(byId)) {
+  let folder; // the session may end while the chooser is open
+  input.onclick = () => void ({ folder } = listing.view);
   input.onchange = () => {
-    if (input.files.length && listing.view.mayWrite) startUploads(listing.view.folder, chosenSources(input.files));
+    if (input.files.length) startUploads(listing.view.folder ?? folder, chosenSources(input.files));
     input.value = "";
   };
 }
-server.events.addEventListener("signedout", () => {
+requests.events.addEventListener("signedout", () => {
   if (byId("files").hidden) return;
   form.user.value = user;
   showLogin("Your session has ended. Please sign in again.");
+  followOtherTab();
 });
 addEventListener("hashchange", () => (location.hash.startsWith("#login=") ? start() : byId("files").hidden || listing.followAddress()));
-changes.events.addEventListener("change", showSpace);
+batches.events.addEventListener("change", showSpace);
 addEventListener("online", () => listing.refresh());
-document.addEventListener("visibilitychange", () => document.hidden || listing.refresh());
+document.addEventListener("visibilitychange", () => document.hidden || (byId("login").hidden ? listing.refresh() : followOtherTab()));
+watchSecondTaps();
 if (visit) {
   startVisit();
 } else {
   watchDrops();
   watchUploads();
+  startUploadPanel();
+  keepNotes();
   start();
 }

@@ -1,12 +1,17 @@
 // Sort and filter entries. The headings of the columns choose the order, and the browser remembers it.
 
+import { isFolder, splitExtension } from "./paths.js";
 import { store, stored } from "./storage.js";
 
 const STORED = "dfs-order";
-const byName = new Intl.Collator(undefined, { numeric: true }).compare;
+const byText = new Intl.Collator(undefined, { numeric: true }).compare;
 const headings = [...document.querySelectorAll("[data-sort]")];
 const orders = { files: { column: "name", sign: 1 }, deleted: { column: "time", sign: -1 } };
 Object.assign(orders.files, stored(STORED));
+
+// The extension counts last, so that "image.jpg" comes before "image (2).jpg".
+const stemOf = (entry) => (entry.stem ??= isFolder(entry.path) ? entry.label : splitExtension(entry.label)[0]);
+const byName = (a, b) => byText(stemOf(a), stemOf(b)) || byText(a.label, b.label);
 
 const folded = (text) => text.normalize("NFD").replace(/\p{M}/gu, "").toUpperCase(); // which makes ß equal to ss
 
@@ -17,7 +22,7 @@ export function filtered(entries, text) {
   return entries.filter((entry) => words.every((word) => (entry.folded ??= folded(entry.label)).includes(word)));
 }
 
-export const sortedByName = (entries) => [...entries].sort((a, b) => byName(a.label, b.label));
+export const sortedByName = (entries) => [...entries].sort(byName);
 
 /** Return the entries in the chosen order, and mark its heading. Existing folders come first. */
 export function sorted(entries, deleted) {
@@ -28,8 +33,8 @@ export function sorted(entries, deleted) {
     if (heading.dataset.sort === "time") heading.textContent = deleted ? "Deleted" : "Modified";
   }
   const rank = (entry) => (deleted || entry.path.endsWith("/") ? 0 : 1);
-  const compare = column === "name" ? (a, b) => byName(a.label, b.label) : (a, b) => (a[column] ?? 0) - (b[column] ?? 0);
-  return [...entries].sort((a, b) => rank(a) - rank(b) || sign * compare(a, b) || byName(a.label, b.label));
+  const compare = column === "name" ? byName : (a, b) => (a[column] ?? 0) - (b[column] ?? 0);
+  return [...entries].sort((a, b) => rank(a) - rank(b) || sign * compare(a, b) || byName(a, b));
 }
 
 export function watchHeadings(showsDeleted, onChange) {

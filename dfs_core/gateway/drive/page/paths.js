@@ -11,6 +11,14 @@ export const parentOf = (path) => path.replace(/[^/]+\/?$/, "");
 /** Return the rest of `path` below `folder`, whose accents may be stored in another form. */
 export const pathIn = (folder, path) => path.split("/").slice(partsOf(folder).length).join("/");
 
+export const isInside = (path, folder) => path.normalize().startsWith(folder.normalize());
+
+/** Return the entries that lie in no folder among `entries`. A search can find a folder and also a file in it. */
+export function outermost(entries) {
+  const paths = new Set(entries.map(({ path }) => path));
+  return entries.filter(({ path }) => !foldersTo(parentOf(path)).some((folder) => paths.has(folder)));
+}
+
 /** Return the folders from the top down to `folder`, without the top. */
 export const foldersTo = (folder) => partsOf(folder).map((_, at, parts) => `${parts.slice(0, at + 1).join("/")}/`);
 
@@ -52,8 +60,9 @@ export function freePath(path, isTaken) {
   }
 }
 
-/** Return the path from which `freePath` would have made this one. */
+/** Return the path from which `freePath` would have made this one and its number, or the path itself and 0. */
 export function unnumbered(path) {
   const [stem, extension] = splitExtension(nameOf(path));
-  return `${parentOf(path)}${stem.replace(/ \(\d+\)$/, "")}${extension}`;
+  const [, plain = stem, number = 0] = /^(.*) \((\d+)\)$/s.exec(stem) ?? [];
+  return [`${parentOf(path)}${plain}${extension}`, Number(number)];
 }

@@ -6,7 +6,7 @@ import { extensionOf, kindOf } from "./kinds.js";
 import { contentOf, isScaled, originalOf, stopLoading } from "./preview_content.js";
 import { visit } from "./visit.js";
 import { titleOf } from "./wording.js";
-import { resetZoom, watchZoom } from "./zoom.js";
+import { isZoomed, resetZoom, watchZoom } from "./zoom.js";
 
 const PREFETCH_BYTES = 12_000_000;
 const ZOOM_FOR_ORIGINAL = 1.5;
@@ -51,7 +51,9 @@ export function openPreview(files, index, { detail, commands, onShow }) {
     if (!navigator.connection?.saveData) lingering = setInterval(sharpenIfLoaded, ORIGINAL_AFTER_MS);
     stage.scrollTop = 0;
     ahead = undefined;
-    content.decode?.().then(() => content.isConnected && prefetch(files[index + direction]), () => {});
+    const fetchNext = () => content.isConnected && prefetch(files[index + direction]);
+    if (content.naturalWidth) fetchNext();
+    else content.addEventListener("load", fetchNext, { once: true });
     onShow?.(file);
   }
 
@@ -119,7 +121,7 @@ const isOnControls = ({ target, clientY }) =>
 function watchSwipes(stage, step) {
   let start;
   stage.addEventListener("touchstart", ({ touches }) => {
-    const isFree = touches.length === 1 && visualViewport.scale < 1.05 && !isOnControls(touches[0]);
+    const isFree = touches.length === 1 && visualViewport.scale < 1.05 && !isZoomed(stage) && !isOnControls(touches[0]);
     start = isFree ? touches[0] : undefined;
   }, { passive: true });
   stage.addEventListener("touchend", ({ changedTouches: [end] }) => {

@@ -1,20 +1,29 @@
 // The element that shows a file in a preview, or that says why there is none.
 
+import { download } from "./downloads.js";
 import { icon, make } from "./elements.js";
 import { extensionOf, kindOf } from "./kinds.js";
 import { Retries } from "./media_retries.js";
-import { contentUrl, download, previewUrl, readRange, refusalOf } from "./server.js";
+import { contentUrl, previewUrl, readRange, refusalOf } from "./server.js";
 import { sizeText, titleOf } from "./wording.js";
 
 const TEXT_BYTES = 256_000;
+const ADVANCE_S = 1;
+const [WEBP_FLAGS_AT, WEBP_EXIF, WEBP_ANIMATION] = [20, 0x08, 0x02];
 
-export function contentOf(file, retries = new Retries()) {
+/** A player goes on at `resumption`, which is {time, isPlaying} of the one that has failed. */
+export function contentOf(file, retries = new Retries(), resumption = undefined) {
   const [kind, src] = [kindOf(file.path), contentUrl(file)];
-  const onerror = ({ target }) => showFailure(target, file, retries);
+  const onerror = ({ target }) => {
+    // A player that has come further has had a new failure, and one that has not even begun has no position.
+    const hasAdvanced = target.currentTime > (resumption?.time ?? 0) + ADVANCE_S;
+    const reached = target.currentTime ? { time: target.currentTime, isPlaying: target.isWanted } : resumption;
+    showFailure(target, file, hasAdvanced ? new Retries() : retries, reached);
+  };
   if (file.size === 0) return substitute(file, "This file is empty.");
   if (kind === "picture") return pictureOf(file, onerror);
-  if (kind === "video") return videoOf(file, onerror);
-  if (kind === "audio") return playerOf("audio", file, { onerror });
+  if (kind === "video") return resumed(videoOf(file, onerror), resumption);
+  if (kind === "audio") return resumed(playerOf("audio", file, { onerror }), resumption);
   if (kind === "pdf") {
     // In a frame, phones show no page of a PDF or only the first.
     if (navigator.pdfViewerEnabled && !matchMedia("(pointer: coarse)").matches) return make("iframe", { src, title: titleOf(file.path) });
@@ -26,12 +35,12 @@ export function contentOf(file, retries = new Retries()) {
 }
 
 /** Put the reason in the place of an element that has failed, and try again if that may help. */
-async function showFailure(element, file, retries) {
+async function showFailure(element, file, retries, resumption) {
   if (!element.isConnected) return;
   const isPicture = kindOf(file.path) === "picture";
   const refusal = (await refusalOf(contentUrl(file))) ?? (isPicture ? await refusalOf(previewUrl(file)) : undefined);
   const pauseMs = retries.pauseAfter(refusal);
-  const tryAgain = (shown) => shown.isConnected && shown.replaceWith(contentOf(file, retries));
+  const tryAgain = (shown) => shown.isConnected && shown.replaceWith(contentOf(file, retries, resumption));
   if (pauseMs === 0) return tryAgain(element);
   const ownFault = isPicture ? "This browser cannot show this file." : "This browser cannot play this file.";
   const note = substitute(file, refusal?.message ?? ownFault);
@@ -41,6 +50,15 @@ async function showFailure(element, file, retries) {
 
 const playerOf = (tag, file, handlers) =>
   make(tag, { src: contentUrl(file), controls: true, playsinline: true, preload: "metadata", ...handlers });
+
+function resumed(player, { time, isPlaying } = {}) {
+  // A browser pauses a player that fails, so `paused` does not tell what the user wants.
+  player.onplay = () => void (player.isWanted = true);
+  player.onpause = () => void (player.isWanted &&= Boolean(player.error));
+  if (time) player.currentTime = time;
+  if (isPlaying) player.play().catch(() => undefined); // a phone may insist on a tap
+  return player;
+}
 
 /** A browser that lacks the codec of the picture, often HEVC, reports no error and plays only the sound. */
 function videoOf(file, onerror) {
@@ -74,9 +92,21 @@ export const originalOf = (file, onerror) => imageOf(file, { src: contentUrl(fil
 
 /** Return the picture at the size of a screen. If the drive cannot scale it, the browser may still show the original. */
 function pictureOf(file, onerror) {
+  if (file.hasThumbnail !== false && extensionOf(file.path) === "webp") return webpOf(file, onerror);
   if (!isScaled(file)) return originalOf(file, onerror);
   const showOriginal = ({ target }) => target.isConnected && target.replaceWith(originalOf(file, onerror));
   return imageOf(file, { src: previewUrl(file), "data-scaled": "", onerror: showOriginal });
+}
+
+/** Browsers ignore the rotation in the EXIF data of a WebP, so a still picture with such data is shown as the drive has turned it. */
+function webpOf(file, onerror) {
+  const image = imageOf(file, { onerror });
+  const show = (url) => image.onerror && (image.src = url); // unless `stopLoading` was called meanwhile
+  readRange(file, 0, WEBP_FLAGS_AT + 1).then((bytes) => {
+    const flags = String.fromCharCode(...bytes.subarray(12, 16)) === "VP8X" ? bytes[WEBP_FLAGS_AT] : 0;
+    show(flags & WEBP_EXIF && !(flags & WEBP_ANIMATION) ? previewUrl(file) : contentUrl(file));
+  }, () => show(contentUrl(file)));
+  return image;
 }
 
 function textOf(file) {
@@ -97,6 +127,6 @@ function textOf(file) {
 }
 
 function substitute(file, reason, action) {
-  action ??= make("button", { class: "primary", onclick: () => download(file) }, icon("download"), `Download (${sizeText(file.size)})`);
+  action ??= make("button", { class: "primary", onclick: () => download([file]) }, icon("download"), `Download (${sizeText(file.size)})`);
   return make("div", { class: "placeholder" }, icon(kindOf(file.path)), reason && make("p", {}, reason), action);
 }

@@ -1,79 +1,20 @@
 // The requests to the drive. Each change is conditional, so it fails rather than replace something that the user has not seen.
 
-import { make } from "./elements.js";
 import { extensionOf, kindOf } from "./kinds.js";
-import { isAddressable, isFolder, nameOf, parentOf, pathIn, urlOf } from "./paths.js";
+import { isAddressable, isFolder, parentOf, pathIn, urlOf } from "./paths.js";
+import { send, TAKEN } from "./requests.js";
 import { visit } from "./visit.js";
 
-export const PAGE_HEADER = { "X-Dfs-Page": "1" };
-const CHANGED = "Somebody has changed this file meanwhile. Look at it again first.";
-const TAKEN = "Something here already has this name.";
-const REASONS = {
-  0: "The drive does not answer. Check your connection.",
-  401: "Your session has ended. Please sign in again.",
-  404: "This is no longer here. Somebody may have moved or deleted it.",
-  409: "The folder is no longer here. Somebody may have moved or deleted it.",
-  412: CHANGED,
-  423: "Somebody has this open in a program. Try again when it is closed.",
-  502: "The drive does not answer.",
-  503: "The storage is not available at the moment. Try again in a minute.",
-  507: "The storage is full. Deleting files here does not help until the person who runs dfs frees their space. Ask them to make room.",
-};
-
-/**
- * Fires "signedout" when the drive no longer accepts the login, "ended" when it no longer accepts a visitor's link, and
- * "moved" when another machine has taken the shared address.
- */
-export const events = new EventTarget();
-
-let holder; // tells the machines of a shared address apart; undefined at any other address
-
-/** Note the header X-Dfs-Holder of an answer, which may be null. */
-export function noteHolder(mark) {
-  const before = holder;
-  holder = mark ?? holder;
-  if (before && before !== holder) events.dispatchEvent(new Event("moved"));
-}
-
-/** Find out whether the shared address has moved. A request that waits for the answer of a dead machine gets no error. */
-export function checkHolder() {
-  if (holder) session().catch(() => undefined);
-}
-
-/** A failed request, with a message for the user. The status is 0 if no answer came. A null reason selects the drive's text. */
-export class RequestError extends Error {
-  constructor(status, text = "", reasons = {}) {
-    super({ ...REASONS, ...reasons }[status] ?? (text.trim().slice(0, 300) || `The drive refused this (status ${status}).`));
-    this.status = status;
-    this.isTemporary = [0, 401, 408, 429].includes(status) || (status >= 500 && ![501, 507].includes(status));
-    this.isConflict = status === 412;
-    this.isNameTaken = this.message === TAKEN;
-    if (status === 401) events.dispatchEvent(new Event("signedout"));
-    if (status === 410 && visit) events.dispatchEvent(new CustomEvent("ended", { detail: this.message }));
-  }
-}
-
-// A proxy in front of the drive sends its errors as HTML, which is no sentence to show.
-export const sentenceOf = (type, text) => (type?.startsWith("text/plain") ? text : "");
-
-/** Return `reasons` for an answer with these headers. If only a quota or one machine is full, the drive's own text says so. */
-export const withRoom = (reasons, header) => (header("X-Dfs-Quota") || header("X-Dfs-Full") ? { ...reasons, 507: null } : reasons);
-
-async function send(method, url, { headers, body, signal, reasons, read = "text" } = {}) {
-  const lost = () => Promise.reject(new RequestError(0));
-  const response = await fetch(url, { method, body, signal, headers: { ...PAGE_HEADER, ...headers }, cache: "no-store" }).catch(lost);
-  noteHolder(response.headers.get("X-Dfs-Holder"));
-  if (response.ok && read === "headers") return response.headers;
-  if (response.ok) return response[read]().catch(lost);
-  const text = sentenceOf(response.headers.get("Content-Type"), await response.text().catch(lost));
-  throw new RequestError(response.status, text, withRoom(reasons, (name) => response.headers.get(name)));
-}
+const MOVE_REASONS = { 409: "Somebody has changed one of the folders meanwhile.", 412: TAKEN };
 
 const json = (url, reasons) => send("GET", url, { reasons, read: "json" });
 export const expecting = (etag) => (etag ? { "If-Match": etag } : { "If-None-Match": "*" });
 
 /** Return {name, folders} of the login. */
 export const session = () => json("/?session");
+
+/** Return the same for the browser's cookie, which another tab may have replaced. */
+export const currentSession = () => send("GET", "/?session", { read: "json", asAnyUser: true });
 
 const signIn = (authorization, refusal) =>
   send("POST", "/?login", { headers: { authorization }, reasons: { 401: refusal }, read: "json" });
@@ -112,6 +53,16 @@ export async function list(folder, { hidden = false } = {}) {
   return { entries: usable(entries, listing), mayWrite: listing.may_write, mayDelete: listing.may_delete, linkExpiry: listing.expires_ms };
 }
 
+/** Return all entries of a folder, or none if it does not exist. */
+export async function entriesIfAny(folder) {
+  try {
+    return (await list(folder, { hidden: true })).entries;
+  } catch (error) {
+    if (error.status === 404) return [];
+    throw error;
+  }
+}
+
 /** Return the first entries in a folder and its subfolders whose names match `text`, and whether there are `more`. */
 export async function search(folder, text, signal) {
   const found = await send("GET", urlOf(folder, `search=${encodeURIComponent(text)}`), { signal, read: "json" });
@@ -121,18 +72,36 @@ export async function search(folder, text, signal) {
   return { entries: usable(entries, found), more: found.more };
 }
 
-/** Return a page of what was deleted below a folder, and the cursor of the `next`. With `text`, the single files that match. */
+/** Return a page of what was deleted below a folder, the cursor of the `next`, and whether the login `maySee` any. With `text`, the single files that match. */
 export async function deleted(folder, text, cursor, signal) {
   const page = await send("GET", urlOf(folder, `trash=${cursor}&name=${encodeURIComponent(text)}`), { signal, read: "json" });
   const entries = page.entries.map(({ path, version, files, size, deleted_ms: time }) => ({ path, version, files, size, time }));
-  return { entries: usable(entries, page), next: page.next };
+  return { entries: usable(entries, page), next: page.next, maySee: page.may_see };
 }
 
 const sendSelection = (folder, entries, query) =>
   send("POST", urlOf(folder, query), { body: JSON.stringify(entries.map((entry) => pathIn(folder, entry.path))), read: "json" });
 
-/** Restore deleted files and folders. With the result of `remove` as `after`, earlier deletions stay deleted. */
-export const undelete = (entries, after) => sendSelection("", entries, `undelete&after=${after}`);
+/** Return the answer for each of `entries`, of which none may lie in another. */
+async function askAboutEach(entries, query) {
+  const answers = await sendSelection("", entries, query);
+  return entries.map(({ path }) => answers[path]);
+}
+
+/** Return what is at each path now: {etag} of a file, {files} of a folder, or null. */
+export const look = (paths) => askAboutEach(paths.map((path) => ({ path })), "look");
+
+/**
+ * Restore deleted files and folders, or with `checkOnly` find out what would return. The result for each entry is
+ * {files, folders, left_out, after, earlier}. A folder gets back its latest deletion, or all since the version `after`.
+ */
+export function undelete(entries, { after, isUndo, checkOnly }) {
+  const query = ["undelete", after !== undefined && `after=${after}`, isUndo && "undo", checkOnly && "check"];
+  return askAboutEach(entries, query.filter(Boolean).join("&"));
+}
+
+/** Return a number that separates the coming deletion of a folder from earlier ones. */
+export const undoMark = (folder) => json(urlOf(folder, "mark"));
 
 /** Return how many working links lead to the entries or into them: the login's `own`, and those of `others`. */
 export const countLinks = (entries) => sendSelection("", entries, "linked");
@@ -145,23 +114,20 @@ export const room = (folder) => json(urlOf(folder, "room"));
 
 export async function versions(path) {
   const found = await json(urlOf(path, "versions"));
-  return found.map(({ version, size, stored_ms: time, current }) => ({ path, version, size, time, current }));
+  return found.map(({ version, size, stored_ms: time, current, etag }) => ({ path, version, size, time, current, etag }));
 }
 
 /** Make a version the current one, in place of the file with `etag`. Without `etag`, the name must be free. */
 export const restore = ({ path, version }, etag) =>
   send("POST", urlOf(path, `restore=${version}`), { headers: expecting(etag), reasons: etag ? {} : { 412: TAKEN } });
 
-export const createFolder = (path) => send("MKCOL", urlOf(path), { reasons: { 405: TAKEN } });
+// The drive refuses a name that the user has typed if the page would hide it.
+export const createFolder = (path, isTyped = false) => send("MKCOL", urlOf(path, isTyped ? "shown" : ""), { reasons: { 405: TAKEN } });
 
-export const move = (path, target) =>
-  send("MOVE", urlOf(path), { headers: { Destination: urlOf(target), Overwrite: "F" }, reasons: { 412: TAKEN } });
+export const move = (path, target, isTyped = false) =>
+  send("MOVE", urlOf(path, isTyped ? "shown" : ""), { headers: { Destination: urlOf(target), Overwrite: "F" }, reasons: MOVE_REASONS });
 
-/** Delete a file or folder. For a folder, return a number that separates this deletion from earlier ones. */
-export async function remove({ path, etag }) {
-  const headers = await send("DELETE", urlOf(path), { headers: isFolder(path) ? {} : expecting(etag), read: "headers" });
-  return Number(headers.get("X-Dfs-After"));
-}
+export const remove = ({ path, etag }) => send("DELETE", urlOf(path), { headers: isFolder(path) ? {} : expecting(etag), reasons: { 409: null } });
 
 /** The drive ignores `etag`. It is there because a browser reuses any picture that the page has had under the same URL. */
 export const contentUrl = ({ path, version, etag }) => urlOf(path, version ? `version=${version}` : `etag=${encodeURIComponent(etag)}`);
@@ -170,18 +136,23 @@ const pictureUrl = (file, side) => contentUrl(file).replace("?", `?picture=${sid
 export const tileUrl = (file) => pictureUrl(file, 320);
 export const previewUrl = (file) => pictureUrl(file, 1600);
 
-
 /** Return the error with which the drive answers `url`, if any. A picture or video does not tell why it has failed. */
 export const refusalOf = (url) =>
   send("GET", url, { headers: rangeOf(0, 1), reasons: { 503: null } }).then(() => undefined, (error) => error);
 
-export const download = (file) => make("a", { href: contentUrl(file), download: nameOf(file.path) }).click();
+/** Return the URL of a file, or throw the error with which its download would begin. */
+export async function checkedContentUrl(file) {
+  const refusal = await refusalOf(contentUrl(file));
+  if (refusal && refusal.status !== 416) throw refusal; // an empty file has no first byte
+  return contentUrl(file);
+}
 
-/** Download entries that lie below `folder` as one ZIP archive. */
-export async function downloadArchive(folder, entries) {
-  let href = urlOf(entries[0].path, "zip");
-  if (entries.length > 1) href = urlOf(folder, `zip=${(await sendSelection(folder, entries, "zip")).selection}`);
-  make("a", { href, download: "" }).click();
+/** Return the URL of a ZIP archive with entries that lie below `folder`, or throw the reason why there is none. */
+export async function checkedArchiveUrl(folder, entries) {
+  let url = urlOf(entries[0].path, "zip");
+  if (entries.length > 1) url = urlOf(folder, `zip=${(await sendSelection(folder, entries, "zip")).selection}`);
+  await send("GET", `${url}&check`);
+  return url;
 }
 
 const rangeOf = (start, count) => ({ Range: `bytes=${start}-${start + count - 1}` });

@@ -5,9 +5,8 @@ export const stored = (name) => withStorage((storage) => JSON.parse(storage.getI
 export const store = (name, value) => withStorage((storage) => storage.setItem(name, JSON.stringify(value)));
 export const forget = (name) => withStorage((storage) => storage.removeItem(name));
 
-export function forgetAll(prefix) {
-  for (const name of withStorage(Object.keys) ?? []) if (name.startsWith(prefix)) forget(name);
-}
+export const namesWith = (prefix) => (withStorage(Object.keys) ?? []).filter((name) => name.startsWith(prefix));
+export const forgetAll = (prefix) => namesWith(prefix).forEach(forget);
 
 function withStorage(use) {
   try {

@@ -1,9 +1,9 @@
 // Upload a large file in parts, so that an interruption costs at most one of them.
 // The browser's storage notes the parts that have arrived. After a reload, those with the same checksum are not sent again.
 
+import { persistently } from "./retries.js";
 import { forget, forgetAll, store, stored } from "./storage.js";
 import * as requests from "./upload_requests.js";
-import { persistently } from "./upload_retries.js";
 
 const PART_BYTES = 16 * 2 ** 20;
 const PARTS_MAX = 10000;
@@ -48,7 +48,7 @@ export class PartUpload {
   }
 
   async #continue(attempt, signal, onProgress) {
-    this.#upload ??= { ...(await attempt(() => requests.begin(this.#job))), parts: [] };
+    this.#upload ??= { ...(await attempt(() => requests.begin(this.#job, signal))), parts: [] };
     const upload = this.#upload;
     let sent = 0;
     for (const [at, slice] of this.#slices.entries()) {
@@ -68,7 +68,7 @@ export class PartUpload {
   /** Read the file again, because a browser notices a change at best by its date. */
   async #checkUnchanged(signal) {
     for (const [at, slice] of this.#slices.entries()) {
-      if ((await requests.checksumOf(slice, signal)) !== this.#upload.parts[at].checksum) throw new Error(requests.SOURCE_CHANGED);
+      if ((await requests.checksumOf(slice, signal)) !== this.#upload.parts[at].checksum) throw requests.sourceChanged();
     }
   }
 

@@ -1,6 +1,6 @@
 // Decide where each uploaded file goes. A file replaces another only if the user has seen that one and agreed.
 
-import { ask } from "./dialogs.js";
+import { ask, DISPLACED } from "./dialogs.js";
 import { make } from "./elements.js";
 import { freePath, isFolder, parentOf, unnumbered } from "./paths.js";
 import * as server from "./server.js";
@@ -10,6 +10,7 @@ import { counted, printable, quoted, sizeText, timeText } from "./wording.js";
 
 const NAMED_CONFLICTS = 50;
 const COMPARED_AT_ONCE = 3;
+export const SAME_CONTENT = { text: "same content" };
 
 /** A map in which composed and decomposed accents name the same path, as they do in the drive. */
 class ByPath extends Map {
@@ -25,12 +26,12 @@ export async function hasArrived({ path, file }, attempt) {
 }
 
 /**
- * Return the jobs for `sources` in `folder`: {folder, path, file}, with {etag} of the file to replace, if any, with
- * {twin} if a file with its content is there, and with an {error} if that cannot be told.
+ * Return the plan for each of the `chosen` jobs in `folder`, or undefined if the user cancels. A plan has the {path} to which
+ * the job goes, with {etag} of the file to replace, if any, with a {reason} to skip it, or with an {error}.
  * `attempt` runs the requests, and `onProgress` gets the number of files that are left to compare.
  */
-export async function planUploads(folder, sources, attempt, onProgress) {
-  const jobs = sources.map(({ path, file }) => ({ folder, path: folder + path, file }));
+export async function planUploads(folder, chosen, attempt, onProgress) {
+  const jobs = chosen.map(({ path, file }) => ({ folder, path, file }));
   const existing = await attempt(() => entriesAround(folder, jobs));
   const planned = new ByPath(jobs.map((job) => [job.path, job]));
   const rename = (job) => {
@@ -53,16 +54,20 @@ export async function planUploads(folder, sources, attempt, onProgress) {
   // A file that is chosen alone gets the question even if both were kept earlier, so that it can still replace the other.
   const isSettled = (job) => job.error || !existing.has(job.path) || (files.length > 1 ? job.twin : keepsName(job));
   const conflicts = files.filter((job) => !isSettled(job));
-  const answer = conflicts.length ? await askAbout(conflicts, existing, jobs.length) : "skip";
-  if (!answer) return [];
-  if (answer === "both") conflicts.filter((job) => !job.twin).forEach(rename);
-  if (answer === "replace") {
-    for (const job of conflicts) {
-      const { path, etag } = existing.get(job.path);
-      Object.assign(job, { path, etag, twin: undefined });
-    }
+  const answer = conflicts.length ? await attempt(() => askAbout(conflicts, existing, jobs.length)) : "skip";
+  if (!answer) return undefined;
+  for (const job of conflicts) {
+    const { path, etag } = existing.get(job.path);
+    if (answer === "replace") Object.assign(job, { path, etag, twin: undefined });
+    else if (answer === "skip") job.isDeclined = true;
+    else if (!job.twin) rename(job);
   }
-  return jobs.filter((job) => job.etag || job.twin || job.error || !existing.has(job.path));
+  return new Map(jobs.map((job, at) => [chosen[at], { path: job.path, etag: job.etag, error: job.error, reason: reasonToSkip(job) }]));
+}
+
+function reasonToSkip({ path, twin, isDeclined }) {
+  if (twin) return twin.path.normalize() === path.normalize() ? SAME_CONTENT : { text: `already here as ${quoted(twin.path)}` };
+  return isDeclined && { text: "a different file has this name", isDeclined };
 }
 
 /** Give each job the first of its `candidates` that has its content as `twin`. */
@@ -79,7 +84,7 @@ async function findTwins(jobs, candidates, attempt, onProgress) {
         }
       } catch (error) {
         if (error.name === "AbortError") throw error;
-        job.error = Object.assign(error, { isConflict: true }); // so that Retry plans this job again
+        job.error = error;
       }
       onProgress(--left);
     }
@@ -87,12 +92,17 @@ async function findTwins(jobs, candidates, attempt, onProgress) {
   await Promise.all(Array.from({ length: COMPARED_AT_ONCE }, compareRemaining));
 }
 
-/** Return the entries such as "a (2).txt", by the path without the number. Those that an upload may replace do not count. */
+/**
+ * Return the entries such as "a (2).txt" that an earlier upload may have named, by the path without the number.
+ * It does so only if that path is taken, and counts up from 2, so "Budget (2026).xlsx" is a name of its own.
+ * Entries that this upload may replace do not count.
+ */
 function numberedCopies(existing, planned) {
   const copies = new ByPath();
   for (const entry of existing.values()) {
-    const path = unnumbered(entry.path);
-    if (path === entry.path || planned.has(entry.path)) continue;
+    const [path, number] = unnumbered(entry.path);
+    const isTaken = existing.has(path) || existing.has(`${path}/`);
+    if (number < 2 || number > existing.size + 1 || !isTaken || planned.has(entry.path)) continue;
     if (!copies.has(path)) copies.set(path, []);
     copies.get(path).push(entry);
   }
@@ -106,11 +116,7 @@ async function entriesAround(top, jobs) {
   const existing = new ByPath();
   const folders = [top];
   for (const folder of folders) {
-    const listing = await server.list(folder, { hidden: true }).catch((error) => {
-      if (error.status === 404) return { entries: [] };
-      throw error;
-    });
-    for (const entry of listing.entries) {
+    for (const entry of await server.entriesIfAny(folder)) {
       existing.set(entry.path, entry);
       if (isFolder(entry.path) && wanted.has(entry.path)) folders.push(entry.path);
     }
@@ -118,7 +124,8 @@ async function entriesAround(top, jobs) {
   return existing;
 }
 
-function askAbout(conflicts, existing, total) {
+/** Return the user's answer. If Back or the end of the session closes the question, this throws, so that it is asked again. */
+async function askAbout(conflicts, existing, total) {
   const facts = (size, time) => (time ? `${sizeText(size)}, ${timeText(time)}` : sizeText(size));
   const rows = conflicts.slice(0, NAMED_CONFLICTS).map(({ folder, path, file }) => {
     const old = existing.get(path);
@@ -126,7 +133,7 @@ function askAbout(conflicts, existing, total) {
     return make("li", { class: "lines" }, make("span", {}, printable(path.slice(folder.length))), ...lines.map((line) => make("small", {}, line)));
   });
   if (conflicts.length > rows.length) rows.push(make("li", { class: "quiet" }, `and ${(conflicts.length - rows.length).toLocaleString()} more`));
-  return ask(
+  const answer = await ask(
     conflicts.length === 1 ? `A different ${quoted(conflicts[0].path)} is already here` : `${counted(conflicts.length, "different file")} with these names are already here`,
     [make("ul", { class: "choices" }, ...rows), make("p", { class: "quiet" }, "A replaced file stays under “Versions” for a while.")],
     [
@@ -135,4 +142,6 @@ function askAbout(conflicts, existing, total) {
       { label: "Keep both", value: "both", style: "primary" },
     ].filter(Boolean),
   );
+  if (answer === DISPLACED) throw Object.assign(new Error("The upload needs your answer."), { isTemporary: true });
+  return answer;
 }

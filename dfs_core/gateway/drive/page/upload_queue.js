@@ -1,118 +1,130 @@
-// Send the planned uploads, a few at a time. A job's `state` is waiting, sending, done, skipped or failed.
-// While a job that is being sent waits for its next attempt, `obstacle` is the temporary error.
+// Send the planned uploads, a few at a time. A job that may have been stored counts as failed only after a look.
 
-import { foldersTo, isFolder, parentOf } from "./paths.js";
+import { untilEnded } from "./outcome.js";
+import { foldersTo, isFolder, nameOf, parentOf } from "./paths.js";
+import { loginSignal } from "./requests.js";
+import { persistently } from "./retries.js";
 import * as server from "./server.js";
 import { needsParts, PartUpload } from "./upload_parts.js";
-import { hasArrived } from "./upload_plan.js";
+import { hasArrived, SAME_CONTENT } from "./upload_plan.js";
 import { sendWhole } from "./upload_requests.js";
-import { persistently } from "./upload_retries.js";
+import { uploadStates } from "./upload_states.js";
+import { printable } from "./wording.js";
 
 const AT_ONCE = 3; // browsers open six connections to a server, and browsing needs some
 
-export class UploadQueue extends EventTarget {
-  jobs = [];
-  #next = 0; // no job before this one is waiting
-  #sending = 0;
-  #folders = new Map();
+const sending = new Map(); // the AbortController of each job that is being sent
+const folders = new Map(); // the promise of each folder that is being created, or was
+let waiting = []; // the last one is next
 
-  get isBusy() { return this.#sending > 0; }
-  get failed() { return this.jobs.filter((job) => job.state === "failed"); }
+export function enqueue(jobs) {
+  for (const job of jobs) uploadStates.set(job, { state: "waiting", sent: 0, error: undefined });
+  waiting = [...[...jobs].reverse(), ...waiting];
+  folders.clear();
+  advance();
+}
 
-  add(jobs) {
-    if (!this.isBusy) this.#keep((job) => job.state === "failed");
-    this.#folders.clear();
-    for (const job of jobs) {
-      const state = job.error ? "failed" : job.twin ? "skipped" : "waiting";
-      this.jobs.push(Object.assign(job, { state, size: job.file?.size ?? 0, sent: 0 }));
-    }
-    this.#advance();
+/** Stop a job that is waiting or being sent. Unless it turns out to be stored, it fails with `error`. */
+export function interrupt(job, error) {
+  if (job.state === "waiting") uploadStates.fail(job, error);
+  sending.get(job)?.abort(error);
+}
+
+function advance() {
+  while (sending.size < AT_ONCE && waiting.length) {
+    const job = waiting.pop();
+    if (job.state === "waiting") job.ended = run(job);
   }
+}
 
-  retry(jobs) {
-    for (const job of jobs) Object.assign(job, { state: "waiting", sent: 0, error: undefined });
-    this.#folders.clear();
-    this.#next = 0;
-    this.#advance();
+async function run(job) {
+  const controller = new AbortController();
+  const { signal } = controller;
+  const login = loginSignal();
+  const attempt = (request) => persistently(request, signal, (obstacle) => uploadStates.set(job, { obstacle }));
+  sending.set(job, controller);
+  uploadStates.set(job, { state: "sending" });
+  try {
+    if (await send(job, attempt, signal)) markDone(job);
+    else uploadStates.set(job, { state: "skipped", reason: SAME_CONTENT });
+  } catch (error) {
+    if (!signal.aborted) uploadStates.fail(job, error);
+    else if (job.requestId) job.looked = lookAfterStop(job, signal.reason, login);
+    else uploadStates.fail(job, signal.reason);
   }
+  sending.delete(job);
+  advance();
+}
 
-  /** Forget jobs, interrupt those that are being sent, and remove their parts from the drive. */
-  async remove(jobs) {
-    const removed = new Set(jobs);
-    this.#keep((job) => !removed.has(job));
-    for (const job of removed) job.abort?.abort();
-    this.#advance();
-    await Promise.all(jobs.filter((job) => job.parts).map((job) => job.ended.then(() => job.parts.discard())));
+const markDone = (job) => uploadStates.set(job, { state: "done", sent: job.size, error: undefined });
+
+/** Return whether the job has stored its file, and false if another upload was faster with the same content. */
+async function send(job, attempt, signal) {
+  for (const folder of foldersTo(isFolder(job.path) ? job.path : parentOf(job.path))) {
+    if (folder.length > job.folder.length) await attempt(() => unlessAborted(create(folder), signal));
   }
-
-  /** Put new jobs in the place of failed ones. The parts of a file stay if it still goes to the same path. */
-  replace(failed, jobs) {
-    for (const old of failed.filter((job) => job.parts)) {
-      if (jobs.some((job) => job.path === old.path && !job.twin)) old.parts = undefined;
-    }
-    this.remove(failed);
-    this.add(jobs);
+  if (!job.file) return true;
+  const onProgress = (sent) => uploadStates.set(job, { sent });
+  if (needsParts(job.file)) job.parts ??= new PartUpload(job);
+  try {
+    if (job.parts) await job.parts.send(attempt, signal, onProgress);
+    else await attempt(() => sendWhole(job, signal, onProgress));
+  } catch (error) {
+    // If only an answer was lost, the next attempt is refused because of the job's own file.
+    const mayBeOwn = Boolean(job.requestId);
+    if (signal.aborted || !(error.isConflict || mayBeOwn) || !(await look(job, attempt))) throw error;
+    await job.parts?.discard();
+    return mayBeOwn;
   }
+  return true;
+}
 
-  #keep(isKept) {
-    this.jobs = this.jobs.filter(isKept);
-    this.#next = 0;
+/** Return whether the job's file is stored. */
+async function look(job, attempt) {
+  if (job.requestId) await untilEnded(job.requestId, attempt);
+  const isStored = await hasArrived(job, attempt);
+  job.requestId = undefined;
+  return isStored;
+}
+
+/** Settle a job that was interrupted while the drive may have been storing it. `login` is the signal of its login. */
+async function lookAfterStop(job, error, login) {
+  uploadStates.set(job, { state: "unknown", sent: 0, error });
+  const attempt = (request) => persistently(request, loginSignal());
+  try {
+    if (login.aborted) await attempt(() => server.list(job.folder)); // another access key may not see the folder
+    const isStored = await look(job, attempt);
+    if (job.state !== "unknown") return; // the user has retried it meanwhile
+    if (isStored) markDone(job);
+    else uploadStates.fail(job, error);
+  } catch {
+    // The job stays unknown, and the panel says so.
   }
+}
 
-  #advance() {
-    for (; this.#sending < AT_ONCE && this.#next < this.jobs.length; this.#next++) {
-      const job = this.jobs[this.#next];
-      if (job.state === "waiting") job.ended = this.#run(job);
-    }
-    this.dispatchEvent(new Event("change"));
+/** Several jobs wait for one folder, so one that is stopped leaves the request running. */
+function unlessAborted(promise, signal) {
+  return new Promise((resolve, reject) => {
+    signal.addEventListener("abort", () => reject(signal.reason));
+    promise.then(resolve, reject);
+  });
+}
+
+function create(folder) {
+  if (!folders.has(folder)) {
+    const creation = createUnlessThere(folder);
+    folders.set(folder, creation);
+    creation.catch(() => folders.get(folder) === creation && folders.delete(folder));
   }
+  return folders.get(folder);
+}
 
-  async #run(job) {
-    this.#sending++;
-    Object.assign(job, { state: "sending", abort: new AbortController() });
-    try {
-      await this.#send(job);
-      Object.assign(job, { state: "done", sent: job.size });
-      this.dispatchEvent(new Event("stored"));
-    } catch (error) {
-      Object.assign(job, { state: "failed", sent: 0, error });
-    }
-    this.#sending--;
-    this.#advance();
-  }
-
-  async #send(job) {
-    const { signal } = job.abort;
-    const attempt = (request) => persistently(request, signal, (obstacle) => this.#update(job, { obstacle }));
-    const onProgress = (sent) => this.#update(job, { sent });
-    for (const folder of foldersTo(isFolder(job.path) ? job.path : parentOf(job.path))) {
-      if (folder.length > job.folder.length) await attempt(() => this.#create(folder));
-    }
-    if (!job.file) return;
-    if (needsParts(job.file)) job.parts ??= new PartUpload(job);
-    try {
-      if (job.parts) await job.parts.send(attempt, signal, onProgress);
-      else await attempt(() => sendWhole(job, signal, onProgress));
-    } catch (error) {
-      // If only the answer was lost, the next attempt finds the name taken by its own file.
-      if (!error.isConflict || !(await hasArrived(job, attempt))) throw error;
-      await job.parts?.discard();
-    }
-  }
-
-  #update(job, values) {
-    Object.assign(job, values);
-    this.dispatchEvent(new Event("change"));
-  }
-
-  #create(folder) {
-    if (!this.#folders.has(folder)) {
-      this.#folders.set(folder, server.createFolder(folder).catch((error) => {
-        if (error.isNameTaken) return;
-        this.#folders.delete(folder);
-        throw error;
-      }));
-    }
-    return this.#folders.get(folder);
+async function createUnlessThere(folder) {
+  try {
+    await server.createFolder(folder);
+  } catch (error) {
+    if (!error.isNameTaken) throw error;
+    const [found] = await server.look([folder]);
+    if (!found) throw new Error(`A file has the name of the folder “${printable(nameOf(folder))}”. Rename that file, and retry.`);
   }
 }

@@ -1,6 +1,7 @@
 // Collect what the user has chosen or dropped. A source is {path, file}; a folder has no file, and its path is relative.
 
-const chosenPath = (file) => (file.webkitRelativePath || file.name).normalize();
+/** Chromium turns a backslash in the name into a slash of the relative path. */
+const chosenPath = ({ name, webkitRelativePath }) => (webkitRelativePath.slice(0, -name.length) + name).normalize();
 
 export const chosenSources = (files) => [...files].map((file) => ({ path: chosenPath(file), file }));
 

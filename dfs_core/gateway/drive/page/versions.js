@@ -1,38 +1,39 @@
 // The dialog with the earlier versions of a file.
 
-import { buttonRow, notify, openDialog, report } from "./dialogs.js";
+import { Batch } from "./batch.js";
+import { buttonRow, openDialog } from "./dialogs.js";
+import { download } from "./downloads.js";
 import { button, iconButton, make } from "./elements.js";
 import { openPreview } from "./preview.js";
 import * as server from "./server.js";
 import { exactTimeText, quoted, sizeText } from "./wording.js";
 
-/** Show the versions of a file. Return whether the user has restored one. */
-export async function showVersions(file, mayRestore) {
+/** Return the action for an item {path, version, etag, time}. It replaces only the file with the ETag `current`. */
+const restoringOver = (current) => ({
+  verb: "restored",
+  activity: "Restoring",
+  send: async ([version]) => void (await server.restore(version, current)),
+  look: async ([{ path, etag }]) => (await server.look([path])).map((found) => ({ isDone: found?.etag === etag })),
+  detail: ([{ time }]) => ` to the version of ${exactTimeText(time)}`,
+});
+
+export function showVersions(file, mayRestore) {
   const list = make("ul", { class: "choices" }, make("li", { class: "quiet" }, "Loading…"));
   const hint = make("p", { class: "quiet" });
   const close = button({ label: "Close", run: () => dialog.close() });
   const dialog = openDialog("versions", `Versions of ${quoted(file.path)}`, hint, list, buttonRow(close));
   let preview;
-  let restoring;
+  let current; // the version that this list shows as current; the folder's listing may be older
 
   async function restore(version) {
-    try {
-      await server.restore(version, file.etag);
-      preview?.close();
-      dialog.close();
-      await dialog.closed;
-      notify(`Restored ${quoted(file.path)} to the version of ${exactTimeText(version.time)}.`);
-      return true;
-    } catch (error) {
-      restoring = undefined;
-      report(error);
-      return false;
-    }
+    preview?.close();
+    dialog.close();
+    await dialog.closed;
+    await new Batch(restoringOver(current?.etag), [{ ...version }]).run();
   }
 
-  const downloadOf = (version) => ({ label: "Download this version", icon: "download", run: () => server.download(version) });
-  const restoreOf = (version) => mayRestore && !version.current &&
-    { label: "Restore", icon: "restore", run: () => (restoring ??= restore(version)) };
+  const downloadOf = (version) => ({ label: "Download this version", icon: "download", run: () => download([version]) });
+  const restoreOf = (version) => mayRestore && !version.current && { label: "Restore", icon: "restore", run: () => restore(version) };
   const detail = (version) => `${version.current ? "Current version" : "Version"} of ${exactTimeText(version.time)}`;
   const commands = (version) => [{ ...downloadOf(version), label: "Download" }, restoreOf(version)].filter(Boolean);
 
@@ -47,12 +48,11 @@ export async function showVersions(file, mayRestore) {
   }
 
   server.versions(file.path).then((versions) => {
+    current = versions.find((version) => version.current);
     hint.textContent = versions.length > 1
       ? "Choose a version to look at it. If you restore one, the current version stays in this list."
       : "This file has no earlier versions.";
     list.replaceChildren(...versions.map(row));
     list.querySelector("button")?.focus();
   }, (error) => list.replaceChildren(make("li", { class: "problem", role: "alert" }, error.message)));
-  await dialog.closed;
-  return Boolean(await restoring);
 }

@@ -3,6 +3,7 @@
 import { button, byId, icon, make } from "./elements.js";
 import * as listing from "./listing.js";
 import { isFolder, linkTo } from "./paths.js";
+import { events } from "./requests.js";
 import * as server from "./server.js";
 import { visit } from "./visit.js";
 import { untilText } from "./wording.js";
@@ -19,7 +20,7 @@ function showFailure(text) {
 
 export async function startVisit() {
   document.body.classList.add("visit");
-  server.events.addEventListener("ended", ({ detail }) => showFailure(detail));
+  events.addEventListener("ended", ({ detail }) => showFailure(detail));
   // The address of the same link with another secret differs only in its fragment, so the browser does not load it.
   addEventListener("hashchange", () => location.hash.split("/")[0] === `#${visit.secret}` || location.reload());
   let shared;

@@ -14,6 +14,7 @@ export const printable = (name) => name.replace(/[\p{Cc}\u202a-\u202e\u2066-\u20
 
 export const titleOf = (path) => printable(nameOf(path)) || (visit ? "Shared with you" : "All files");
 export const quoted = (path) => `“${titleOf(path)}”`;
+export const capitalized = (text) => text.replace(/^[a-z]/, (letter) => letter.toUpperCase());
 export const counted = (count, noun) => `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
 
 /** Return the name of a single entry, and otherwise their number. */

@@ -1,4 +1,4 @@
-// Repeat the requests of uploads after temporary errors, for as long as the page is open.
+// Repeat requests after temporary errors, for as long as the page is open.
 
 import * as server from "./server.js";
 
@@ -51,3 +51,6 @@ function pause(error, ms, signal) {
     if (error.status !== 401) setTimeout(end, ms); // only the user can bring a login back
   });
 }
+
+addEventListener("online", retryNow);
+document.addEventListener("visibilitychange", () => document.hidden || retryNow());
