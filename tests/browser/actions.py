@@ -22,7 +22,7 @@ _ITEMS = r"(?:(?:[Tt]he link to )?“[^”]*”|(\d+) items?)"
 
 
 class Tally(NamedTuple):
-    """How many selected items are `done`, `undone` or `unknown`, and how many files a partly changed folder has `left`."""
+    """How many selected items are `done`, `undone` or `unknown`, and the files `left` in a partly changed folder."""
 
     done: int = 0
     undone: int = 0
@@ -262,7 +262,8 @@ class NewFolder(OneChange):
         """The page reports a success by closing the dialog, and listing the new name."""
         words = await super().words()
         listed = "!document.querySelector('dialog') && [...document.querySelectorAll('#rows a')].map(a => a.title)"
-        return words.strip() or ("listed: new" if {"new", "new.txt"} & {*await self.page.value(listed) or ()} else "")
+        names = await self.page.value(listed) or ()
+        return words.strip() or ("listed: new" if "new" in names or "new.txt" in names else "")
 
     async def interfere(self) -> None:
         await self.world.put("from/new", data=THEIRS)

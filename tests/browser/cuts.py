@@ -6,15 +6,16 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from dfs_core.client import AccessKey, Client
+from dfs_core.encoding.admin_messages import MarkKeyRemoved
 from dfs_core.encoding.control_messages import CopyKey, RemoveKeys, StoreFile, StoreFiles
-from dfs_core.encoding.link_messages import EndLink, ResumeLink, SharePath
+from dfs_core.encoding.link_messages import CreateLink, EndLink, ResumeLink
 from tests.support.drive import serving
 from tests.support.weak_link import WeakLink, weak_link
 from tests.world import World
 
 from .file_page import FilePage
 
-CHANGES = (CopyKey, RemoveKeys, StoreFile, StoreFiles, SharePath, EndLink, ResumeLink)
+CHANGES = (CopyKey, MarkKeyRemoved, RemoveKeys, StoreFile, StoreFiles, CreateLink, EndLink, ResumeLink)
 PAGE_CHANGE = re.compile(rb"MOVE|DELETE|PUT|MKCOL|POST \S*\?(undelete(?!\S*check)|restore|share|unshare|resume)")
 
 
@@ -39,7 +40,8 @@ class Scene:
 
         async def around(exchange, handler) -> None:
             if not isinstance(exchange.request, CHANGES) or (links and exchange.link is not links[0]):
-                return await handler(exchange)
+                await handler(exchange)
+                return
             async with turn:
                 links.append(exchange.link)
                 if len(links) == number:

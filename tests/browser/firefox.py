@@ -1,4 +1,4 @@
-"""Drive a headless Firefox over WebDriver BiDi, as far as the tests of signing in, uploading and downloading need it."""
+"""Drive a headless Firefox over WebDriver BiDi: navigate, click, type and choose files."""
 
 import asyncio
 import json
@@ -91,12 +91,16 @@ class FirefoxPage(FilePage):
 
     async def write(self, text: str) -> None:
         await self.expect("document.activeElement.matches('input')")
-        await self.browser.act("key", *({"type": kind, "value": char} for char in text for kind in ("keyDown", "keyUp")))
+        await self.browser.act(
+            "key", *({"type": kind, "value": char} for char in text for kind in ("keyDown", "keyUp"))
+        )
 
     async def choose(self, *files: Path) -> None:
         await self.spot("Upload")
         element = {"sharedId": (await self.browser.evaluate("document.getElementById('choose-files')"))["sharedId"]}
-        await self.browser.call("input.setFiles", context=self.browser.context, element=element, files=[*map(str, files)])
+        await self.browser.call(
+            "input.setFiles", context=self.browser.context, element=element, files=[*map(str, files)]
+        )
 
 
 @asynccontextmanager

@@ -1,4 +1,4 @@
-"""Signing in, uploading and downloading in Chromium and in Firefox, over HTTP and over HTTPS with the drive's authority."""
+"""Signing in, uploading and downloading in Chromium and in Firefox, also over HTTPS with the drive's authority."""
 
 import asyncio
 import io

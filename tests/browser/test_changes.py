@@ -122,13 +122,14 @@ async def test_the_next_access_key_gets_the_numbers_of_a_cut_change_but_no_names
         assert "secret" not in await page.value("notice.textContent")
 
 
-@pytest.mark.parametrize(
-    ("name", "reason"), [("._notes", "The page hides"), ("x" * 1100, "This name is too long")], ids=["hidden", "long"]
-)
-async def test_a_typed_name_that_cannot_be_used_is_refused_with_the_reason(world, page, key, name, reason):
+async def test_a_typed_name_that_cannot_be_used_is_refused_with_the_reason(world, page, key):
     await world.put("notes")
     await page.load(login_link(page.url, key))
-    for clicks in (("Actions for notes", "Rename"), ("New folder",)):
+    for clicks, name, reason in (
+        (("Actions for notes", "Rename"), "._notes", "The page hides"),
+        (("New folder",), "~$notes", "The page hides"),
+        (("New folder",), "x" * 1100, "This name is too long"),
+    ):
         await page.click(*clicks)
         await page.write(name)
         await page.press("Enter")
@@ -168,7 +169,10 @@ async def test_a_tab_does_not_act_with_the_key_of_another_tab_but_follows_it(wor
     other = await world.client.create_access(f"{key.name}-other", bucket=world.folder)
     await page.load(login_link(page.url, key))
     await page.click("Actions for a.txt", "Delete")
-    signs_in = {"method": "POST", "headers": {"X-Dfs-Page": "1", "Authorization": basic(other.name, other.secret_access_key)}}
+    signs_in = {
+        "method": "POST",
+        "headers": {"X-Dfs-Page": "1", "Authorization": basic(other.name, other.secret_access_key)},
+    }
     await page.value(f"fetch('/?login', {json.dumps(signs_in)}).then(() => null)")  # as another tab does
     await page.click("Delete")
     await page.spot(f"Signed in as {other.name}")

@@ -73,7 +73,9 @@ async def page(shared_page, tmp_path):
     yield shared_page
     assert await shared_page.value("faults") == []
     # The next test must not learn of unfinished uploads.
-    await shared_page.value("location.origin === 'null' || (Storage.prototype.setItem = () => {}, localStorage.clear())")
+    await shared_page.value(
+        "location.origin === 'null' || (Storage.prototype.setItem = () => {}, localStorage.clear())"
+    )
 
 
 async def contents(world) -> dict[str, bytes]:
@@ -471,7 +473,7 @@ async def test_the_keyboard_alone_works_in_a_folder_of_which_few_rows_exist(worl
     await page.press("Enter")
     await page.expect(FOCUS, "note 77 renamed.txt")
     await page.press("Ctrl+z")
-    await page.lists("note 77 renamed.txt", "note 77.txt")
+    await page.lists("note 77.txt", "note 77 renamed.txt")
     await page.press("Escape", "Backspace")
     await page.expect(FOCUS, "many, folder")
     await page.press("Enter")

@@ -214,7 +214,7 @@ async def test_swipes_pass_videos_and_leave_out_sidecars(world, page, key):
     await page.shows("Delete “4.jpg”?")
     await page.click("Delete")
     await page.expect(TITLE, "5.jpg")
-    await page.click("Close", "1.jpg.json", "Next")
+    await page.click("Close", "1.jpg.json", "Previous")
     await page.expect(TITLE, "1.xmp")
 
 

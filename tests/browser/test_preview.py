@@ -8,6 +8,8 @@ import pytest
 from PIL import Image
 from PIL.ExifTags import Base
 
+from dfs_core.encoding.control_messages import RetrieveFile
+from dfs_core.errors import NoMajority
 from dfs_core.gateway.drive.login_token import login_link
 from dfs_core.limits import MIB
 from tests.support.pictures import encoded, photo
@@ -59,17 +61,22 @@ async def test_a_black_drawing_stays_visible_in_the_dark_and_a_turned_webp_is_up
 
 async def test_a_player_goes_on_where_it_was_when_the_drive_went_away(world, page, key):
     length = 24 * MIB  # 50 minutes, and more than a browser loads ahead
-    header = struct.pack("<4sI8sIHHIIHH4sI", b"RIFF", length + 36, b"WAVEfmt ", 16, 1, 1, 8000, 8000, 1, 8, b"data", length)
+    header = struct.pack(
+        "<4sI8sIHHIIHH4sI", b"RIFF", length + 36, b"WAVEfmt ", 16, 1, 1, 8000, 8000, 1, 8, b"data", length
+    )
     await world.put("talk.wav", data=header + bytes(length))
     async with weak_link(page.url) as link:
         await page.load(login_link(link.url, key))
         await page.click("talk.wav")
         await page.expect(f"{PLAYER}?.duration > 3000")
         await page.value(f"{PLAYER}.play()")
+        # After a broken connection alone, Chromium would try by itself for half a minute before it fails.
+        world.refuse(RetrieveFile, NoMajority([]))
         link.cut()
-        await page.value(f"{PLAYER}.currentTime = 2500")
-        await page.shows("The drive does not answer.")
         link.mend()
+        await page.value(f"{PLAYER}.currentTime = 2500")
+        await page.shows("Download (")
+        world.calm()
         await page.expect(f"{PLAYER}?.currentTime > 2500 && !{PLAYER}.paused")
 
 
@@ -96,6 +103,6 @@ async def test_shift_and_an_arrow_shrink_a_selection_and_a_reload_keeps_the_plac
     await page.shows("4 selected")
     await page.press("Escape", "End")
     await page.expect("!!spot('39.jpg') && history.state?.position?.[1].id.endsWith('39.jpg')")
-    await page.value("window.isOld = true")
-    await page.browser.call("Page.reload")
-    await page.expect("!window.isOld && !!window.spot?.('39.jpg')")
+    with pytest.raises(AssertionError, match=r"navigated|destroyed"):
+        await page.value("new Promise(() => location.reload())")
+    await page.spot("39.jpg")

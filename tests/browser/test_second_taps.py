@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.needs("chromium"), pytest.mark.timeout(TEST_TIMEOUT_S)
 
 NAMES = [f"{number:02}.txt" for number in range(14)]  # so that a row lies under every button
 NOTICING_MS = 500  # for which the page ignores a second tap
-STATE = """[location.hash, document.querySelectorAll("dialog[open]").length, document.querySelectorAll("[aria-selected=true]").length]"""
+STATE = "[location.hash, document.querySelectorAll('dialog[open], [aria-selected=true]').length]"
 
 
 async def tap_again_and_again(page, label: str, result: str) -> None:
@@ -53,9 +53,9 @@ async def test_deleting_undoing_and_restoring(world, page, key):
     await page.shows("11 items")
 
     await page.click("Deleted files")
-    await page.shows("3 items")
+    await page.spot("Restore 00.txt")
     top = await page.value("document.querySelector('#rows a').title")
-    await tap_again_and_again(page, f"Restore {top}", says("2 items"))
+    await tap_again_and_again(page, f"Restore {top}", "document.querySelectorAll('#rows a').length === 2")
     assert await world.names() == sorted([top, *NAMES[3:]])
     await page.click("Select all")
     await tap_again_and_again(page, "Restore", says("No deleted files"))

@@ -26,7 +26,9 @@ def local_files(folder, *names: str, content: bytes = b"mine") -> list:
     return [local_file(folder / name, content) for name in names]
 
 
-async def test_a_file_is_skipped_for_a_numbered_one_only_if_an_upload_could_have_named_that(world, page, link, tmp_path):
+async def test_a_file_is_skipped_for_a_numbered_one_only_if_an_upload_could_have_named_that(
+    world, page, link, tmp_path
+):
     await world.put("Budget (2026).xlsx", "free (2).txt", "Plan (2026).odt", "kept (2).txt", data=b"mine")
     await world.put("Plan.odt", "kept.txt", data=b"older")
     await page.choose(*local_files(tmp_path, "Budget.xlsx", "free.txt", "Plan.odt", "kept.txt"))
@@ -158,7 +160,9 @@ async def test_a_folder_cannot_be_renamed_during_an_upload_into_it(world, page, 
     await page.write("journey")
     await page.click("Rename")
     await page.shows("“trip” was not renamed. Files are being uploaded into it.")
-    await page.expect("expire(120000) ?? uploads.innerText.includes('2 files uploaded')")
+    await link.swallowed.wait()
+    await page.lose_patience()
+    await page.expect("uploads.innerText.includes('2 files uploaded')")
     await page.click("Rename")
     await page.lists("journey")
     assert await world.names() == ["journey/a", "journey/b"]

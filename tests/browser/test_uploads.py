@@ -101,7 +101,7 @@ async def test_a_stored_file_that_cannot_be_compared_holds_up_no_other(world, pa
     await page.shows("1 of 2 done · A file with this name and size is here, but the drive cannot read it.")
     await world.client.remove(world.key("a.bin"))
     await page.click("Retry")
-    await page.shows("1 file uploaded")
+    await page.shows("2 files uploaded")
     assert await world.names() == ["a.bin", "b.bin"]
 
 

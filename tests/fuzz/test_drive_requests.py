@@ -111,6 +111,7 @@ async def test_no_damaged_request_is_a_server_error(own_world):
     bodies += [("POST", '["a", "b/"]')]
     queries = ["", "", "", "", "list", "deleted", "versions", "version=1", "picture=320", "checksum", "restore=1"]
     queries += ["trash=1&name=a", "undelete&after=1", "search=a", "space", "room", "zip"]
+    queries += ["undelete&check&undo", "look", "mark", "running=a", "zip&check", "shown"]
 
     def printable(text):
         return "".join(char for char in damaged(random, text) if char.isascii() and char.isprintable()).strip()

@@ -11,6 +11,7 @@ from dfs_core.client import DeletedEntry, DeletedPage, KeyEntry
 from dfs_core.client.connections.paged_listing import pages_before
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.execution import gather_each
+from dfs_core.client.operations.repository_files import DELETION_PAUSE_MS
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError
 from dfs_core.gateway.drive.files import is_file
@@ -85,12 +86,14 @@ class DeletedFiles:
     async def _empty_folder(self, prefix: str, folder: str) -> DeletedEntry | None:
         if not is_shown(folder[:-1]) or await self._request.files.folder(folder[:-1]):
             return None
-        removed = (await page_of(self._client, folder, limit=_EMPTY_FOLDER_KEYS, removed=True)).entries
+        removed = (await self._client.page_keys(folder, limit=_EMPTY_FOLDER_KEYS, removed=True, folders=True)).entries
         deleted = [one for one in removed if is_folder_key(one.key) and not one.renamed_to]
-        # A sync renames a folder by moving its files and deleting its entries, which a restore then leaves out.
-        if not deleted or any(one.renamed_to for one in removed):
+        if not deleted:
             return None
         entry = DeletedEntry(folder, max(one.stored_ms for one in deleted), size=0, files=0)
+        # A sync renames a folder by moving its files and deleting its entries, which a restore then leaves out.
+        if any(one.renamed_to and entry.deleted_ms - one.stored_ms <= DELETION_PAUSE_MS for one in removed):
+            return None
         if await self._shows(prefix, entry) or not await self._history.may_see_deleted_folder(deleted[0].key):
             return None
         return entry

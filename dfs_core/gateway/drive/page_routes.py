@@ -220,7 +220,9 @@ async def _restore(request: DriveRequest) -> web.StreamResponse:
     return reply(204)
 
 
-def archive_routes(*, only_shown: bool = False) -> dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamResponse]]]:
+def archive_routes(
+    *, only_shown: bool = False
+) -> dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamResponse]]]:
     """Return the routes that share the selections of one drive. `only_shown` is that of `Archive`."""
     selections = Selections()
     return {

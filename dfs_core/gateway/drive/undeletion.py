@@ -96,9 +96,8 @@ class Undeletion:
     async def _plan_folder(self, folder: str, result: Restored) -> RestorePlan:
         prefixes = await self._files.listable_prefixes(folder)
         tombstones = [one for prefix in prefixes for one in await self._tombstones_below(prefix)]
-        deleted = [one for one in tombstones if not one.renamed_to]
-        result.after = _before_latest_deletion(deleted) if self._after is None else self._after
-        earlier = [one.key for one in deleted if one.version <= result.after]
+        result.after = _before_latest_deletion(tombstones) if self._after is None else self._after
+        earlier = [one.key for one in tombstones if one.version <= result.after and not one.renamed_to]
         result.earlier = sum(is_shown(key) and not is_folder_key(key) for key in earlier)
         return await plan_tombstones(self._files.client, [one for one in tombstones if one.version > result.after])
 
@@ -135,13 +134,13 @@ class Undeletion:
 
 
 def _before_latest_deletion(tombstones: Iterable[KeyEntry]) -> int:
-    """Return the version number after which the latest deletion began. One of only hidden files does not count."""
+    """Return the version number after which the latest deletion began. Hidden files and moves alone are none."""
     has_shown = False
     later = None
     for one in sorted(tombstones, key=lambda one: -one.version):
         if later and has_shown and later.stored_ms - one.stored_ms > DELETION_PAUSE_MS:
             break
-        has_shown = has_shown or is_shown(one.key)
+        has_shown = has_shown or (is_shown(one.key) and not one.renamed_to)
         later = one
     return later.version - 1 if later else 0
 

@@ -78,7 +78,7 @@ class Story:
         assert await self.member.status("DELETE", key) == 204
 
     async def undo(self, key):
-        assert (await self.member("POST", "", json.dumps([key]), query="undelete")).json["failed"] == 0
+        assert (await self.member("POST", "", json.dumps([key]), query="undelete")).json[key]["files"]
 
     async def restore(self, key, age="0"):
         """Restore the version that is `age` versions older than the last one."""

@@ -193,10 +193,11 @@ LINK_REQUESTS = (  # method, path, query, and the status for a link to the folde
     ("GET", "b/a.jpg", "picture=320&version=1", 403, 403),
     ("POST", "", "zip", 403, 403),
     ("POST", "b/", "linked", 403, 403),
+    ("POST", "b/", "look", 403, 403),
     *(
         ("GET", path, query, 403, 403)
         for path in ("b", "b/", "b/a.jpg", "b/gone")
-        for query in ("versions", "version=1", "trash", "space", "room", "session", "checksum")
+        for query in ("versions", "version=1", "trash", "space", "room", "session", "checksum", "mark")
     ),
     *(
         ("POST", path, query, 403, 403)

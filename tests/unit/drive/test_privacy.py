@@ -38,11 +38,13 @@ async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(peo
             found += [await one("GET", path, query=query) for query in ("trash", "trash&name=gone", "search=e", "zip")]
             for selection in (None, b'["gone"]', b'["file"]', b'["d/"]'):
                 found += [await one("POST", path, selection, query="undelete"), await zip_of(one, path, selection)]
-                found += [await one("POST", path, selection, query="linked")]
+                found += [await one("POST", path, selection, query=query) for query in ("linked", "undelete&check")]
+                found += [await one("POST", path, selection, query="look")]
             found += [await one("GET", path, query="list&hidden"), await one("GET", path, query="links")]
             if path.startswith(other):
                 found += [await one("POST", path, query="share=60")]
             found += [await one("GET", path, query="checksum")]
+            found += [(await one("GET", path, query="mark"))._replace(body=b"")]
             used = await one("GET", path, query="space")
             found += [used._replace(body=used.json["used"])]
             found += [await one("PUT", mine, b"mine", If=f"</{path}> ([*])")]

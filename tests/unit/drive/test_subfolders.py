@@ -15,7 +15,7 @@ from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.gateway.drive import name_search, page_routes
 from dfs_core.gateway.drive.archive import Archive
 from dfs_core.gateway.drive.zip_format import Directory, Member
-from tests.support.drive import LOCK, zip_of
+from tests.support.drive import LOCK, new_link, opened, zip_of
 
 
 async def store(world, folder, *names):
@@ -24,6 +24,11 @@ async def store(world, folder, *names):
 
 async def names_in(world, folder):
     return [key.removeprefix(f"{folder}/") for key in (await world.client.page_names(f"{folder}/", folders=True)).names]
+
+
+async def undeleted(dav, folder, selection, query="undelete"):
+    """Restore a selection, and return the number of files that have returned at each of its paths, in their order."""
+    return [each["files"] for each in (await dav("POST", folder, json.dumps(selection), query=query)).json.values()]
 
 
 def members(answer):
@@ -43,11 +48,66 @@ async def test_a_folder_returns_as_with_the_command(world, dav, box):
         await world.client.move(f"{folder}/old/name", f"{folder}/new")
         await world.client.remove([f"{folder}/{name}" for name in (*harmful, *wanted, "link", "old/‛folder")])
     await world.run("restore", "-r", f"{box}/command")
-    result = (await dav("POST", f"{box}/page/", query="undelete")).json
-    assert result == {"files": 3, "folders": 1, "left_out": 2, "failed": 0, "reason": ""}
+    planned = (await dav("POST", f"{box}/page/", query="undelete&check")).json
+    (result,) = (await dav("POST", f"{box}/page/", query="undelete")).json.values()
+    assert planned == {f"{box}/page/": result} and (result["files"], result["folders"], result["earlier"]) == (3, 1, 0)
+    assert result["left_out"] == [f"{box}/page/{name}" for name in harmful]
     assert await names_in(world, f"{box}/page") == await names_in(world, f"{box}/command")
     for selection, restored in ((harmful, 0), (harmful[:1], 1)):
-        assert (await dav("POST", f"{box}/page/", json.dumps(selection), query="undelete")).json["files"] == restored
+        assert sum(await undeleted(dav, f"{box}/page/", selection)) == restored
+
+
+async def test_undo_brings_back_a_journal_unless_its_file_was_written_since(world, dav, box):
+    await store(world, box, "travel", "travel-journal", "db", "db-journal")
+    await world.client.remove([f"{box}/travel-journal", f"{box}/db-journal"])
+    await store(world, box, "db")
+    assert await undeleted(dav, box, ["db-journal", "travel-journal"]) == [0, 0]
+    assert await undeleted(dav, box, ["db-journal", "travel-journal"], "undelete&after=0&undo") == [0, 1]
+
+
+async def test_the_latest_deletion_of_a_folder_is_not_one_of_hidden_files_alone(world, dav, box):
+    names = ["d/junk", "d/a", "d/b", "d/.DS_Store"]
+    await store(world, box, *names)
+    for name, pause_s in zip(names, (0, 61, 50, 61), strict=True):
+        world.node.context.clock.ahead_s += pause_s
+        await world.client.remove(f"{box}/{name}")
+    (result,) = (await dav("POST", box, b'["d/"]', query="undelete")).json.values()
+    assert (await names_in(world, f"{box}/d"), result["earlier"]) == ([".DS_Store", "a", "b"], 1)
+
+
+async def test_a_moved_folder_lists_the_deleted_files_of_its_earlier_name_to_those_who_may_see_them(
+    world, visitor, dav, box
+):
+    await store(world, box, "private/old/gone", "private/old/kept", "private/busy/gone", "private/busy/stays")
+    await store(world, box, "private/busy/leaves")
+    await world.client.remove([f"{box}/private/old/gone", f"{box}/private/busy/gone"])
+    await dav("MKCOL", f"{box}/shared")
+    await dav("MOVE", f"{box}/private/old", to=f"{box}/shared/new")
+    await dav("MOVE", f"{box}/private/busy/leaves", to=f"{box}/shared/new/leaves")
+    limited = visitor(await world.client.create_access(box, bucket=box, prefix="shared/"))
+    for one, paths in ((dav, [f"{box}/private/old/gone"]), (limited, [])):
+        for query in ("trash", "trash&name=gone"):
+            assert [row["path"] for row in (await one("GET", f"{box}/shared/new", query=query)).json["entries"]] == paths
+
+
+async def test_a_deleted_empty_folder_is_listed_and_a_renamed_one_is_not(dav, box):
+    for name in ("deleted", "renamed"):
+        await dav("MKCOL", f"{box}/{name}")
+    await dav("DELETE", f"{box}/deleted")
+    await dav("MOVE", f"{box}/renamed", to=f"{box}/new")
+    rows = (await dav("GET", box, query="trash")).json["entries"]
+    assert [(row["path"], row["files"]) for row in rows] == [(f"{box}/deleted/", 0)]
+    await undeleted(dav, box, ["deleted/"])
+    assert await dav.status("GET", f"{box}/deleted", query="list") == 200
+
+
+async def test_the_archive_of_a_link_lacks_what_its_page_hides(world, dav, box):
+    shown, hidden = ["d/a.jpg", "d/sub/b.jpg"], ["d/._a.jpg", "d/~$budget.docx", "d/sub/.DS_Store", "d/._sub/c"]
+    await store(world, box, *shown, *hidden)
+    guest = await opened(await new_link(dav, f"{box}/d/"), dav)
+    assert [*members(await guest("GET", "d", query="zip"))] == shown
+    assert [*members(await zip_of(guest, "d", b'["a.jpg", "sub/"]'))] == ["a.jpg", "sub/b.jpg"]
+    assert len(members(await dav("GET", f"{box}/d", query="zip"))) == len(shown + hidden)
 
 
 async def test_a_restore_respects_locks_and_names_that_are_taken(world, dav, box):
@@ -56,8 +116,7 @@ async def test_a_restore_respects_locks_and_names_that_are_taken(world, dav, box
     await store(world, box, "a", "b/inside")
     await dav("LOCK", f"{box}/locked/", LOCK)
     assert await dav.status("POST", box, b'["c", "locked/"]', query="undelete") == 423
-    result = (await dav("POST", box, b'["a", "b", "c"]', query="undelete")).json
-    assert (result["files"], result["failed"]) == (1, 2)
+    assert await undeleted(dav, box, ["a", "b", "c"]) == [0, 0, 1]
     assert await names_in(world, box) == ["a", "b/inside", "c", "first", "locked/e"]
 
 

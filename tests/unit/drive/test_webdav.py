@@ -236,7 +236,7 @@ async def test_a_name_is_found_in_either_unicode_form_and_gets_no_twin(world, da
 async def test_the_deleted_files_of_a_folder_return_with_one_request(world, dav, box):
     keys = [(await world.client.store(f"{box}/d/{name}", b"1")).key for name in "abc"]
     await world.client.remove(keys)
-    assert (await dav("POST", "", json.dumps([f"{box}/d/"]), query="undelete")).json["files"] == 3
+    assert (await dav("POST", "", json.dumps([f"{box}/d/"]), query="undelete")).json[f"{box}/d/"]["files"] == 3
     assert (len(world.asked(CopyKeys)), world.asked(CopyKey)) == (1, [])
 
 
@@ -250,6 +250,24 @@ async def test_names_that_other_programs_have_stored_are_usable_and_symlinks_are
     assert (await dav("PROPFIND", f"{box}/e", depth="1")).paths == [f"/{box}/e/{name}" for name in names]
     assert [await dav.status("GET", f"{box}/e/{name}") for name in (*names, "link")] == [200] * 4 + [404]
     assert await world.client.retrieve(f"{box}/e/link") == b"target"
+
+
+async def test_a_change_of_the_page_is_known_to_run_and_begins_neither_twice_nor_late(world, dav, box):
+    first, late = "1" * 32, "2" * 32
+
+    async def is_running(id_):
+        return (await dav("POST", "", query=f"running={id_}")).json
+
+    held = world.hold(RemoveKeys)
+    deletion = asyncio.create_task(dav.status("DELETE", f"{box}/first", x_dfs_request=first))
+    await settle()
+    assert await is_running(first)
+    held.set()
+    assert await deletion == 204
+    assert not await is_running(late)
+    for id_ in (first, late):
+        assert await dav.status("MKCOL", f"{box}/new", x_dfs_request=id_) == 503
+    assert not await is_running(first) and await dav.status("GET", f"{box}/new") == 404
 
 
 async def test_an_interrupted_folder_move_is_continued(world, dav, box, small_pages):

@@ -19,12 +19,13 @@ const AT_ONCE = 4;
 const PROGRESS_MS = 400;
 const FINAL_STATUSES = [400, 403, 404, 412]; // the same request would be refused again
 
-/** Fires "change" after a change, with the path that deserves the cursor, if any, as its `detail`. */
-export const events = new EventTarget();
-export const changed = (path) => events.dispatchEvent(new CustomEvent("change", { detail: path }));
-
+const listeners = [];
 const sending = new Set(); // the batches that would be cut off if the page were left
-const busyPaths = new Set();
+
+export const onChange = (listener) => listeners.push(listener);
+
+/** Show the result of a change, with the cursor on `path` if that is given. */
+export const changed = (path) => Promise.all(listeners.map((listener) => listener(path)));
 
 export class Batch {
   #action;
@@ -40,14 +41,10 @@ export class Batch {
     this.#items = items;
   }
 
-  /** Make the change for the items that are not done. This does nothing while another batch has one of them, as after a second tap. */
+  /** Make the change for the items that are not done, and wait until the listing shows the result. */
   async run() {
     const items = this.#items.filter((item) => !item.isDone && !item.isUnknown);
-    if (items.some(({ path }) => busyPaths.has(path))) return;
-    for (const item of items) {
-      busyPaths.add(item.path);
-      item.error = undefined;
-    }
+    for (const item of items) item.error = undefined;
     this.#queue = this.#action.isJoint ? [items] : items.map((item) => [item]).reverse();
     this.#isStopped = this.#waitsForDrive = false;
     this.#shown = undefined;
@@ -60,9 +57,8 @@ export class Batch {
     clearInterval(timer);
     // The form for signing in hides the notice, and the next user must not read the names.
     if (items.some(({ error }) => error?.status === 401)) await persistently(server.session, this.#login).catch(() => undefined);
-    for (const { path } of items) busyPaths.delete(path);
     this.#showVerdict();
-    changed();
+    await changed();
   }
 
   /** Send one request after the other. The look at an unknown outcome may take long, so it goes on in `outcomes`. */

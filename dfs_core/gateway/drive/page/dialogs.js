@@ -3,6 +3,7 @@
 import { button, byId, icon, iconButton, make } from "./elements.js";
 
 const NOTICE_MS = 10_000;
+const SHORT_NOTICE_LENGTH = 45; // on a phone, a longer one has its commands below it
 const notice = byId("notice");
 const noticeHome = notice.parentElement;
 let serial = 0;
@@ -34,6 +35,7 @@ export function notify(text, { commands = [], problem = false, lasting = problem
     make("p", {}, text),
     commands.length && make("div", { class: "offers" }, ...commands.map(buttonOf)),
     iconButton({ label: "Dismiss", icon: "close", run: () => line.remove() }));
+  line.classList.toggle("long", text.length > SHORT_NOTICE_LENGTH);
   notice.append(Object.assign(line, { owner, isUnread: problem }));
   const expire = () => (line.matches(":hover, :focus-within") ? setTimeout(expire, NOTICE_MS) : line.remove());
   if (!lasting) setTimeout(expire, NOTICE_MS);

@@ -33,7 +33,11 @@ const sharing = {
 const ending = {
   verb: "ended",
   describe,
-  send: ([{ id }]) => server.unshare(id).then(() => undefined, (error) => (error.status === 404 ? undefined : Promise.reject(error))), // it had ended already
+  async send([{ id }]) {
+    await server.unshare(id).catch((error) => {
+      if (error.status !== 404) throw error; // otherwise it had ended already
+    });
+  },
   look: async ([{ id }]) => [{ isDone: !(await findLink(id)) }],
 };
 

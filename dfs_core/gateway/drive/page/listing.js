@@ -1,6 +1,6 @@
 // The folder on screen: load it, follow the address, and keep heading, buttons, rows and preview in step with it.
 
-import * as batches from "./batch.js";
+import { onChange } from "./batch.js";
 import { commandsFor, placeCommands } from "./commands.js";
 import { closeDialogs, notify, report, showMenu } from "./dialogs.js";
 import { button, byId, icon, iconButton, make, setText } from "./elements.js";
@@ -278,7 +278,7 @@ function showFile(entry, firstPath = entry.path) {
 }
 
 /** Show the result of a change. A preview stays with its file, or goes on to the next one if that is gone. */
-async function afterChange({ detail: path }) {
+async function afterChange(path) {
   await refresh();
   if (path) {
     if (!grid.entries.some((entry) => entry.path === path) && filter.value) await clearFilter();
@@ -321,7 +321,7 @@ further.onclick = async () => {
   await refresh(view.deleted ? undefined : { top: 0 });
   if (document.activeElement !== filter) grid.focus();
 };
-batches.events.addEventListener("change", (event) => afterChange(event).catch(report));
+onChange((path) => afterChange(path).catch(report));
 watchHeadings(() => view.deleted, () => {
   sort();
   draw({ top: 0 });

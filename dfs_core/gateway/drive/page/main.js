@@ -1,6 +1,6 @@
 // Start the page: sign in, and connect the listing with the address, the uploads and the account's menu.
 
-import * as batches from "./batch.js";
+import { onChange } from "./batch.js";
 import { clearNotice, notify, report, showMenu } from "./dialogs.js";
 import { byId, icon, make } from "./elements.js";
 import { showKeys } from "./keyboard.js";
@@ -36,7 +36,7 @@ function showLogin(problem = "") {
 }
 
 function showFiles({ name, folders }) {
-  if (name !== user) {
+  if (user !== undefined && name !== user) {
     clearNotice(); // it names the files of another access key
     endUploads(new Error("The session ended during the upload, and you have signed in with another access key."));
   }
@@ -138,7 +138,7 @@ function watchDrops() {
 /** Show uploaded files as they arrive, but load a large folder less often. */
 function watchUploads() {
   let [isDue, isRunning] = [false, false];
-  uploadStates.addEventListener("stored", async () => {
+  uploadStates.addEventListener("ended", async () => {
     isDue = true;
     if (isRunning) return;
     isRunning = true;
@@ -176,7 +176,7 @@ requests.events.addEventListener("signedout", () => {
   followOtherTab();
 });
 addEventListener("hashchange", () => (location.hash.startsWith("#login=") ? start() : byId("files").hidden || listing.followAddress()));
-batches.events.addEventListener("change", showSpace);
+onChange(() => void showSpace());
 addEventListener("online", () => listing.refresh());
 document.addEventListener("visibilitychange", () => document.hidden || (byId("login").hidden ? listing.refresh() : followOtherTab()));
 watchSecondTaps();

@@ -92,20 +92,21 @@ export const originalOf = (file, onerror) => imageOf(file, { src: contentUrl(fil
 
 /** Return the picture at the size of a screen. If the drive cannot scale it, the browser may still show the original. */
 function pictureOf(file, onerror) {
-  if (file.hasThumbnail !== false && extensionOf(file.path) === "webp") return webpOf(file, onerror);
-  if (!isScaled(file)) return originalOf(file, onerror);
   const showOriginal = ({ target }) => target.isConnected && target.replaceWith(originalOf(file, onerror));
+  if (file.hasThumbnail !== false && extensionOf(file.path) === "webp") return webpOf(file, onerror, showOriginal);
+  if (!isScaled(file)) return originalOf(file, onerror);
   return imageOf(file, { src: previewUrl(file), "data-scaled": "", onerror: showOriginal });
 }
 
 /** Browsers ignore the rotation in the EXIF data of a WebP, so a still picture with such data is shown as the drive has turned it. */
-function webpOf(file, onerror) {
+function webpOf(file, onerror, showOriginal) {
   const image = imageOf(file, { onerror });
-  const show = (url) => image.onerror && (image.src = url); // unless `stopLoading` was called meanwhile
-  readRange(file, 0, WEBP_FLAGS_AT + 1).then((bytes) => {
+  readRange(file, 0, WEBP_FLAGS_AT + 1).catch(() => new Uint8Array()).then((bytes) => {
+    if (!image.onerror) return; // `stopLoading` was called meanwhile
     const flags = String.fromCharCode(...bytes.subarray(12, 16)) === "VP8X" ? bytes[WEBP_FLAGS_AT] : 0;
-    show(flags & WEBP_EXIF && !(flags & WEBP_ANIMATION) ? previewUrl(file) : contentUrl(file));
-  }, () => show(contentUrl(file)));
+    const mayBeTurned = flags & WEBP_EXIF && !(flags & WEBP_ANIMATION);
+    Object.assign(image, mayBeTurned ? { onerror: showOriginal, src: previewUrl(file) } : { src: contentUrl(file) });
+  });
   return image;
 }
 

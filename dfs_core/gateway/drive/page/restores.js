@@ -7,6 +7,7 @@ import * as server from "./server.js";
 import { counted, described, quoted } from "./wording.js";
 
 const NOT_DELETED = "Something else has the name now, or it is no longer among the deleted files.";
+const underWay = new Set();
 
 const sizeOf = ({ files, folders }) => files + folders;
 const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
@@ -54,10 +55,7 @@ function restoring({ after, isUndo = false, folder = "" }) {
 
     detail(done) {
       const files = done.some(({ path }) => isFolder(path)) && sum(done.map((item) => item.files));
-      // The deleted files of a folder's earlier name return under that name.
-      const places = new Set(done.filter(({ path }) => !isInside(path, folder)).map(({ path }) => parentOf(path)));
-      const where = places.size > 1 || (places.size && done.length > 1) ? ", where they were deleted" : places.size && ` in ${quoted([...places][0])}`;
-      return (files ? ` with ${counted(files, "file")}` : "") + (where || "");
+      return (files ? ` with ${counted(files, "file")}` : "") + placeText(done, folder);
     },
 
     notes(items) {
@@ -73,18 +71,32 @@ function restoring({ after, isUndo = false, folder = "" }) {
     offers(items) {
       const folders = withEarlier(items, isUndo);
       const label = sum(folders.map(({ plan }) => plan.earlier)) === 1 ? "Restore it too" : "Restore them too";
-      return [folders.length && { label, run: () => start(folders, { after: 0, folder }) }];
+      return [folders.length && { label, run: () => run(folders, { after: 0, folder }) }];
     },
   };
+}
+
+/** The deleted files of a folder's earlier name return under that name, where the user would not look for them. */
+function placeText(done, folder) {
+  const outside = done.filter(({ path }) => !isInside(path, folder));
+  if (!outside.length) return "";
+  const place = quoted(parentOf(outside[0].path));
+  return done.length === 1 ? ` in ${place}` : `, each where it was deleted, such as in ${place}`;
 }
 
 /** Return the folders that have got their latest deletion back, as far as it can return, and have an earlier one. */
 const withEarlier = (items, isUndo) => items.filter((item) => !isUndo && item.plan?.earlier && (item.isDone || item.error?.isFinal));
 
-const start = (entries, options) => new Batch(restoring(options), outermost(entries).map(({ path }) => ({ path }))).run();
+const run = (entries, options) => new Batch(restoring(options), outermost(entries).map(({ path }) => ({ path }))).run();
 
 /** Restore entries among the deleted files of `folder`. A folder among them gets back its latest deletion. */
-export const restore = (entries, folder) => start(entries, { folder });
+export async function restore(entries, folder) {
+  // The button stays until the listing is loaded again, and a second tap would restore an earlier deletion.
+  if (entries.some(({ path }) => underWay.has(path))) return;
+  for (const { path } of entries) underWay.add(path);
+  await run(entries, { folder });
+  for (const { path } of entries) underWay.delete(path);
+}
 
 /** Restore what was deleted at `entries` since the result `mark` of `server.undoMark`. */
-export const undoDeletion = (entries, mark) => start(entries, { after: mark, isUndo: true });
+export const undoDeletion = (entries, mark) => run(entries, { after: mark, isUndo: true });

@@ -39,5 +39,6 @@ function filterClick(event) {
 export function watchSecondTaps() {
   addEventListener("click", filterClick, { capture: true });
   addEventListener("pointermove", (event) => isNear(event) || forget(), { capture: true });
+  for (const kind of ["wheel", "pointercancel"]) addEventListener(kind, forget, { capture: true, passive: true }); // the user scrolls
   new MutationObserver(noteControl).observe(document.body, { subtree: true, childList: true, attributeFilter: ["hidden", "open"] });
 }

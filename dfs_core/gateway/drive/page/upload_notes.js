@@ -18,12 +18,14 @@ const CLOSED = new Error("The page was closed before the upload had ended. Choos
 
 const ownName = PREFIX + newRequestId();
 let writeTimer;
+let hasNote = false;
 
 function write() {
   clearTimeout(writeTimer);
   writeTimer = undefined;
   const jobs = uploadStates.jobs.filter((job) => isPending(job) || isUnstored(job));
-  if (!jobs.length) return forget(ownName);
+  hasNote = jobs.length > 0;
+  if (!hasNote) return forget(ownName);
   const named = jobs.slice(0, NAMED_MAX).map(({ folder, chosen, path, size, etag, requestId, state, file, date }) => ({
     folder, chosen, size, etag, requestId,
     path: path === chosen ? undefined : path,
@@ -36,7 +38,7 @@ function write() {
 
 export function keepNotes() {
   navigator.locks?.request(ownName, () => new Promise(() => {}));
-  uploadStates.addEventListener("change", () => (writeTimer ??= setTimeout(write, stored(ownName) ? WRITE_MS : 0)));
+  uploadStates.addEventListener("change", () => (writeTimer ??= setTimeout(write, hasNote ? WRITE_MS : 0)));
   addEventListener("pagehide", write);
   document.addEventListener("visibilitychange", write);
 }

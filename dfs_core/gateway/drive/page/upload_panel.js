@@ -75,8 +75,9 @@ function skippedTexts(skipped) {
 }
 
 function activity(jobs, sent, total) {
-  const obstacle = jobs.find((job) => job.obstacle)?.obstacle;
-  const uncompared = jobs.find((job) => job.state === "planning" && job.uncompared)?.uncompared;
+  const planning = jobs.find((job) => job.state === "planning")?.planning;
+  const obstacle = planning?.obstacle ?? jobs.find((job) => job.obstacle)?.obstacle;
+  const uncompared = planning?.uncompared;
   if (obstacle) return `${obstacle.message} ${CONTINUES}`;
   if (uncompared) return `Comparing ${counted(uncompared, "file")} with what is already here…`;
   return timeLeft(sent, total) || `${sizeText(sent)} of ${sizeText(total)}`;

@@ -1,9 +1,9 @@
-// The state of each path that the user has chosen to upload. The panel, the queue and the notes for a reload only read it,
-// and change it through `set`. A job stays until it is stored or skipped, the user dismisses it, or it is chosen again.
+// The state of each path that the user has chosen to upload. The panel and the notes for a reload are drawn from it,
+// and each change of a state goes through `set`. A job stays until it is stored or skipped, the user dismisses it, or it is chosen again.
 //
 // A job is {folder, chosen, path, file, size, state}. `chosen` is the path that the user gave it, and `path` where it goes.
 // An empty folder has no `file`, and neither has a job from before a reload. The states are:
-//   planning    it is compared with what is there, or waits for the user's answer
+//   planning    it is compared with what is there, or waits for the user's answer; `planning` has {uncompared, obstacle}
 //   waiting     perhaps with the `etag` of the file that it replaces
 //   sending     with the bytes that are `sent`; `requestId` names the last request that may have stored it
 //   done
@@ -19,7 +19,7 @@ export const isPending = ({ state }) => ["planning", "waiting", "sending"].inclu
 export const isUnstored = ({ state }) => ["failed", "unknown"].includes(state);
 export const canRetry = (job) => isUnstored(job) && Boolean(job.file || isFolder(job.path));
 
-/** Fires "change" after each change, and "stored" when a job is done. */
+/** Fires "change" after each change, and "ended" when a job is done or has failed. */
 class UploadStates extends EventTarget {
   jobs = [];
   unnamed = 0; // further files that were not stored before a reload, and for whose names the browser had no room
@@ -73,7 +73,7 @@ class UploadStates extends EventTarget {
   set(job, values) {
     Object.assign(job, values.state && { obstacle: undefined }, values);
     this.#changed();
-    if (values.state === "done") this.dispatchEvent(new Event("stored"));
+    if (["done", "failed"].includes(values.state)) this.dispatchEvent(new Event("ended"));
   }
 
   fail(job, error) { this.set(job, { state: "failed", sent: 0, error }); }

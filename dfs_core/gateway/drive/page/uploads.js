@@ -19,11 +19,14 @@ export async function startUploads(folder, sources) {
 /** Decide where `jobs` go, and queue them. `onCancel` is called if the user cancels the question about them. */
 async function plan(folder, jobs, onCancel) {
   const { signal } = planning;
-  const attempt = (request) => persistently(request, signal, (obstacle) => uploadStates.set(jobs[0], { obstacle }));
   const stillPlanned = () => jobs.filter((job) => job.state === "planning");
+  const progress = {}; // shared by the jobs, of which the user may drop any
+  const note = (values) => uploadStates.set(jobs[0], { planning: Object.assign(progress, values) });
+  const attempt = (request) => persistently(request, signal, (obstacle) => note({ obstacle }));
+  for (const job of jobs) job.planning = progress;
   let plans;
   try {
-    plans = await planUploads(folder, jobs, attempt, (left) => signal.aborted || uploadStates.set(jobs[0], { uncompared: left }));
+    plans = await planUploads(folder, jobs, attempt, (uncompared) => note({ uncompared }));
     signal.throwIfAborted();
   } catch (error) {
     if (!signal.aborted) for (const job of stillPlanned()) uploadStates.fail(job, error);
