@@ -168,7 +168,7 @@ class UndoDeletion(Delete):
 
     async def check_details(self, words: str) -> None:
         if self.is_folder and "Restored" in words:
-            assert f"with {[*(await contents(self.world)).values()].count(MINE)} files" in words
+            assert f"with {[*(await contents(self.world)).values()].count(MINE)} files" in words, words
 
 
 class Restore(UndoDeletion):
@@ -222,7 +222,7 @@ class Upload(Action):
 
     async def check_details(self, words: str) -> None:
         named = "[...document.querySelectorAll('#upload-jobs .failed span')].map(name => name.textContent)"
-        assert "skipped" in words or await self.page.value(named) == await self._missing()
+        assert "skipped" in words or sorted(await self.page.value(named)) == await self._missing(), words
 
     async def _missing(self) -> list[str]:
         stored = await contents(self.world)

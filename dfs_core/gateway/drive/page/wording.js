@@ -3,6 +3,7 @@
 import { nameOf } from "./paths.js";
 import { visit } from "./visit.js";
 
+const QUOTED_END = 50; // the characters that remain at each end of a name
 const UNITS = ["bytes", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
 const DAY = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
@@ -13,7 +14,14 @@ const MOMENT = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeSty
 export const printable = (name) => name.replace(/[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu, "\ufffd");
 
 export const titleOf = (path) => printable(nameOf(path)) || (visit ? "Shared with you" : "All files");
-export const quoted = (path) => `“${titleOf(path)}”`;
+
+/** Return the name for a sentence. A very long one would push the sentence's buttons off the screen. */
+export function quoted(path) {
+  const letters = [...titleOf(path)];
+  if (letters.length > 2 * QUOTED_END) letters.splice(QUOTED_END, letters.length - 2 * QUOTED_END, "…");
+  return `“${letters.join("")}”`;
+}
+
 export const capitalized = (text) => text.replace(/^[a-z]/, (letter) => letter.toUpperCase());
 export const counted = (count, noun) => `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
 
