@@ -109,8 +109,9 @@ export async function showShare({ path }) {
       create.disabled = true;
       try {
         await performOne(sharing, item, show);
+        const created = `The link to ${quoted(path)} was created. To see or end it, choose your name, then Your links.`;
         if (dialog.open) showLink(item.link);
-        else notify(`The link to ${quoted(path)} was created. To see or end it, choose your name, then Your links.`, { lasting: true, owner: dialog });
+        else notify(created, { lasting: true, owner: dialog });
       } catch (error) {
         show(error.message);
         create.disabled = false;
@@ -214,7 +215,7 @@ export async function showLinks() {
       const none = make("li", { class: "quiet" }, "You have no links. To make one, choose ⋯ beside a name, then Share.");
       list.replaceChildren(...(links.length ? links.map(row) : [none]));
     } catch (error) {
-      list.replaceChildren(make("li", {}, problemText(error)));
+      if (!list.querySelector("button")) list.replaceChildren(make("li", {}, problemText(error))); // otherwise the rows stay
     }
   }
 

@@ -179,9 +179,11 @@ function explainEmptiness() {
     return [...lines("warning", "This folder cannot be shown", view.error.message), again];
   }
   if (!view.entries) return [make("p", { class: "late" }, "Loading…")];
-  if (view.searched && view.maySee !== false) return lines("search", `No name here or in a subfolder contains “${printable(view.searched)}”`);
+  if (view.deleted && !view.maySee) {
+    return lines("restore", "You cannot see deleted files here", "That needs an access key that may delete. Ask the person who runs dfs.");
+  }
+  if (view.searched) return lines("search", `No name here or in a subfolder contains “${printable(view.searched)}”`);
   if (view.entries.length) return lines("search", `No name here contains “${printable(filter.value.trim())}”`);
-  if (view.deleted && !view.maySee) return lines("restore", "You cannot see deleted files here", "That needs an access key that may delete. Ask the person who runs dfs.");
   if (view.deleted) return lines("restore", "No deleted files", "Files that are deleted from this folder appear here for a while.");
   if (!view.folder) return lines("folder", "No folder is shared with you yet", "Ask the person who runs dfs for one.");
   const hint = matchMedia("(pointer: coarse)").matches ? "Add photos and files with Upload." : "Drop files or folders here, or choose Upload.";

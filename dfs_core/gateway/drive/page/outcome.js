@@ -71,6 +71,9 @@ export async function performOne(action, item, show) {
   if (!item.isDone) throw new Error(verdict());
 }
 
+/** The page has looked since, so the drive does answer again. */
+const reasonOf = (error) => (error.status === 0 && error.isUnanswered ? INTERRUPTED : error.message);
+
 /** Return the sentences about those `items` that are not done, and why. With `isNameless`, they give only numbers. */
 export function failuresOf(action, items, isNameless = false) {
   const inState = (state) => items.filter((item) => stateOf(item) === state);
@@ -80,7 +83,7 @@ export function failuresOf(action, items, isNameless = false) {
   const folders = isNameless || partly.length > NAMED_FOLDERS
     ? [`${subject(partly)} only partly ${action.verb}${rest({ left: partly.reduce((sum, { left }) => sum + left, 0) })}.`]
     : partly.map((item) => `${quoted(item.path)} was only partly ${action.verb}${rest(item)}.`);
-  const reasons = [...partly, ...undone].map(({ error }) => error && (error.status === 0 && error.isUnanswered ? INTERRUPTED : error.message));
+  const reasons = [...partly, ...undone].map(({ error }) => error && reasonOf(error));
   const isWaiting = unknown.some((item) => !item.isAbandoned);
   return [
     ...(partly.length ? folders : []),

@@ -4,7 +4,7 @@
 import { Batch } from "./batch.js";
 import { isFolder, isInside, outermost, parentOf } from "./paths.js";
 import * as server from "./server.js";
-import { counted, described, quoted } from "./wording.js";
+import { counted, quoted } from "./wording.js";
 
 const NOT_DELETED = "Something else has the name now, or it is no longer among the deleted files.";
 const underWay = new Set();
@@ -59,11 +59,11 @@ function restoring({ after, isUndo = false, folder = "" }) {
     },
 
     notes(items) {
-      const leftOut = items.flatMap(({ plan }) => plan?.left_out ?? []).map((path) => ({ path }));
+      const leftOut = items.flatMap(({ plan }) => plan?.left_out ?? []);
       const earlier = sum(withEarlier(items, isUndo).map(({ plan }) => plan.earlier));
-      const names = leftOut.length === 1 ? described(leftOut) : leftOut.length && `${quoted(leftOut[0].path)} and ${counted(leftOut.length - 1, "other file")}`;
+      const others = leftOut.length > 1 ? ` and ${counted(leftOut.length - 1, "other file")}` : "";
       return [
-        names && `Left out ${names}, which could damage or block a document, a database or a repository.`,
+        leftOut.length && `Left out ${quoted(leftOut[0])}${others}, which could damage or block a document, a database or a repository.`,
         earlier && `${counted(earlier, "file")} ${earlier === 1 ? "was" : "were"} deleted earlier.`,
       ];
     },

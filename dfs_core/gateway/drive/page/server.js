@@ -72,7 +72,10 @@ export async function search(folder, text, signal) {
   return { entries: usable(entries, found), more: found.more };
 }
 
-/** Return a page of what was deleted below a folder, the cursor of the `next`, and whether the login `maySee` any. With `text`, the single files that match. */
+/**
+ * Return a page of what was deleted below a folder, the cursor of the `next`, and whether the login `maySee` any.
+ * With `text`, the entries are the single files that match.
+ */
 export async function deleted(folder, text, cursor, signal) {
   const page = await send("GET", urlOf(folder, `trash=${cursor}&name=${encodeURIComponent(text)}`), { signal, read: "json" });
   const entries = page.entries.map(({ path, version, files, size, deleted_ms: time }) => ({ path, version, files, size, time }));
