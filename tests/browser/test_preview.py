@@ -32,7 +32,9 @@ async def test_a_long_swipe_shows_the_previous_photo_and_a_double_tap_zooms(worl
     await page.load(login_link(page.url, key))
     await page.click("2.jpg")
     await page.expect(PICTURE_WIDTH, 400)
-    await page.browser.call("Input.synthesizeScrollGesture", x=60, y=300, xDistance=260, gestureSourceType="touch")
+    moves = [("touchMove", [{"x": x, "y": 350}]) for x in range(70, 330, 10)]
+    for kind, points in (("touchStart", [{"x": 60, "y": 350}]), *moves, ("touchEnd", [])):
+        await page.browser.call("Input.dispatchTouchEvent", type=kind, touchPoints=points)
     await page.expect(f"{PICTURE_WIDTH} && {TITLE}.textContent", "1.jpg")
     await page.browser.value("void Object.defineProperty(Event.prototype, 'timeStamp', {value: 0})")  # however slow
     for width in (2.5 * PHONE[0], PHONE[0]):

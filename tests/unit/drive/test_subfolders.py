@@ -87,7 +87,9 @@ async def test_a_moved_folder_lists_the_deleted_files_of_its_earlier_name_to_tho
     limited = visitor(await world.client.create_access(box, bucket=box, prefix="shared/"))
     for one, paths in ((dav, [f"{box}/private/old/gone"]), (limited, [])):
         for query in ("trash", "trash&name=gone"):
-            assert [row["path"] for row in (await one("GET", f"{box}/shared/new", query=query)).json["entries"]] == paths
+            assert [
+                row["path"] for row in (await one("GET", f"{box}/shared/new", query=query)).json["entries"]
+            ] == paths
 
 
 async def test_a_deleted_empty_folder_is_listed_and_a_renamed_one_is_not(dav, box):

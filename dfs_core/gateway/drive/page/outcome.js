@@ -38,7 +38,7 @@ export async function perform(action, items, { onDoubt, onWait }) {
   const noteAll = (values) => items.forEach((item) => Object.assign(item, values));
   let isSent = false;
   let findings;
-  noteAll({ error: undefined });
+  noteAll({ error: undefined, isAbandoned: false });
   try {
     await action.prepare?.(items);
     signal.throwIfAborted();

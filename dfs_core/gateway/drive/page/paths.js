@@ -4,7 +4,7 @@ import { visit } from "./visit.js";
 
 export const isFolder = (path) => path === "" || path.endsWith("/");
 export const isOneFile = (entries) => entries.length === 1 && !isFolder(entries[0].path);
-export const partsOf = (path) => path.split("/").filter(Boolean);
+const partsOf = (path) => path.split("/").filter(Boolean);
 export const nameOf = (path) => partsOf(path).at(-1) ?? "";
 export const parentOf = (path) => path.replace(/[^/]+\/?$/, "");
 

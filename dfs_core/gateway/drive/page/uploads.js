@@ -69,11 +69,11 @@ async function stop(job, error) {
   if (!isPending(job)) await discardParts(job);
 }
 
-/** End all uploads, including those that are still being planned. The files that are not stored fail with `error`. */
+/** End all uploads, including those that are still being planned, and remove all parts. The files that are not stored fail with `error`. */
 export async function endUploads(error) {
   planning.abort();
   planning = new AbortController();
-  await Promise.all(uploadStates.jobs.filter(isPending).map((job) => stop(job, error)));
+  await Promise.all(uploadStates.jobs.map((job) => stop(job, error)));
 }
 
 /** End all uploads, after asking if there are any. Return whether none is left. */
