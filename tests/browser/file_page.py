@@ -36,7 +36,7 @@ window.expire = (ms) => [...held].filter(([, one]) => one.ms >= ms).forEach(([ti
   run();
 });
 window.taps = 0;
-addEventListener("touchend", () => taps++, {capture: true});
+for (const kind of ["pointerup", "pointercancel"]) addEventListener(kind, () => taps++, {capture: true});
 window.front = () => [...document.querySelectorAll("dialog[open]")].at(-1) ?? document.body;
 window.spot = (label) => {
   for (const control of front()?.querySelectorAll("button:enabled, a, input, label") ?? []) {
@@ -78,6 +78,7 @@ class FilePage:
         await self.expect("location.protocol !== 'about:' && document.readyState", "complete")
 
     async def sign_in(self, name: str, secret: str) -> None:
+        await self.shows("Sign in to your files")  # the listing has a heading "Name" too
         for label, text in (("Name", name), ("Secret", secret)):
             await self.click(label)
             await self.press("Ctrl+a")

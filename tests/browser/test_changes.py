@@ -9,11 +9,12 @@ from dfs_core.encoding.control_messages import RemoveKeys
 from dfs_core.gateway.drive.login_token import login_link
 from dfs_core.model.ids import FOLDER_PART
 from tests.support.drive import basic
-from tests.support.waiting import TEST_TIMEOUT_S
+from tests.support.waiting import TEST_TIMEOUT_S, eventually
 from tests.support.weak_link import weak_link
 
 from .cuts import scene_of
 from .test_file_page import contents, key, page, shared_page
+from .test_second_taps import says, tap_again_and_again
 
 __all__ = ("key", "page", "shared_page")
 
@@ -87,15 +88,16 @@ async def test_the_results_of_a_search_are_gathered_in_the_folder_of_the_first(w
 
 
 async def test_stop_spares_the_items_that_wait_and_is_not_offered_for_one_folder(world, page, key):
+    async def removals() -> int:
+        return len(world.asked(RemoveKeys))
+
     await world.put(*(f"{number}/a" for number in range(6)))
     await page.load(login_link(page.url, key))
     held = world.hold(RemoveKeys)
     await page.click("Select all", "Delete", "Delete")
     await page.shows("Deleting… 0 of 6 done")
-    spot = await page.spot("Stop")
-    await page.tap(spot)
-    await page.tap(spot)
-    await page.shows("Stopping… 0 of 6 done")
+    await eventually(removals, lambda count: count == 4)
+    await tap_again_and_again(page, "Stop", says("Stopping… 0 of 6 done"))
     await page.lose_patience()  # the drive is still at work, so the page must go on waiting
     held.set()
     await page.shows("Deleted 4 items. 2 items were not deleted.")

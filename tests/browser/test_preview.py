@@ -41,7 +41,7 @@ async def test_a_long_swipe_shows_the_previous_photo_and_a_double_tap_zooms(worl
         for _ in range(2):
             await page.tap({"x": 200, "y": 350})
         await page.expect("Math.round(document.querySelector('.stage img').getBoundingClientRect().width)", width)
-    assert await page.value(f"{TITLE}?.textContent") == "1.jpg"
+    assert await page.value(f"{TITLE}?.textContent") == "1.jpg", "the browser has gone back"
 
 
 async def test_a_black_drawing_stays_visible_in_the_dark_and_a_turned_webp_is_upright(world, page, key):
