@@ -103,7 +103,7 @@ async def tour(page: FilePage, size: tuple[int, int], *, dark: bool = False) -> 
     await page.network(offline=True)
     await page.shows("will continue by itself")
     pictures["error"] = await take(page)
-    await page.click("Stop uploading", "Stop")
+    await page.click("Stop uploading", "Stop", "Close")
     await page.network()
     return pictures
 
