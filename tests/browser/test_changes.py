@@ -128,7 +128,7 @@ async def test_a_typed_name_that_cannot_be_used_is_refused_with_the_reason(world
     await world.put("notes")
     await page.load(login_link(page.url, key))
     for clicks, name, reason in (
-        (("Actions for notes", "Rename"), "._notes", "The page hides"),
+        (("Actions for notes", "Rename"), "._2026", "The page hides"),
         (("New folder",), "~$notes", "The page hides"),
         (("New folder",), "x" * 1100, "This name is too long"),
     ):
