@@ -38,7 +38,7 @@ from dfs_core.limits import CHUNK_BYTES_MIN, GIB, MIB
 from dfs_core.model.ids import IMPORT_RECORDS, Address, NodeId
 from dfs_core.replication.event_bus import Subscription
 from dfs_core.replication.log import base_level
-from dfs_core.replication.workers import worker
+from dfs_core.replication.workers import feature_level, worker
 from dfs_core.replication.workers.worker import WorkerRunner
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.config import PORT_DEFAULT
@@ -162,10 +162,11 @@ class World:
         shutil.rmtree(self.place / "n1")
         await self._found(**options)
 
-    async def found_at_level_0(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """Replace the cluster by one that has the feature level of the first release until `monkeypatch` is undone."""
-        for module in (cluster_init, base_level):
-            monkeypatch.setattr(module, "BASE_LEVEL", 0)
+    async def found_at_level(self, level: int, monkeypatch: pytest.MonkeyPatch) -> None:
+        """Replace the cluster by one that stays at the feature level of an older release until the patch is undone."""
+        monkeypatch.setattr(base_level, "BASE_LEVEL", level)
+        for module in (cluster_init, feature_level):
+            monkeypatch.setattr(module, "FEATURE_LEVEL", level)
         await self.found_again(placement_groups=False)
 
     async def _start(self, name: str, **settings: object) -> Node:

@@ -90,7 +90,7 @@ async def test_nothing_is_locked_without_the_offer_or_without_the_whole_new_shee
     await world.client.rotate_secret()
     code, said = await world.run("lock", "--yes", given=new.text())
     assert code != 0 and "got secret epoch 2 from another" in said
-    assert not any(map(machines.slots, NAMES)) and world.node.full.catalog.level() == 15, "0.17.0 can still open it"
+    assert not any(map(machines.slots, NAMES))
 
 
 async def test_an_interrupted_locking_continues_on_another_node_and_only_with_its_sheet(own_world):

@@ -80,7 +80,7 @@ def test_the_reader_knows_every_stored_format():
     assert markers - {*marker.findall(reader)} <= UNCHECKED_MARKERS
     formats = {value for name, value in vars(snapshot_content).items() if name.startswith("FORMAT_")}
     assert formats == {*read_dfs.FORMATS}
-    assert FEATURE_LEVEL == 16, "check that the reader's queries work at the new level, then change this number"
+    assert FEATURE_LEVEL == 17, "check that the reader's queries work at the new level, then change this number"
 
 
 class Changes:

@@ -15,7 +15,7 @@ import pytest
 
 from dfs_core.client import SyncClient
 from dfs_core.local import LocalCluster
-from dfs_core.model.copies.layout import BASE_LEVEL
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.reader import read_dfs
 from tests.reader.stored_cluster import files_in
 from tests.support.cli import Cli, draw_base_port
@@ -152,7 +152,7 @@ def test_a_killed_cluster_with_a_lagging_node_is_upgraded(killed):
         for name in ("n3", "n2"):
             asyncio.run(cluster.start(name))
         of_n3 = stack.enter_context(SyncClient.connect(cluster.node("n3").control))
-        eventually_sync(lambda: catalog_state(cluster.node("n3").data_dir).level == BASE_LEVEL)
+        eventually_sync(lambda: catalog_state(cluster.node("n3").data_dir).level == FEATURE_LEVEL)
         asyncio.run(cluster.start("n1"))
         stack.enter_context(node_running(Cli(home), home / "vault", listen=killed.vault_address))
         asyncio.run(cluster.wait_ready())
@@ -162,7 +162,7 @@ def test_a_killed_cluster_with_a_lagging_node_is_upgraded(killed):
 
         assert_an_edit_becomes_a_delta(of_n3, killed.release)
         eventually_sync(of_n3.health, lambda health: health.state == "HEALTHY")
-        assert common_catalog_state(cluster).level == BASE_LEVEL
+        assert common_catalog_state(cluster).level == FEATURE_LEVEL
         assert of_n3.layout().placement_groups != is_before(killed.release, "0.13.0"), "the switch moves data"
 
 
@@ -180,4 +180,4 @@ def test_the_vault_alone_restores_the_cluster(killed, tmp_path):
         with node_running(new, restored) as ready, SyncClient.connect(ready["control"]) as client:
             eventually_sync(lambda: [each.liveness for each in client.peers() if each.role == "vault"] == ["up"])
             assert_has_all_files_and_versions(client, killed)
-            eventually_sync(lambda: catalog_state(restored).level == BASE_LEVEL)
+            eventually_sync(lambda: catalog_state(restored).level == FEATURE_LEVEL)

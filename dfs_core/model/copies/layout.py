@@ -5,8 +5,9 @@ equal layouts, and therefore place every chunk on the same nodes. `revision` is 
 
 **Feature levels.** All nodes must apply each log entry in the same way, whichever release they run. Each addition to
 the commands and placement rules therefore belongs to a feature level, which the log records. A running cluster is at
-`BASE_LEVEL` (`replication/log/base_level.py`). Only the catalog knows the lower levels, because stored logs and the
-segments on vaults have their entries.
+least at `BASE_LEVEL` (`replication/log/base_level.py`), and its leader raises it to `FEATURE_LEVEL` once all nodes
+support that. Only the catalog knows the lower levels, because stored logs and the segments on vaults have their
+entries.
 """
 
 from __future__ import annotations
@@ -194,5 +195,7 @@ LEVEL_QUOTAS = 13  # folders with a quota
 LEVEL_LINK_STATES = 14  # the catalog tracks which links are paused
 LEVEL_SHARED_ADDRESS = 15  # the shared address and its authorities
 LEVEL_CLUSTER_LOCK = 16  # `SetClusterLock`, which raises the level itself
+LEVEL_AUTHORS = 17  # versions and tombstones name their author
+LEVEL_OPERATOR_FOLDERS = 17  # operators that are limited to folders
 BASE_LEVEL = LEVEL_SHARED_ADDRESS  # every release that can connect supports it
-FEATURE_LEVEL = LEVEL_CLUSTER_LOCK  # the highest that this release supports
+FEATURE_LEVEL = LEVEL_AUTHORS  # the highest that this release supports

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.clock import Clock
 from dfs_core.encoding.peer_messages import NodeReport
+from dfs_core.model.copies.layout import FEATURE_LEVEL, Layout
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.storage_state import FAILED, REASON_LENGTH_MAX, Storage, StorageWatch
 from dfs_core.problems.too_old import Absence
@@ -97,6 +98,14 @@ class NodeContext:
         """Return why the full nodes that are not connected are absent."""
         layout = self.members.layout
         return self.peers.absence(node for node in self.peers.silences() if layout.has_role(node, "full"))
+
+    def nodes_to_upgrade(self, layout: Layout) -> list[NodeId]:
+        """Return the nodes of `layout` that have not reported support for the newest feature level of this release.
+
+        Nodes that are offline or out are included, since they may return.
+        """
+        others = (member.node for member in layout.members if member.is_node and member.node != self.node)
+        return [node for node in others if node not in self.reports or self.reports[node].level < FEATURE_LEVEL]
 
     def why_unusable(self, node: NodeId) -> str:
         """Return why `node` is not among the `usable_nodes`."""

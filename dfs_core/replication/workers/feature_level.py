@@ -11,9 +11,9 @@ import asyncio
 from dataclasses import replace
 
 from dfs_core.catalog.apply import Applier
-from dfs_core.encoding.commands import PlaceGroups, PlaceOnVaults, Recount, Tick, TrackLink
+from dfs_core.encoding.commands import PlaceGroups, PlaceOnVaults, RaiseLevel, Recount, Tick, TrackLink
 from dfs_core.model.copies.capacity import capacities, estimate_capacity
-from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.layout import FEATURE_LEVEL, Layout
 from dfs_core.replication.files.link_reader import LinkReader
 from dfs_core.replication.log.base_level import reach_base_level
 from dfs_core.replication.log.node_context import FullContext
@@ -53,7 +53,8 @@ class FeatureLevelWorker:
         await reach_base_level(self._context, self._applier)
         layout = await asyncio.to_thread(self._context.catalog.layout)
         proposed = (
-            await self._place_groups(layout)
+            self._raise(layout)
+            or await self._place_groups(layout)
             or await self._place_on_vaults(layout)
             or await self._track_link()
             or await self._recount()
@@ -64,6 +65,11 @@ class FeatureLevelWorker:
         outcome = await self._consensus.propose(proposed)
         self.stats.done += not outcome.reason
         return not outcome.reason
+
+    def _raise(self, layout: Layout) -> RaiseLevel | None:
+        if self._applier.level >= FEATURE_LEVEL or self._context.nodes_to_upgrade(layout):
+            return None
+        return RaiseLevel(self._context.token(16), FEATURE_LEVEL, layout.revision)
 
     async def _place_groups(self, layout: Layout) -> PlaceGroups | None:
         """Return the switch to placement groups if the cluster's id asks for them, and little or no data moves."""

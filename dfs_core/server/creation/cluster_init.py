@@ -40,7 +40,7 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import CHUNK_BYTES_DEFAULT, COPIES_DEFAULT, GIB, MIB, RESERVE_BYTES_MIN, RESERVE_FILE_BYTES
 from dfs_core.model.consensus.raft_types import COMMAND, Configuration, HardState, LogEntry
-from dfs_core.model.copies.layout import BASE_LEVEL
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.members.member import check_zone
 from dfs_core.model.members.node_names import check_name
@@ -201,7 +201,7 @@ def init(
             addresses=[],
         )
         commands: list[AnyCommand] = [FoundCluster(token(16), cluster.digest, founder, copies, chunk_bytes)]
-        commands += [RaiseLevel(token(16), BASE_LEVEL, FIRST_ENTRY_INDEX), _first_epoch(secrets, token(16))]
+        commands += [RaiseLevel(token(16), FEATURE_LEVEL, FIRST_ENTRY_INDEX), _first_epoch(secrets, token(16))]
         if placement_groups:
             commands.append(PlaceGroups(token(16)))
         commands += [SetSetting(token(16), name, value) for name, value in cluster_settings.items()]

@@ -13,6 +13,7 @@ from dfs_core.encoding.commands import RaiseLevel, Tick
 from dfs_core.errors import StoreFull
 from dfs_core.model.copies.layout import BASE_LEVEL, LEVEL_HEAD_ROWID
 from dfs_core.replication.log import base_level
+from dfs_core.replication.workers import feature_level
 from dfs_core.server.creation import cluster_init
 from dfs_core.server.databases import catalog_migration
 from tests.support.autolock import also_with_encrypted_databases
@@ -123,8 +124,9 @@ def heads_by_table(path):
 @pytest.mark.slow
 @pytest.mark.parametrize("stage", ["before", "during", "after"])
 async def test_a_vault_restores_a_snapshot_of_any_stage_and_the_new_node_finishes(tmp_path, monkeypatch, stage):
-    for module in (cluster_init, base_level):
-        monkeypatch.setattr(module, "BASE_LEVEL", LEVEL_HEAD_ROWID - 1)  # as in a cluster of 0.11.0
+    monkeypatch.setattr(base_level, "BASE_LEVEL", LEVEL_HEAD_ROWID - 1)  # as in a cluster of 0.11.0
+    for module in (cluster_init, feature_level):
+        monkeypatch.setattr(module, "FEATURE_LEVEL", LEVEL_HEAD_ROWID - 1)
     async with LostCluster(tmp_path) as cluster:
         files = {"file": cluster.data} | {key: key.encode() * 100 for key in "abc"}
         for key in "abc":

@@ -100,7 +100,7 @@ def test_the_savings_of_large_folders_are_estimated_and_small_folders_are_read(m
 async def test_an_idle_cluster_of_an_older_release_counts_its_catalog(small_batches, monkeypatch, own_world):  # noqa: F811
     monkeypatch.setattr(totals, "INDEXED_ROWS_MIN", 20)
     with monkeypatch.context() as patch:
-        await own_world.found_at_level_0(patch)
+        await own_world.found_at_level(0, patch)
         await own_world.put(*map(str, range(20)))
     catalog = own_world.node.full.catalog
     assert catalog.lacks_indexes()
