@@ -60,6 +60,7 @@ from dfs_core.encoding.commands import (
     EndVersion,
     FoundCluster,
     GrantAccess,
+    GrantFolders,
     KeepSnapshot,
     Outcome,
     PlaceGroups,
@@ -92,6 +93,7 @@ from dfs_core.model.copies.layout import (
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
     LEVEL_LINKS,
+    LEVEL_OPERATOR_FOLDERS,
     LEVEL_PERMISSIONS,
     LEVEL_PLACEMENT_GROUPS,
     LEVEL_RECEIPTS,
@@ -99,7 +101,8 @@ from dfs_core.model.copies.layout import (
     LEVEL_VAULT_COPIES,
 )
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
-from dfs_core.model.members.member import PERMISSIONS, ROLES, STATES, check_addresses
+from dfs_core.model.members.folder_limit import FOLDERS_MAX
+from dfs_core.model.members.member import LIMITED_PERMISSIONS, PERMISSIONS, ROLES, STATES, check_addresses
 from dfs_core.model.s3.access_rules import RULES, RULES_BYTES_MAX
 from dfs_core.model.settings import refusal
 from dfs_core.model.shared_links import LINK, PER_ISSUER_MAX, is_link_id
@@ -149,11 +152,14 @@ def admit(context: ApplyContext, command: Admit) -> Outcome:
         raise Refused("inviter", "the inviter is not a member of the cluster; ask a member for a new invitation")
     level = context.rows.counter("level")
     runs_no_node = record.role == "operator" and level >= LEVEL_PERMISSIONS  # so it may run an older release
+    is_limited = runs_no_node and level >= LEVEL_OPERATOR_FOLDERS and record.can in LIMITED_PERMISSIONS
     if command.level < level and not runs_no_node:  # above level 0, all full nodes know this field
         raise Refused("level", "the joining machine's dfs is too old for this cluster: upgrade it first")
+    if is_limited and command.level < LEVEL_OPERATOR_FOLDERS:
+        raise Refused("level", "the joining machine's dfs is too old to be limited to folders: upgrade it first")
     if level >= LEVEL_PERMISSIONS:  # older releases ignore this field
         require(
-            record.can in ("", *PERMISSIONS),
+            is_limited or record.can in ("", *PERMISSIONS),
             f"the permission granted to an operator must be one of {', '.join(PERMISSIONS)}",
         )
     if spent is None:
@@ -168,6 +174,22 @@ def admit(context: ApplyContext, command: Admit) -> Outcome:
 
 def _record_grant(context: ApplyContext, subject: bytes, can: str, prefix: str, made_by: bytes) -> None:
     context.rows.insert(GRANT, (subject, can, prefix, made_by))
+
+
+def grant_folders(context: ApplyContext, command: GrantFolders) -> Outcome:
+    """Add to the folders of a limited operator. This changes the layout's revision, by which nodes notice it."""
+    require_level(context, LEVEL_OPERATOR_FOLDERS)
+    require_valid(lambda: [check_key(folder) for folder in command.folders])
+    member, grant = context.rows.get(MEMBER, command.node), context.rows.get(GRANT, command.node)
+    if member is None or member[_STATE] == REMOVED or grant is None or grant[1] not in LIMITED_PERMISSIONS:
+        raise Refused("unknown_node", "no operator that is limited to folders has the given id")
+    subject, can, before, made_by = grant
+    folders = sorted({*before.split("\0"), *command.folders} - {""})  # no key contains a NUL
+    require(len(folders) <= FOLDERS_MAX, f"an operator can be limited to at most {FOLDERS_MAX} folders")
+    if (after := "\0".join(folders)) != before:
+        context.rows.replace(GRANT, grant, (subject, can, after, made_by))
+        layout_changed(context, command.node)
+    return context.applied()
 
 
 def set_member(context: ApplyContext, command: SetMember) -> Outcome:

@@ -17,6 +17,7 @@ from click.shell_completion import CompletionItem, ShellComplete
 
 from dfs_core.cli.run import NodeSelector, connected, run_async
 from dfs_core.cli.terminal import out
+from dfs_core.client.connections.read_scope import own_folders_only
 from dfs_core.errors import DfsError
 
 if TYPE_CHECKING:
@@ -193,7 +194,8 @@ def keys(ctx: click.Context, typed: str) -> list[CompletionItem[str]]:
     """Return completion candidates for the keys and folders that begin with `typed`, one folder level at a time."""
 
     async def query(client: Client) -> list[str]:
-        page = await client.list_level(typed, limit=_KEYS_MAX)
+        with own_folders_only():
+            page = await client.list_level(typed, limit=_KEYS_MAX)
         return sorted([*(entry.key for entry in page.entries), *page.folders])
 
     return [CompletionItem(key) for key in _query_node(ctx, query)]

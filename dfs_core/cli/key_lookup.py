@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.cli.command_hints import plain_key
 from dfs_core.cli.key_patterns import Item, has_wildcards, matching
+from dfs_core.client.connections.read_scope import own_folders_only
 from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.errors import InvalidInput, KeyNotFound
 from dfs_core.model.ids import slash_error, to_nfc
@@ -22,13 +23,15 @@ if TYPE_CHECKING:
 
 async def file_entry(client: Client, key: str, at: datetime | None = None) -> KeyEntry | None:
     """Return the entry of the file `key`, or None if there is no such file."""
-    entries = (await client.page_keys(key, limit=1, at=at)).entries
+    with own_folders_only():
+        entries = (await client.page_keys(key, limit=1, at=at)).entries
     return next((entry for entry in entries if to_nfc(entry.key) == to_nfc(key)), None)
 
 
 async def is_folder(client: Client, key: str, at: datetime | None = None) -> bool:
     """Return whether `key` is a folder, which may be empty. The top folder, "", always exists."""
-    return not key or bool((await client.page_keys(f"{key.rstrip('/')}/", limit=1, folders=True, at=at)).entries)
+    with own_folders_only():
+        return not key or bool((await client.page_keys(f"{key.rstrip('/')}/", limit=1, folders=True, at=at)).entries)
 
 
 async def refuse_file_as_folder(client: Client, folder: str) -> None:
@@ -45,8 +48,11 @@ async def has_existed(client: Client, text: str) -> bool:
     key = text.rstrip("/")
     if slash_error(key):
         return False
-    if await is_folder(client, key) or (await client.page_keys(f"{key}/", limit=1, removed=True, folders=True)).entries:
+    if await is_folder(client, key):
         return True
+    with own_folders_only():
+        if (await client.page_keys(f"{key}/", limit=1, removed=True, folders=True)).entries:
+            return True
     try:
         return bool((await client.page_history(key, limit=1)).entries)
     except KeyNotFound:

@@ -349,6 +349,13 @@ class SetPresence(Command, frozen=True, tag="set_presence"):
     witness: bool = False
 
 
+class GrantFolders(Command, frozen=True, tag="grant_folders"):
+    """Add to the folders of an operator that was admitted with a limited permission. Needs feature level 17."""
+
+    node: bytes
+    folders: list[str]
+
+
 class GrantAccess(Command, frozen=True, tag="grant_access"):
     """Create an S3 access key with its permissions. `bucket` restricts it to one bucket, or is empty for all.
 
@@ -550,6 +557,7 @@ AnyCommand = (
     | PlaceOnVaults
     | PlaceGroups
     | SetPresence
+    | GrantFolders
     | GrantAccess
     | RevokeAccess
     | EndVersion

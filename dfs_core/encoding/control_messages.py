@@ -8,7 +8,8 @@ Every CLI command imports this module, so messages that short commands do not ne
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Mapping
+from typing import Any, ClassVar
 
 import msgspec
 
@@ -785,6 +786,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     lock_obstacles: list[LockObstacle] | None = None  # [] if it qualifies; None from a vault, and from 0.17.0
     shared_address: SharedAddress = SharedAddress()  # empty from a vault
     cluster_lock: ClusterLock = ClusterLock()  # "none" from a vault
+    limited_to: list[str] = []  # the folders of the operator that has asked, if it is limited; empty from a vault
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):
@@ -807,6 +809,7 @@ class OperatorStatus(msgspec.Struct, frozen=True):
     invited_by: str
     seen_s: float
     too_old: bool = False  # its release is too old to connect
+    folders: list[str] = []  # those to which it is limited; empty if it may use all, or if a vault responds
 
 
 class PeersListed(Message, frozen=True, tag="peers_listed"):
@@ -852,8 +855,20 @@ class Invite(Message, frozen=True, tag="invite"):
     expires_s: float = 3600.0
     addresses: bool = True  # False gives a shorter invitation, for a machine on the same local network
     can: str = ""  # an operator's permission: read, store or manage; empty means manage
+    folders: list[str] = []  # limits an operator with read or store to these folders
     reply = Invited
+    field_protocols: ClassVar[Mapping[str, int]] = {"folders": 20}
     senders = CLIENTS | RECOVERY
+
+
+class AddOperatorFolders(ClientRequest, frozen=True, tag="add_operator_folders"):
+    """A request to let an operator that is limited to folders use these too. `operator` is its name or id."""
+
+    operator: str
+    folders: list[str]
+    reply = Done
+    idempotent = True
+    protocol = 20
 
 
 class RemoveMember(ClientRequest, frozen=True, tag="remove_member"):

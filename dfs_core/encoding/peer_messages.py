@@ -386,8 +386,8 @@ class FetchSnapshot(Message, frozen=True, tag="fetch_snapshot"):
 class MemberRecord(msgspec.Struct, frozen=True):
     """A cluster member as encoded in messages and in the catalog. `certificate` is DER, and `capacity` is in bytes.
 
-    `can` is an operator's permission, or empty for all permissions. `invited_by` is the member that requested its
-    invitation, or empty if unknown.
+    `can` is an operator's permission (`encode_permission`), or empty for all permissions. `invited_by` is the member
+    that requested its invitation, or empty if unknown.
     """
 
     node: bytes

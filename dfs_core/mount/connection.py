@@ -35,7 +35,7 @@ from dfs_core.client import (
     confirmed_reads,
 )
 from dfs_core.client.connections.connection import is_node_unreachable
-from dfs_core.client.connections.read_scope import OTHER_NODES_S
+from dfs_core.client.connections.read_scope import OTHER_NODES_S, own_folders_only
 from dfs_core.limits import SLOW_WAIT_S_MAX
 
 _log = logging.getLogger(__name__)
@@ -96,7 +96,8 @@ class ReconnectingClient:
             async with asyncio.timeout(PATIENCE_S - silent_s) as deadline:
                 self._deadlines[deadline] = asyncio.get_running_loop().time()
                 try:
-                    return await _until_answered(request, self._client)
+                    with own_folders_only():
+                        return await _until_answered(request, self._client)
                 finally:
                     del self._deadlines[deadline]
         except TimeoutError:
@@ -182,7 +183,7 @@ def _is_catching_up(status: NodeStatus) -> bool:
 async def _finds_leader(client: Client) -> bool:
     """Move the client to a node that has a leader, if it can reach one. A node without a leader misses all changes."""
     try:
-        with confirmed_reads(OTHER_NODES_S):
+        with confirmed_reads(OTHER_NODES_S), own_folders_only():
             async with asyncio.timeout(_FIND_LEADER_S):
                 await client.list_level(limit=1)
     except (NoMajority, TimeoutError):

@@ -22,6 +22,7 @@ from dfs_core.client import (
 )
 from dfs_core.client.api.version_history import wall_ms
 from dfs_core.client.connections.connection import repeated_requests
+from dfs_core.client.connections.read_scope import own_folders_only
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.disk.mounts import DFS_FOLDER_LENGTH_MAX
 from dfs_core.mount import mount_point
@@ -121,7 +122,8 @@ async def _connect_or_recall(
     """
     record = f"mounted {options.node!r} {options.folder!r}"
     try:
-        prefix = await _checked_prefix(await connection.open(), options)
+        with own_folders_only():
+            prefix = await _checked_prefix(await connection.open(), options)
     except (NodeNotRunning, PeerError) as error:
         (saved,) = await cache.get([record])
         if saved is None or options.at or options.allow_other or isinstance(error, NotAdmitted):

@@ -31,6 +31,7 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.encoding.space_messages import AnswerForClient
 from dfs_core.errors import DfsError, FileDamaged, NotAllowed, StaleLayout
+from dfs_core.server.folder_limits.replies import narrow_error
 from dfs_core.server.forwarding import Forwarding, unpacked
 from dfs_core.transport.exchange import Exchange, Handler
 
@@ -120,20 +121,22 @@ class Dispatcher:
         if isinstance(exchange.request, AnswerForClient):
             exchange.request = unpacked(exchange.request)
         kind = type(exchange.request)
-        if self._authorize is not None and exchange.link.role == "operator":
-            await self._authorize(exchange)
         handler = self._handlers.get(kind)
         if handler is None:
             raise NotAllowed(
                 self._redirection()
                 or f"this node does not handle {kind.__name__} requests: use a full node that is ready"
             )
+        if self._authorize is not None and exchange.link.role == "operator":
+            await self._authorize(exchange)
         if exchange.link.peer is not None and kind not in ALLOWED_BEHIND:
             await self._wait_until_caught_up(exchange.link.hello.read_to)
         try:
             if self._forwarding is None or not await self._forwarding.forward(exchange):
                 await handler(exchange)
         except DfsError as error:
+            if exchange.folder_limit is not None:
+                narrow_error(error)
             if exchange.link.role in CLIENTS:
                 advice = REPAIR_ADVICE if isinstance(error, FileDamaged) else ""
                 error.reword(error.explanation.map(self._with_names).within(after=advice))

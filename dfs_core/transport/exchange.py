@@ -30,6 +30,7 @@ from dfs_core.limits import SHORT_CREDIT_BYTES, STREAM_CREDIT_BYTES
 from dfs_core.transport.link_state_machine import OpenExchange
 
 if TYPE_CHECKING:
+    from dfs_core.model.members.folder_limit import FolderLimit
     from dfs_core.transport.link import Link
 
 
@@ -86,6 +87,9 @@ class Exchange(BaseExchange, Generic[Reply]):
         self._writable = Signal()
         self._message_arrived = Signal()
         self._wait_starts: list[float] = []  # since when each task has been waiting for the other side, oldest first
+        # The responder sets these two for an operator that is limited to folders (`server/folder_limits/`).
+        self.folder_limit: FolderLimit | None = None
+        self.narrowed: Callable[[Message], Awaitable[Message | None]] | None = None  # what to send instead, if any
         state.owner = self
 
     async def __aenter__(self) -> Self:
@@ -247,6 +251,11 @@ class Exchange(BaseExchange, Generic[Reply]):
 
     async def respond(self, message: Message) -> None:
         """Send the reply, which is allowed only once. Data may follow with `send` and `finish`."""
+        if self.narrowed is not None:
+            narrowed = await self.narrowed(message)
+            if narrowed is None:
+                raise LocalProtocolError(f"internal error: a limited operator may not get {type(message).__name__}")
+            message = narrowed
         self._raise_if_aborted()
         if self._unsent_reply is not None or self._state.replied:
             raise LocalProtocolError("internal error: a request can be answered only once")
@@ -257,6 +266,11 @@ class Exchange(BaseExchange, Generic[Reply]):
 
     async def event(self, message: Message) -> None:
         """Send an interim message, waiting for flow control credit if the requester reads too slowly."""
+        if self.narrowed is not None:
+            narrowed = await self.narrowed(message)
+            if narrowed is None:
+                return
+            message = narrowed
         self._raise_if_aborted()
         await self.link.room()
         while not self.link.connection.send_interim(self._state, message):

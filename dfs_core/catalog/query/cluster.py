@@ -22,7 +22,7 @@ from dfs_core.model.copies.layout import (
     Layout,
 )
 from dfs_core.model.ids import NodeId
-from dfs_core.model.members.member import STATES, Member, check_permission, check_role
+from dfs_core.model.members.member import STATES, Member, check_role, decode_permission
 from dfs_core.model.settings import default_settings
 
 
@@ -99,6 +99,12 @@ class ClusterQueries(ConnectionPool):
             raise record_damage(self._path, str(error)) from error
         return Layout(revision, members, copies, vault_copies, placement_groups)
 
+    def operator_folders(self, operator: NodeId) -> tuple[int, list[str]]:
+        """Return the log index of the layout's revision, and the folders to which `operator` is limited in it."""
+        with self._borrowed() as connection:
+            grant = read_grants(connection, operator.digest).get(operator.digest, UNRESTRICTED)
+            return counter(connection, "layout"), grant.prefix.split("\0") if grant.prefix else []
+
     def level(self) -> int:
         """Return the cluster's feature level (see `model/copies/layout.py`)."""
         with self._borrowed() as connection:
@@ -138,6 +144,7 @@ def _member(
     node, certificate, role, zone, capacity, state, addresses, joined_at = row
     grant = grants.get(node, UNRESTRICTED)
     away_ms, witness = presence.get(node, (0, False))
+    can, is_limited = decode_permission(grant.can)
     return Member(
         NodeId(node),
         certificate,
@@ -147,8 +154,9 @@ def _member(
         next(known for known in STATES if known == state),
         tuple(addresses.split()),
         joined_at,
-        check_permission(grant.can or "manage"),
+        can,
         NodeId(grant.made_by) if grant.made_by else None,
         away_ms,
         witness,
+        is_limited,
     )

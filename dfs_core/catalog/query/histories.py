@@ -67,6 +67,12 @@ class HistoryQueries(VersionQueries):
             latest = [(version, moves.current_key(version.key, version.number)) for version in versions]
         return [version if new_key == key else replace(version, renamed_to=new_key) for version, new_key in latest]
 
+    def latest_keys(self, rows: Iterable[tuple[str, int]]) -> Sequence[str]:
+        """Return for each (key, number) of a row the key that its file has now, or had when it was removed."""
+        with self._borrowed() as connection:
+            moves = Moves.reading(connection)
+            return [moves.current_key(key, number) for key, number in rows]
+
     def earlier_keys(self, keys: Sequence[str], limit: int) -> Sequence[str]:
         """Return up to `limit` other keys under which the files at `keys` have versions from before a rename."""
         with self._borrowed() as connection:

@@ -5,7 +5,7 @@ Listings are index range scans: a page costs the same in a catalog of a thousand
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from contextlib import closing
 from itertools import islice
 from typing import NamedTuple
@@ -103,17 +103,25 @@ class ListingQueries(ConnectionPool):
             sealed = read_heads(connection, [row for row in page if not isinstance(row, str)], known) if heads else {}
         return [row if isinstance(row, str) else as_version((*row, sealed.get(row[NUMBER_COLUMN]))) for row in page]
 
-    def find(self, text: str, after: str, limit: int, *, at_ms: int = 0) -> Sequence[Version]:
+    def find(
+        self, text: str, after: str, limit: int, *, at_ms: int = 0, prefixes: Iterable[str] = ("",)
+    ) -> Sequence[Version]:
         """Return the current versions, without heads, of up to `limit` keys that contain `text` and follow `after`.
 
         ASCII letters match case-insensitively. If `at_ms` is given, the catalog is searched as of that time. Keys are
         scanned in order until there are enough matches, so a search without matches is the slowest. A trigram index
         would slow down every upload and would not help with short search texts.
+
+        Only the keys that begin with one of `prefixes` are searched. None of these may begin with another.
         """
         pattern = "%" + text.replace("\\", "\\\\").replace("%", "\\%").replace("_", "\\_") + "%"
-        query = f"{select_versions(at_ms=at_ms)}key > ? AND key LIKE ? ESCAPE '\\' ORDER BY key LIMIT ?"
+        found: list[Version] = []
         with self._borrowed() as connection:
-            return [as_version(row) for row in connection.execute(query, (after, pattern, limit))]
+            for prefix in sorted(prefixes):
+                where, values = key_range(prefix, after)
+                query = f"{select_versions(at_ms=at_ms)}{where} AND key LIKE ? ESCAPE '\\' ORDER BY key LIMIT ?"
+                found += map(as_version, connection.execute(query, (*values, pattern, limit - len(found))))
+        return found
 
     def folder_sums(
         self, prefix: str, after: str = "", keys: int = 200_000, *, at_ms: int = 0

@@ -33,6 +33,7 @@ from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, FolderTotal, KeyChange, KeyEntry, KeyNotFound
 from dfs_core.client.connections.paged_listing import pages_after
+from dfs_core.client.connections.read_scope import own_folders_only
 from dfs_core.client.texts.space_text import saving_text
 from dfs_core.client.texts.timespec import empty_at_time_error
 from dfs_core.model.ids import normal_forms
@@ -81,6 +82,7 @@ def _row(item: KeyEntry | FolderTotal) -> tuple[str, str, str, str]:
 @ignored_flag("-h", text="No effect: sizes always have units.")
 @at_option
 @json_option
+@own_folders_only()
 @with_node
 async def du(
     client: Client, keys: tuple[str, ...], depth: int, summary: bool, at: datetime | None, as_json: bool

@@ -13,6 +13,7 @@ from dfs_core.cli.commands.layout import show_preview
 from dfs_core.cli.key_lookup import file_entry, is_folder
 from dfs_core.cli.options import (
     DURATION,
+    KEY,
     NODE,
     NamedNode,
     WholeNumber,
@@ -65,6 +66,14 @@ _REJECTED = "all nodes now reject it"
         "permanently); or manage (everything)."
     ),
 )
+@click.option(
+    "--folder",
+    "folders",
+    type=KEY,
+    metavar="FOLDER",
+    multiple=True,
+    help="Limit an operator with read or store to this folder. Can be repeated. Default: all folders.",
+)
 @click.option("--expires", type=DURATION, default="1h", show_default=True, help="How long the invitation is valid.")
 @click.option(
     "--count",
@@ -77,7 +86,14 @@ _REJECTED = "all nodes now reject it"
 @json_option
 @node_options
 def invite(
-    role: str, can: str | None, expires: float, count: int, no_address: bool, as_json: bool, where: NodeSelector
+    role: str,
+    can: str | None,
+    folders: tuple[str, ...],
+    expires: float,
+    count: int,
+    no_address: bool,
+    as_json: bool,
+    where: NodeSelector,
 ) -> int:
     """Print a single-use invitation that lets a new node join the cluster (--count prints several).
 
@@ -86,14 +102,15 @@ def invite(
     starting, this command waits for it.
     """
     from dfs_core.client.texts.invitation_text import join_command, who_can_join  # only this command needs it
+    from dfs_core.model.members.folder_limit import checked_folders, folder_list
     from dfs_core.model.members.member import invited_permission
 
-    if can and role != "operator":
-        raise click.UsageError("--can only applies to operators: add --role operator")
+    if (can or folders) and role != "operator":
+        raise click.UsageError(f"{'--can' if can else '--folder'} only applies to operators: add --role operator")
 
     async def run(client: Client) -> int:
         for number in range(count):
-            invited = await client.invite(role, expires, not no_address, can or "")
+            invited = await client.invite(role, expires, not no_address, can or "", folders=folders)
             if number == 0:  # not before the first invitation, because the node may refuse to invite
                 if not no_address:
                     say(who_can_join(await client.status()))
@@ -107,6 +124,8 @@ def invite(
             valid = "valid" if count == 1 else "each valid"
             permission = invited_permission(role, can or "")
             who = f"operator with the permission '{permission}'" if role == "operator" else f"{role} node"
+            if folders:
+                who += f" in {folder_list(checked_folders(folders))}"
             data_dir = None
             if role != "operator" and not where.is_remote and not where.control:
                 data_dir = meant_node(where.data_dir).folder

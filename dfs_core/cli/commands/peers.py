@@ -9,6 +9,7 @@ import click
 
 from dfs_core.cli.options import (
     DURATION,
+    KEY,
     NODE,
     find_node,
     json_option,
@@ -19,6 +20,7 @@ from dfs_core.cli.output import names_of, out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import line_width, printable
 from dfs_core.limits import BAN_S_DEFAULT
+from dfs_core.model.members.folder_limit import folder_list
 from dfs_core.natural_order import natural_key
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.too_old import too_old
@@ -27,6 +29,7 @@ from dfs_core.util.format import format_duration, format_size, short_id
 if TYPE_CHECKING:
     from dfs_core.client import (
         Client,
+        OperatorStatus,
         PeerStatus,
     )
 
@@ -38,14 +41,23 @@ _DROPPABLE_COLUMNS = tuple(map(_PEER_TITLES.index, ("ID", "RTT", "CHUNKS", "BYTE
 
 
 @click.command()
-@click.argument("action", type=click.Choice(["disconnect", "ban", "allow"]), required=False)
+@click.argument("action", type=click.Choice(["disconnect", "ban", "allow", "grant"]), required=False)
 @click.argument("node", type=NODE, required=False)
 @click.option("--for", "for_s", type=DURATION, help="Duration of a ban. Default: 10m; at most 24h.")
+@click.option(
+    "--folder", "folders", type=KEY, metavar="FOLDER", multiple=True, help="The folder for 'grant'. Can be repeated."
+)
 @click.option("--operators", "only_operators", is_flag=True, help="List the operators only.")
 @json_option
 @node_options
 def peers(
-    action: str | None, node: str | None, for_s: float | None, only_operators: bool, as_json: bool, where: NodeSelector
+    action: str | None,
+    node: str | None,
+    for_s: float | None,
+    folders: tuple[str, ...],
+    only_operators: bool,
+    as_json: bool,
+    where: NodeSelector,
 ) -> int:
     """List the cluster's nodes as one node sees them, or control that node's connection to NODE.
 
@@ -57,15 +69,22 @@ def peers(
     ban, the two nodes see each other as down. If most nodes cannot reach a node for a long time, its copies are rebuilt
     on other nodes. A ban is refused if it would cut the queried node off from a majority of the voters.
 
+    'grant OPERATOR --folder FOLDER' adds a folder for an operator that is limited to folders. To take one away, remove
+    the operator and invite it again.
+
     Columns that do not fit the terminal (80 columns in a pipe) are omitted; --json shows everything.
     """
     if action is not None and node is None:
         raise click.UsageError(f"'peers {action}' needs a node; 'dfs-core peers' lists them")
     if for_s is not None and action != "ban":
         raise click.UsageError("--for can only be used with 'peers ban NODE'")
+    if bool(folders) != (action == "grant"):
+        raise click.UsageError("'grant' and --folder belong together: 'peers grant OPERATOR --folder FOLDER'")
 
     async def show(client: Client) -> int:
-        if only_operators:
+        if folders and node is not None:
+            await client.add_operator_folders(node, folders)
+        if only_operators or folders:
             await _show_operators(client, as_json=as_json)
             return 0
         nodes = sorted(await client.peers(), key=lambda peer: natural_key(label_of(peer)))
@@ -118,8 +137,13 @@ async def _show_operators(client: Client, *, as_json: bool) -> None:
         if operator.invited_by:
             inviter = operator_names.get(operator.invited_by) or node_name(operator.invited_by)
         rows.append((operator.name, short_id(operator.node), operator.can, inviter, _last_seen(operator.seen_s)))
-    notes = [[str(too_old(operator.name))] if operator.too_old else [] for operator in operators]
+    notes = [_operator_notes(operator) for operator in operators]
     out_table(("OPERATOR", "ID", "CAN", "INVITED BY", "SEEN"), rows, notes=notes)
+
+
+def _operator_notes(operator: OperatorStatus) -> list[str]:
+    notes = [f"only in {folder_list(operator.folders)}"] if operator.folders else []
+    return [*notes, str(too_old(operator.name))] if operator.too_old else notes
 
 
 def _last_seen(seen_s: float) -> str:

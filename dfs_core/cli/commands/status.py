@@ -22,6 +22,7 @@ from dfs_core.client.texts.shared_address_text import holder_text
 from dfs_core.client.texts.space_text import data_size_text
 from dfs_core.client.texts.unfinished_move_text import describe_move
 from dfs_core.encoding.space_messages import Room
+from dfs_core.model.members.folder_limit import folder_list
 from dfs_core.problems.problem import SUGGESTION
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
@@ -57,6 +58,8 @@ def _show_status(node_status: NodeStatus, mounts: Sequence[str]) -> None:
     ]
     if node_status.vaults.vaults:
         fields.append(("vault backup", node_status.vaults.text))
+    if node_status.limited_to:
+        fields.append(("your folders", folder_list(node_status.limited_to)))
     fields += _cluster_fields(node_status)
     fields += _storage_fields(node_status)
     fields += [("mount", line) for line in mounts]
@@ -91,7 +94,8 @@ def _storage_fields(node_status: NodeStatus) -> list[tuple[str, str]]:
     fields.append(("free space", _free_space_text(node_status)))
     if node_status.reservations:
         fields.append(("reserved", _reservations_text(node_status)))
-    fields.append(("data directory", node_status.data_dir))
+    if node_status.data_dir:  # an operator that is limited to folders does not get it
+        fields.append(("data directory", node_status.data_dir))
     return fields
 
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Iterable
 from typing import TYPE_CHECKING
 
 from dfs_core.client.api.request_sender import RequestSender
 from dfs_core.client.connections.connection import label_link_errors
 from dfs_core.encoding.admin_messages import SEARCHING
 from dfs_core.encoding.control_messages import (
+    AddOperatorFolders,
     CancelTransfer,
     ChangeSetting,
     CollectNow,
@@ -33,6 +34,7 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.message_base import Message
 from dfs_core.errors import Cancelled, Refused
 from dfs_core.limits import INVITATION_EXPIRES_S_DEFAULT, REQUEST_TIMEOUT_S
+from dfs_core.model.ids import as_list
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
@@ -63,16 +65,27 @@ class ClusterCalls(RequestSender):
         expires_s: float = INVITATION_EXPIRES_S_DEFAULT,
         addresses: bool = True,
         can: str = "",
+        *,
+        folders: str | Iterable[str] = (),
     ) -> Invited:
         """Create an invitation that lets one node join within `expires_s` seconds. Keep it secret until it is used.
 
         With `addresses=False` the invitation is shorter, but works only on the same local network. For an operator,
         `can` sets the permissions: "read", "store" (the default: add versions, but not delete old ones) or "manage".
+        `folders` limits an operator with "read" or "store" to these folders. That raises Refused until all nodes are
+        upgraded.
         """
         from dfs_core.model.members.member import invited_permission  # it would slow down every command's start
 
-        request = Invite(role, expires_s, addresses, invited_permission(role, can))
+        request = Invite(role, expires_s, addresses, invited_permission(role, can), as_list(folders, str))
         return await self._call(request, timeout_s=REQUEST_TIMEOUT_S)
+
+    async def add_operator_folders(self, operator: str, folders: str | Iterable[str]) -> None:
+        """Let an operator that is limited to folders use `folders` too. `operator` is its name or a prefix of its id.
+
+        No folder can be taken away again, except by removing the operator.
+        """
+        await self._call(AddOperatorFolders(operator, as_list(folders, str)))
 
     async def remove_member(
         self, node: str, force: bool = False, *, on_progress: Callable[[str], None] | None = None

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable
+from functools import cached_property
 from typing import TYPE_CHECKING, TypeVar, cast
 
 import msgspec
@@ -25,7 +26,13 @@ from dfs_core.client.connections.connection import (
     with_reconnect,
 )
 from dfs_core.client.connections.read_confirmation import OtherNodes, is_confirmed, unconfirmed_error
-from dfs_core.client.connections.read_scope import Demand, current_demand, is_tracked, record_stale_read
+from dfs_core.client.connections.read_scope import (
+    Demand,
+    current_demand,
+    is_tracked,
+    record_stale_read,
+    wants_own_folders_only,
+)
 from dfs_core.client.progress.job_reporter import JobReporter
 from dfs_core.client.transfers import batch
 from dfs_core.encoding import admin_messages as messages
@@ -37,6 +44,7 @@ from dfs_core.transport.link import Link
 from dfs_core.transport.progress import call_with_progress
 
 if TYPE_CHECKING:
+    from dfs_core.client.connections.own_folders import OwnFolders
     from dfs_core.model.ids import NodeId
 
 Result = TypeVar("Result")
@@ -60,6 +68,7 @@ class RequestSender(ABC):
         self._member_list_task: asyncio.Task[None] | None = None
         self._closed = False
         self.permission = "manage"  # an operator may have only "read" or "store"; the node enforces it
+        self.is_limited = False  # an operator may be limited to the folders in `NodeStatus.limited_to`
         self.busy_retry_s = BUSY_RETRY_S  # how long a transfer is repeated before NodeBusy is raised
         self.jobs = JobReporter(lambda: self._link)  # for the programs of dfs, which show their transfers as jobs
 
@@ -91,6 +100,12 @@ class RequestSender(ABC):
         """
         message = cast("Message", request)
         check_str_fields(message)
+        if (
+            self.is_limited
+            and wants_own_folders_only()
+            and (listing := await self._own_folders.joined_listing(message))
+        ):
+            return cast("Reply", listing)
 
         async def send(link: Link) -> Reply:
             if progress is None:
@@ -106,6 +121,12 @@ class RequestSender(ABC):
         if is_repeatable(message):
             return await self._repeat_if_allowed(attempt)
         return await attempt()
+
+    @cached_property
+    def _own_folders(self) -> OwnFolders:
+        from dfs_core.client.connections.own_folders import OwnFolders  # imported late: few clients are limited
+
+        return OwnFolders(self._call)
 
     async def _send_checked(
         self,

@@ -15,16 +15,14 @@ from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concu
 from dfs_core.client.connections.paged_history import history_rows
 from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.connections.read_scope import confirmed_if
-from dfs_core.errors import NotEnoughCopies
+from dfs_core.errors import NotAllowed, NotEnoughCopies
 from dfs_core.limits import INLINE_BYTES_MAX, METADATA_OPS_IN_FLIGHT
-from dfs_core.model.history.version_note import GIVEN_UP, NOTE_ITEM, NoteKind, short_hash
-from dfs_core.model.ids import HIDDEN_STATE
+from dfs_core.model.history.version_note import CONFIRMED_DELETION, GIVEN_UP, NOTE_ITEM, NoteKind, short_hash
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
     from dfs_core.encoding.control_messages import KeyEntry
 
-_WEEKLY_NOTE_BYTES_MAX = 65536 * NOTE_ITEM.size
 NOTES_PER_REQUEST = 512
 
 
@@ -66,11 +64,12 @@ async def _notes_after(client: Client, kind: NoteKind, number: int) -> AsyncIter
 class VersionNotes:
     """Notes that are kept for a week. They only decide whether a sync asks, so they may fail to be stored or read."""
 
-    def __init__(self, kind: str) -> None:
-        self._kind = NoteKind(f"{HIDDEN_STATE}{kind}-", _WEEKLY_NOTE_BYTES_MAX)
+    def __init__(self, kind: NoteKind) -> None:
+        self._kind = kind
 
     async def add(self, client: Client, entries: Iterable[KeyEntry]) -> None:
-        with contextlib.suppress(*PER_FILE_ERRORS, NotEnoughCopies):  # a full cluster must still allow deletions
+        # A full cluster must still allow deletions, and an operator that is limited to folders may not write notes.
+        with contextlib.suppress(*PER_FILE_ERRORS, NotEnoughCopies, NotAllowed):
             await _store_notes(client, self._kind, ((entry.key, entry.version) for entry in entries))
 
     async def find(self, client: Client, versions: Mapping[str, int]) -> set[str]:
@@ -83,7 +82,7 @@ class VersionNotes:
 
 
 # A user has confirmed their removal, so the other machines do not ask again. Note them before they are removed.
-CONFIRMED_DELETIONS = VersionNotes("confirmed-deletion")
+CONFIRMED_DELETIONS = VersionNotes(CONFIRMED_DELETION)
 
 
 def _names_of_version(key: str, content_hash: str) -> list[str]:

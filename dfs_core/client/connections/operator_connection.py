@@ -31,7 +31,7 @@ from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NoCommonProtocol, NotAdmitted, PeerUnreachable
 from dfs_core.model.ids import NodeId
-from dfs_core.model.members.member import check_addresses, split_host_port
+from dfs_core.model.members.member import check_addresses, decode_permission, split_host_port
 from dfs_core.problems.advice import Explanation
 from dfs_core.problems.text_parsers import decode_refusal
 from dfs_core.transport.hello import Hello, HelloFields
@@ -83,10 +83,10 @@ class Operator:
         return self._record.members
 
     @property
-    def permission(self) -> str:
-        """What this operator may do, according to the newest known member list."""
+    def permission(self) -> tuple[str, bool]:
+        """What this operator may do, and whether only in some folders, according to the newest known member list."""
         own = (each.can for each in self.members.members if each.node == self._identity.node_id.digest)
-        return next(own, "") or "manage"
+        return decode_permission(next(own, ""))
 
     def addresses(self) -> list[str]:
         """Return the known addresses of the cluster's nodes, in the order in which to try them: vaults come last."""

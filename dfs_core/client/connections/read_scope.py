@@ -39,6 +39,7 @@ class Demand:
 
 _demand: ContextVar[Demand | None] = ContextVar("demand", default=None)
 _trackers: ContextVar[tuple[TrackedReads, ...]] = ContextVar("trackers", default=())
+_own_folders_only: ContextVar[bool] = ContextVar("own_folders_only", default=False)
 
 
 @contextmanager
@@ -74,6 +75,23 @@ def track_reads(on_stale: Callable[[], None] | None = None) -> Iterator[TrackedR
         yield reads
     finally:
         _trackers.reset(token)
+
+
+@contextmanager
+def own_folders_only() -> Iterator[None]:
+    """Let an operator that is limited to folders list the folders above them, with only its own files.
+
+    This is for code that shows files. Code that compares or deletes would take the other files for deleted.
+    """
+    token = _own_folders_only.set(True)
+    try:
+        yield
+    finally:
+        _own_folders_only.reset(token)
+
+
+def wants_own_folders_only() -> bool:
+    return _own_folders_only.get()
 
 
 def current_demand() -> Demand | None:

@@ -1,6 +1,6 @@
-"""Find the machines that sync a folder which is about to move, and the access keys that are limited to it.
+"""Find the machines that sync a folder which is about to move, and the access keys and operators limited to it.
 
-Both belong to a path, so a person who moves the folder is asked first. A program is never asked.
+They all belong to a path, so a person who moves the folder is asked first. A program is never asked.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 
 
 async def folder_users(client: Client, folders: Collection[str]) -> list[str]:
-    """Return a sentence for each machine and each access key that names one of `folders`, or a folder in it."""
-    if not folders:
+    """Return a sentence for each machine, access key and operator that names one of `folders`, or a folder in it."""
+    if not folders or client.is_limited:  # a limited operator may not know of the others
         return []
     moving = tuple(to_nfc(f"{folder.rstrip('/')}/") for folder in folders)
     with confirmed_reads():
@@ -39,5 +39,11 @@ async def folder_users(client: Client, folders: Collection[str]) -> list[str]:
             sentences.append(
                 f"the access key {key.name} does not follow: it stays with {', '.join(left)}, and opens whatever is"
                 " stored there later"
+            )
+    for operator in await client.operators():
+        if left := [f"{folder}/" for folder in operator.folders if to_nfc(f"{folder}/").startswith(moving)]:
+            sentences.append(
+                f"the operator {operator.name} does not follow: it stays limited to {', '.join(left)}, and gets"
+                " whatever is stored there later"
             )
     return sentences

@@ -6,6 +6,9 @@ as S3 clients rename, it is found by the names and contents of some files. This 
 
 Emptying an inbox or archiving a folder is no rename, and following would merge the directory with other files. So a
 folder that had files before does not count, and neither does a deletion that a user has confirmed.
+
+An operator that is limited to folders sees only that files have left its folders. That counts as a rename to
+OTHER_FOLDER, because a limit must not turn a rename into a deletion.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import KeyNotFound
 from dfs_core.model.folder_records import DAY_MS
 from dfs_core.model.ids import to_nfc
+from dfs_core.model.members.folder_limit import ELSEWHERE, OTHER_FOLDER
 
 _PRESENT_MAX = 500  # with more synced files under the old name, the listing ends: the folder is still there
 _LEFTOVER_SHARE = 0.1  # a move may leave files behind, such as those that the moving machine excludes
@@ -89,6 +93,8 @@ class RenameSearch:
         if self._has_stayed(older if tombstones else unchanged, gone):
             return None
         unmoved = older | unchanged
+        if (left_at := _left_own_folders(tombstones, len(gone))) is not None:
+            return Rename(OTHER_FOLDER, f"{left_at} {OTHER_FOLDER}", list(gone), sorted(unmoved))
         target, began = await self._moved_to(tombstones, len(gone))
         if not target and not await self._were_deleted(gone):
             target, began = await self._copied_to(gone)
@@ -105,7 +111,7 @@ class RenameSearch:
         """
         removal = history[0]
         if removal.renamed_to:
-            return bool(self._folder_of(removal.renamed_to, removal.key))
+            return removal.renamed_to == ELSEWHERE or bool(self._folder_of(removal.renamed_to, removal.key))
         if not may_search:
             return False
         found = await self._client.page_found(removal.key[len(self._key) :])
@@ -213,6 +219,13 @@ class RenameSearch:
             return 0
         later = [one for one in await self.history(key) if one.version > last.version and one.stored_ms >= earliest_ms]
         return next((one.version for one in later if one.hash == last.hash), 0)
+
+
+def _left_own_folders(tombstones: Sequence[KeyEntry], count: int) -> int | None:
+    """Return the number of the first move if most of `count` missing files have left the operator's folders."""
+    moves = [one.version for one in tombstones if one.renamed_to == ELSEWHERE]
+    removed_earlier = sum(one.version < min(moves, default=0) for one in tombstones)
+    return min(moves) if moves and 2 * len(moves) > count - removed_earlier else None
 
 
 def _expired(key: str, synced: _Synced) -> KeyEntry:

@@ -32,6 +32,7 @@ from dfs_core.client.sync_service.state import Question
 from dfs_core.client.sync_service.status_text import deletes_here
 from dfs_core.encoding.control_messages import NodeStatus, UnfinishedMove
 from dfs_core.errors import FileUnusable, InvalidInput
+from dfs_core.model.members.folder_limit import OTHER_FOLDER
 from dfs_core.problems.advice import Explanation
 from dfs_core.util.format import shell_line
 
@@ -85,6 +86,9 @@ class RenameGuard:
             return None
         text = f"{self._folder.key}/ was renamed to {rename.target}/ in the cluster. Nothing is synced until you answer"
         wish = f"sync it with {rename.target}/ from now on, with the changes made here meanwhile"
+        if rename.target == OTHER_FOLDER:
+            text = f"{self._folder.key}/ was moved out of your folders. Nothing is synced until you answer"
+            wish = "follow it, once the cluster's owner has added its new name to your folders"
         about = await asyncio.to_thread(keys_digest, [key for key in rename.gone if not is_folder_key(key)])
         return Question(
             self._folder.path, text, wish, len(rename.gone), about, renamed_to=rename.target, rename_id=rename.id
@@ -98,6 +102,8 @@ class RenameGuard:
         problem = f"is not synced until the move of {move.source}/ to {move.target}/ has ended"
         command = shell_line(("dfs-core", "mv", "-r", "--", move.source, move.target))
         advice = "" if move.running else f"It was interrupted; to finish it, run: {command}"
+        if advice and move.target == OTHER_FOLDER:
+            advice = "It was interrupted; the cluster's owner can finish it"
         return MoveUnfinished(self._folder.path, Explanation(problem, advice, ". "))
 
     async def _may_be_leaving(self, lost: Sequence[str], *, may_search: bool) -> bool:
@@ -129,6 +135,8 @@ async def follow(folder: SyncedFolder, target: str, config_dir: Path | None = No
     """
     async with await connect(folder.reach, folder.cluster) as client:
         cluster, rename = await _current_rename(client, folder)
+    if rename is not None and rename.target == OTHER_FOLDER:
+        raise InvalidInput(f"{folder.key}/ was moved out of your folders: ask the cluster's owner to add its new name")
     if rename is None or rename.target != target:
         raise InvalidInput(f"{folder.key}/ or {target}/ has changed again; nothing was done")
     await asyncio.to_thread(_change_key, folder, cluster, rename, config_dir)

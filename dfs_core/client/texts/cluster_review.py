@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.client.texts.link_issuers import is_issuer
+from dfs_core.model.members.folder_limit import folder_list
 from dfs_core.util.format import format_wall
 
 if TYPE_CHECKING:
@@ -22,7 +23,10 @@ async def node_lines(client: Client) -> list[str]:
 
 
 async def operator_lines(client: Client) -> list[str]:
-    return [f"{operator.name}: can {operator.can}" for operator in await client.operators()]
+    return [
+        f"{operator.name}: can {operator.can}" + (f" in {folder_list(operator.folders)}" if operator.folders else "")
+        for operator in await client.operators()
+    ]
 
 
 async def access_key_lines(client: Client) -> list[str]:

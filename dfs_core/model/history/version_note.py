@@ -12,7 +12,7 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from dfs_core.limits import INLINE_BYTES_MAX
-from dfs_core.model.ids import IMPORT_RECORDS
+from dfs_core.model.ids import HIDDEN_STATE, IMPORT_RECORDS
 
 NOTE_ITEM = struct.Struct("!8sq")
 
@@ -40,3 +40,9 @@ class NoteKind(NamedTuple):
 # Leaders keep the keys with this prefix for a year. Each note is small enough to be stored in the catalog, because
 # a note in chunks could itself be lost.
 GIVEN_UP = NoteKind(f"{IMPORT_RECORDS}given-up-", INLINE_BYTES_MAX)
+CONFIRMED_DELETION = NoteKind(f"{HIDDEN_STATE}confirmed-deletion-", 65536 * NOTE_ITEM.size)  # kept for a week
+
+
+def is_note(path: str) -> bool:
+    """Return whether every key that begins with `path` is that of a note."""
+    return path.startswith((GIVEN_UP.prefix, CONFIRMED_DELETION.prefix))

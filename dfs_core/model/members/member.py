@@ -28,6 +28,10 @@ ROLES: tuple[Role, ...] = get_args(Role)
 STATES: tuple[State, ...] = get_args(State)
 OperatorPermission = Literal["read", "store", "manage"]  # an operator's permission; each includes those before it
 PERMISSIONS: tuple[OperatorPermission, ...] = get_args(OperatorPermission)
+# Records have this after the permission of an operator that is limited to folders. Releases that know no limits reject
+# such a record, and so can never serve that operator.
+LIMITED = "-limited"
+LIMITED_PERMISSIONS = ("read" + LIMITED, "store" + LIMITED)
 _PERMISSION_TEXT = {"read": "read", "store": "read and store files"}
 _HOST_NAME = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?)*\.?")
 
@@ -42,7 +46,8 @@ class Member:
 
     `can` is an operator's permission. `invited_by` is the member that requested the invitation, or None if that was not
     recorded. `away_ms` is how long an intermittent node may be offline before it is marked out, and 0 for other nodes.
-    `witness` is true for a vault that may vote.
+    `witness` is true for a vault that may vote. `is_limited` is true for an operator that is limited to folders. Only
+    the catalog has their names, because vaults and other operators get the member list too.
     """
 
     node: NodeId
@@ -57,6 +62,7 @@ class Member:
     invited_by: NodeId | None = None
     away_ms: int = 0
     witness: bool = False
+    is_limited: bool = False
 
     def __post_init__(self) -> None:
         check_role(self.role)
@@ -125,6 +131,19 @@ def check_permission(text: str) -> OperatorPermission:
         if text == permission:
             return permission
     raise InvalidInput(f"the permission granted to an operator must be one of {', '.join(PERMISSIONS)}; not {text!r}")
+
+
+def encode_permission(can: str, *, is_limited: bool) -> str:
+    """Return a permission as member records and stored invitations have it."""
+    if is_limited:
+        return can + LIMITED
+    return "" if can == "manage" else can
+
+
+def decode_permission(text: str) -> tuple[OperatorPermission, bool]:
+    """Return the permission in a result of `encode_permission`, and whether it is limited to folders."""
+    is_limited = text in LIMITED_PERMISSIONS
+    return check_permission(text.removesuffix(LIMITED) if is_limited else text or "manage"), is_limited
 
 
 def invited_permission(role: str, can: str) -> str:

@@ -10,10 +10,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple, Self
+from urllib.parse import quote, unquote
 
 from dfs_core.catalog.schema import END_OF_INVITATIONS
 from dfs_core.clock import Clock
@@ -27,13 +28,20 @@ from dfs_core.crypto.invitation import (
     verify_redeem_proof,
 )
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.encoding.commands import Admit, SetMember, SetPresence
+from dfs_core.encoding.commands import Admit, GrantFolders, SetMember, SetPresence
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord, Redeem
 from dfs_core.errors import InvalidInput, NotAllowed, Refused, StoreFull
 from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_LOST_PART, UPTIME_SAVE_PERIOD_S
 from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.ids import NodeId
-from dfs_core.model.members.member import Member, Role, check_permission, check_role
+from dfs_core.model.members.member import (
+    Member,
+    Role,
+    check_permission,
+    check_role,
+    decode_permission,
+    encode_permission,
+)
 from dfs_core.problems.advice import GET_NEW_INVITATION, explained
 from dfs_core.replication.log.copies_guard import protect_only_copy, second_node_refusal
 from dfs_core.replication.log.member_list import member_of, members_in, record_of
@@ -126,7 +134,8 @@ def _node_role(invited: str) -> Role:
 class _InvitationTerms(NamedTuple):
     """What an invitation grants, as stored by the inviting node.
 
-    `can` is the permission of an invited operator, and `asked_by` is the operator that requested the invitation.
+    `can` is the permission of an invited operator (`encode_permission`), and `folders` are those to which it is
+    limited. `asked_by` is the operator that requested the invitation.
     `last_end` is the result of `CatalogReader.last_end_of_invitations` when it was created.
     """
 
@@ -134,15 +143,19 @@ class _InvitationTerms(NamedTuple):
     can: str
     asked_by: NodeId | None
     last_end: int
+    folders: Sequence[str] = ()
 
     def encode(self) -> str:
         """Return the terms as one string. Empty ones at its end are left out, which is the format of older releases."""
-        return f"{self.role} {self.can} {self.asked_by or ''} {self.last_end or ''}".rstrip()
+        folders = " ".join(map(quote, self.folders))
+        return f"{self.role} {self.can} {self.asked_by or ''} {self.last_end or ''} {folders}".rstrip()
 
     @classmethod
     def decode(cls, text: str) -> Self:
-        role, can, asked_by, last_end = (*text.split(" "), "", "", "")[:4]
-        return cls(role, can, NodeId.parse(asked_by) if asked_by else None, int(last_end or 0))
+        words = text.split(" ")
+        role, can, asked_by, last_end = (*words, "", "", "")[:4]
+        folders = [unquote(word) for word in words[4:]]
+        return cls(role, can, NodeId.parse(asked_by) if asked_by else None, int(last_end or 0), folders)
 
 
 def _invalid() -> NotAllowed:
@@ -197,13 +210,20 @@ class Admission:
         self.tick()
 
     def invite(
-        self, role: str, expires_s: float, *, addresses: bool = True, can: str = "", asked_by: NodeId | None = None
+        self,
+        role: str,
+        expires_s: float,
+        *,
+        addresses: bool = True,
+        can: str = "",
+        folders: Sequence[str] = (),
+        asked_by: NodeId | None = None,
     ) -> str:
         """Create an invitation and return its text. It stays valid across restarts. Does blocking I/O.
 
         If `addresses` is false, the text is shorter, and the joining node must find this node by multicast. `can` is
-        the permission of an invited operator. `asked_by` is the operator that requested the invitation; removing that
-        operator revokes it.
+        the permission of an invited operator, and `folders` limit it. `asked_by` is the operator that requested the
+        invitation; removing that operator revokes it.
         """
         if not 1 <= expires_s <= INVITATION_EXPIRES_S_MAX:
             raise InvalidInput(
@@ -216,8 +236,8 @@ class Admission:
             role=_node_role(role),
             secret=self._token(INVITATION_SECRET_BYTES - len(flag)) + flag,
         )
-        permission = "" if can in ("", "manage") else check_permission(can)
-        issued = _InvitationTerms(role, permission, asked_by, self._catalog.last_end_of_invitations())
+        permission = encode_permission(check_permission(can or "manage"), is_limited=bool(folders))
+        issued = _InvitationTerms(role, permission, asked_by, self._catalog.last_end_of_invitations(), folders)
         self._issued.issue_invitation(invitation.secret_hash, issued.encode(), expires_s)
         return invitation.to_line()
 
@@ -279,6 +299,7 @@ class Admission:
         except InvalidInput as error:
             raise NotAllowed(f"the joining node's signature for the invitation is invalid: {error}") from error
         assert node == node_id_of_certificate(request.certificate)
+        can, is_limited = decode_permission(issued.can)
         member = Member(
             node=node,
             certificate=request.certificate,
@@ -288,10 +309,11 @@ class Admission:
             state="joined",
             addresses=tuple(request.addresses),
             joined_at=0,
-            can=check_permission(issued.can or "manage"),
+            can=can,
             invited_by=issued.asked_by,
             away_ms=0 if checked_role == "operator" else request.away_ms,
             witness=issued.role == WITNESS,
+            is_limited=is_limited,
         )
         return record_of(member), spent
 
@@ -322,7 +344,16 @@ class Admission:
             raise _ended()
         if has_presence:
             await self._consensus.propose(SetPresence(self._token(16), record.node, record.away_ms, record.witness))
+        if issued.folders:  # until now, the operator had no folder at all
+            await self.grant_folders(NodeId(record.node), issued.folders)
         self._issued.mark_used(spent)
+        await self._reload()
+
+    async def grant_folders(self, operator: NodeId, folders: Sequence[str]) -> None:
+        """Add to the folders of a limited operator. Raises Refused if it is none, or would have too many."""
+        outcome = await self._consensus.propose(GrantFolders(self._token(16), operator.digest, list(folders)))
+        if outcome.reason:
+            raise Refused(outcome.reason, outcome.text)
         await self._reload()
 
     async def _protect_only_copy(self, record: MemberRecord, spent: bytes, room: int | None) -> None:

@@ -17,7 +17,7 @@ from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import InvalidInput
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import NodeId
-from dfs_core.model.members.member import Member, check_permission, check_role, check_state
+from dfs_core.model.members.member import Member, check_role, check_state, decode_permission, encode_permission
 from dfs_core.transport.hello import Hello
 
 JUMP_MAX = 100 * GAP  # the largest plausible revision jump; each restore or forced quorum adds GAP
@@ -117,6 +117,7 @@ def is_restored(known: MembersKnown) -> bool:
 
 def member_of(record: MemberRecord) -> Member:
     """Convert a record from a message or the catalog to a Member. Raises InvalidInput if the record is malformed."""
+    can, is_limited = decode_permission(record.can)
     return Member(
         node=NodeId(record.node),
         certificate=record.certificate,
@@ -126,10 +127,11 @@ def member_of(record: MemberRecord) -> Member:
         state=check_state(record.state),
         addresses=tuple(record.addresses),
         joined_at=record.joined_at,
-        can=check_permission(record.can or "manage"),
+        can=can,
         invited_by=NodeId(record.invited_by) if record.invited_by else None,
         away_ms=record.away_ms,
         witness=record.witness,
+        is_limited=is_limited,
     )
 
 
@@ -144,7 +146,7 @@ def record_of(member: Member) -> MemberRecord:
         state=member.state,
         addresses=list(member.addresses),
         joined_at=member.joined_at,
-        can="" if member.can == "manage" else member.can,
+        can=encode_permission(member.can, is_limited=member.is_limited),
         invited_by=member.invited_by.digest if member.invited_by else b"",
         away_ms=member.away_ms,
         witness=member.witness,

@@ -289,7 +289,8 @@ class KeyListings:
         if not request.text:
             raise InvalidInput("enter some text to search for; 'dfs-core ls' lists all keys")
         stale = not await self._log.catch_up()
-        query = partial(self._catalog.find, request.text, at_ms=request.at_ms)
+        prefixes = exchange.folder_limit.spellings() if exchange.folder_limit else [""]
+        query = partial(self._catalog.find, request.text, at_ms=request.at_ms, prefixes=prefixes)
         matches = await asyncio.to_thread(_visible_page, query, request.after, request.limit)
         versions, more = _fitting_versions(matches, request.limit, {})
         entries = [self._describer.entry(version) for version in versions]

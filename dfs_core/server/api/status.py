@@ -48,7 +48,7 @@ class StatusApi:
         transfers: Transfers,
         node: NodeId,
         clients: ClientRegistry,
-        operators: Callable[[], list[OperatorStatus]] = list,
+        operators: Callable[[], Awaitable[list[OperatorStatus]]],
         traffic: Callable[[], dict[str, ClientTraffic]] = dict,
         missed: Callable[[int], AsyncGenerator[KeyChanged, None]] | None = None,
     ) -> None:
@@ -64,7 +64,7 @@ class StatusApi:
 
     @answers(ListPeers)
     async def _list_peers(self, exchange: Exchange, _: ListPeers) -> None:
-        await exchange.respond(PeersListed((await self._status()).peers, self._operators()))
+        await exchange.respond(PeersListed((await self._status()).peers, await self._operators()))
 
     @answers(CancelTransfer)
     async def _cancel_transfer(self, exchange: Exchange, request: CancelTransfer) -> None:

@@ -8,14 +8,16 @@ from contextlib import asynccontextmanager
 
 from dfs_core.encoding.admin_messages import LAST_KEEPER, ONE_COPY, SEARCHING, ItemsListed
 from dfs_core.encoding.commands import SetMember
-from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
+from dfs_core.encoding.control_messages import AddOperatorFolders, Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
 from dfs_core.errors import InvalidInput, NotAllowed, NotLeader, PeerError, Refused
 from dfs_core.model.audit.replacement_advice import add_instead_of
 from dfs_core.model.audit.single_copies import warnings_before_join
 from dfs_core.model.autolock_report import AutolockSetup
+from dfs_core.model.copies.layout import LEVEL_OPERATOR_FOLDERS
 from dfs_core.model.copies.second_copy import keeps_only_copy_on_one_node
 from dfs_core.model.ids import NodeId
+from dfs_core.model.members.folder_limit import checked_folders
 from dfs_core.model.members.member import Member
 from dfs_core.model.unmovable_files import NAMED_MAX, explain_unmovable, name_files
 from dfs_core.problems.advice import (
@@ -25,6 +27,7 @@ from dfs_core.problems.advice import (
     RETRY_SOON,
     START,
     UNDO_DRAIN,
+    UPGRADE_MACHINE,
     Explanation,
     explained,
 )
@@ -208,21 +211,48 @@ class ClusterApi:
     async def _invite(self, exchange: Exchange, request: Invite) -> None:
         if exchange.link.role == "operator" and request.role == "full":
             raise NotAllowed("an operator cannot invite full nodes; create the invitation on a full node")
-        if request.can and request.role != "operator":
+        if (request.can or request.folders) and request.role != "operator":
             raise InvalidInput("only operators can have limited permissions: add --role operator")
+        folders = checked_folders(request.folders)
+        if folders and request.can in ("", "manage"):
+            raise InvalidInput("an operator that can manage may use all folders: choose read or store")
         await self._admission.prepare_to_invite()
+        if folders:
+            await self._check_limits_are_known()
         invitation = await asyncio.to_thread(
             self._admission.invite,
             request.role,
             request.expires_s,
             addresses=request.addresses,
             can=request.can,
+            folders=folders,
             asked_by=exchange.link.peer if exchange.link.role == "operator" else None,
         )
         whom = {"operator": "an operator", WITNESS: "a witness"}.get(request.role, f"a {request.role} node")
         self._events.record("info", f"an invitation for {whom} was created")
         warnings = await asyncio.to_thread(self._warnings, request.role) if request.role in ("full", "vault") else []
         await exchange.respond(Invited(invitation, request.role, request.expires_s, warnings))
+
+    async def _check_limits_are_known(self) -> None:
+        """Raise Refused while a node may run a release that cannot limit an operator to folders."""
+        if await asyncio.to_thread(self._catalog.level) >= LEVEL_OPERATOR_FOLDERS:
+            return
+        nodes = some_names(node.short for node in self._context.nodes_to_upgrade(self._members.layout))
+        step = f"{UPGRADE_MACHINE(machine=nodes)}, and let it run" if nodes else RETRY_SOON()
+        raise Refused("level", explained("an operator can be limited to folders once all nodes are upgraded", step))
+
+    @answers(AddOperatorFolders)
+    async def _add_folders(self, _: Exchange, request: AddOperatorFolders) -> None:
+        folders = checked_folders(request.folders)
+        await self._consensus.catch_up()
+        node = self._removal.resolve(request.operator)
+        member = self._members.member(node)
+        if member is None or member.role != "operator" or not member.listed:
+            raise InvalidInput(f"{node.short} is not an operator; 'dfs-core peers --operators' lists them")
+        if not member.is_limited:
+            raise InvalidInput(f"{node.short} may use all folders: to limit it, remove it and invite it again")
+        await self._admission.grant_folders(node, folders)
+        self._events.record("info", f"folders were added for the operator {node.short}")
 
     def _warnings(self, role: str) -> list[str]:
         """Return the warnings about a new node that stores chunks. Does blocking I/O."""

@@ -2,6 +2,7 @@
 
 An operator has one of the permissions read, store or manage. The node that receives a request checks it against its own
 member list, so a removal or restriction takes effect on each node as soon as that node has applied the log entry.
+`server/folder_limits/` also enforces the limit of an operator to folders.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import require_permission
 from dfs_core.replication.log.member_list import MemberList
+from dfs_core.server.folder_limits.gate import FolderGate
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.saved_document import SavedDocument
@@ -39,6 +41,7 @@ class Operators:
         info: NodeInfo,
         state: NodeState,
         clock: Clock,
+        gate: FolderGate,
         too_old: Callable[[], Collection[NodeId]] = tuple,
         changes_rules: Callable[[msgspec.Struct], Awaitable[bool]] | None = None,
     ) -> None:
@@ -49,7 +52,7 @@ class Operators:
         """
         self._changes_rules = changes_rules or _never
         self._members, self._info, self._clock = members, info, clock
-        self._too_old = too_old
+        self._gate, self._too_old = gate, too_old
         self._document = SavedDocument(state, DOCUMENT, dict[str, float], refuse_empty=True)
         saved = self._document.load() or {}
         self._seen = {NodeId.parse(node): wall_s for node, wall_s in saved.items()}
@@ -58,12 +61,14 @@ class Operators:
     async def check(self, exchange: Exchange) -> None:
         """Authorize an operator's request, and record that the operator was seen.
 
-        Raises NotAllowed if the operator was removed or lacks the permission that the request needs.
+        Raises NotAllowed if the operator was removed, lacks the permission for the request, or leaves its folders.
         """
         node = exchange.link.peer
         member = self._members.member(node) if node is not None else None
         if node is None or member is None or not member.listed:
             raise NotAllowed("this operator does not belong to the cluster any more")
+        if member.is_limited:  # first, because the test for a bucket's configuration would show which buckets exist
+            await self._gate.admit(exchange, node)
         needed, action = needed_permission(exchange.request), "this"
         if needed == member.can == "store" and await self._changes_rules(exchange.request):
             needed, action = "manage", "changing an S3 bucket's configuration"
@@ -83,7 +88,7 @@ class Operators:
         newest_first = sorted(self._seen.items(), key=lambda seen: -seen[1])
         return [OperatorSeen(node.digest, wall_s) for node, wall_s in newest_first[:REPORTED_MAX]]
 
-    def listing(self) -> list[OperatorStatus]:
+    async def listing(self) -> list[OperatorStatus]:
         """Return the status of every operator, for `dfs-core peers`."""
         seen = self._last_seen()
         now = self._clock.wall()
@@ -95,6 +100,7 @@ class Operators:
                 invited_by=str(member.invited_by or ""),
                 seen_s=max(0.0, now - seen[member.node]) if member.node in seen else -1.0,
                 too_old=member.node in self._too_old(),
+                folders=(await self._gate.limit_of(member.node)).folders if member.is_limited else [],
             )
             for member in self._members.layout.members
             if member.role == "operator" and member.listed

@@ -43,6 +43,7 @@ from dfs_core.server.autolock.slot_renewal import SlotRenewal
 from dfs_core.server.client_registry import ClientRegistry
 from dfs_core.server.databases.db_repair import CatalogMissing, CatalogRenewal
 from dfs_core.server.dispatch import Dispatcher
+from dfs_core.server.folder_limits.gate import FolderGate
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.disks_api import DisksApi
@@ -476,6 +477,7 @@ async def _load_operators(context: NodeContext, local: LocalState, full: FullPar
         info=local.info,
         state=local.state,
         clock=context.clock,
+        gate=FolderGate(full.context if full else None),
         too_old=context.peers.too_old,
         changes_rules=full.bucket_settings.are_changed_by if full else None,
     )
