@@ -35,7 +35,7 @@ from dfs_core.model.copies.layout import (
     LEVEL_S3,
     LEVEL_SHARED_ADDRESS,
 )
-from dfs_core.model.ids import FOLDER_PART, partition_of
+from dfs_core.model.ids import FOLDER_PART, UPLOADS, partition_of
 from dfs_core.model.space.quotas import Quota
 
 MARKER = int.from_bytes(b"dfsC", "big")
@@ -286,6 +286,8 @@ SCHEMA = (
 # new value.
 IS_FOLDER = f"substr('/' || key, -{len(FOLDER_PART) + 1}) = '/{FOLDER_PART}'"
 FOLDER_INDEX = f"CREATE INDEX IF NOT EXISTS current_folder ON current (key) WHERE {IS_FOLDER}"
+# The SQL condition for the keys that users see as files.
+IS_FILE = f"NOT {IS_FOLDER} AND substr(key, 1, {len(UPLOADS)}) != '{UPLOADS}'"
 
 # Selects the columns of `version` and the head, which is NULL for a tombstone. See `head_migration.py` before joining.
 SELECT_WITH_HEAD = (

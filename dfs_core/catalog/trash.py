@@ -15,14 +15,12 @@ from typing import NamedTuple
 
 from dfs_core.catalog.listing import key_range
 from dfs_core.catalog.moves import NEWEST, Moves, not_moved
-from dfs_core.catalog.schema import IS_FOLDER
+from dfs_core.catalog.schema import IS_FILE
 from dfs_core.db.connection import SqliteConnection
-from dfs_core.model.ids import UPLOADS
 
 SORTED_ROWS_MIN = 1000  # a folder with at most this many rows is always sorted
 
 _TOMBSTONE_INDEX = "version_removed"
-_IS_FILE = f"NOT {IS_FOLDER} AND substr(key, 1, {len(UPLOADS)}) != '{UPLOADS}'"
 
 
 class DeletedRow(NamedTuple):
@@ -120,7 +118,7 @@ def _select_deleted(where: str, has_moves: bool, indexed_by: str = "") -> str:
     content = f"SELECT number FROM version WHERE {same_file} AND removed = 0 ORDER BY number DESC LIMIT 1"
     return (
         f"SELECT key, number, stored_ms, ({content}) AS content FROM version AS gone {indexed_by}"
-        f" WHERE removed = 1 AND {where} AND {stays} AND {_IS_FILE}"
+        f" WHERE removed = 1 AND {where} AND {stays} AND {IS_FILE}"
         f" AND NOT EXISTS (SELECT 1 FROM version WHERE {same_file} AND number > gone.number) AND content IS NOT NULL"
     )
 

@@ -443,7 +443,7 @@ class StatKey(ClientRequest, frozen=True, tag="stat_key"):
 
 
 class VersionPage(Message, frozen=True, tag="version_page"):
-    """One page of a key's versions, including tombstones, newest first.
+    """One page of versions, including tombstones, newest first.
 
     `before` is where the next page begins, and is 0 on the last page.
     """
@@ -470,6 +470,21 @@ class GetHistory(ClientRequest, frozen=True, tag="get_history"):
     latest_keys: bool = False
     reply = VersionPage
     right = "read"
+
+
+class ListNewest(ClientRequest, frozen=True, tag="list_newest"):
+    """A request for the newest changes of all files, limited to those older than version `before` if that is set.
+
+    A change is a version, a deletion, or a rename, which is one entry with `renamed_from`. With `current`, only the
+    current versions are listed. A page may be short or empty although more follow.
+    """
+
+    before: int = 0
+    limit: int = 100
+    current: bool = False
+    reply = VersionPage
+    right = "read"
+    protocol = 20
 
 
 class KeysRemoved(Message, frozen=True, tag="keys_removed"):

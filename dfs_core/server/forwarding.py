@@ -19,6 +19,7 @@ from dfs_core.encoding.control_messages import (
     GetHistory,
     ListKeys,
     ListLevel,
+    ListNewest,
     RemoveKeys,
     StatKey,
 )
@@ -35,6 +36,7 @@ FORWARDED = (
     ListLevel,
     FindKeys,
     GetHistory,
+    ListNewest,
     ListDeleted,
     StatKey,
     FindFiles,
@@ -67,7 +69,7 @@ class Forwarding:
             return True
         if not isinstance(request, FORWARDED) or not self._is_stalled() or not self._may_do_everything(exchange):
             return False
-        if (leader := consensus.leader) is None or consensus.leads or not peers.is_linked(leader):
+        if (leader := consensus.leader) is None or consensus.leads or not peers.supports(leader, type(request)):
             return False
         # It declares no reply, because it gets that of the request inside it.
         packed = cast("RequestFor[Message]", AnswerForClient(_CODEC.encode(request)))

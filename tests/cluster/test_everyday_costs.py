@@ -162,6 +162,7 @@ JOBS = {
     "rm": lambda home: home.run("rm", "box/work/3", "box/work/4", "box/work/5"),
     "ls --deleted of a folder": lambda home: home.run("ls", "--deleted", "box/work/"),
     "a page of many deleted files": lambda home: home.client.page_deleted("box/old/", limit=10),
+    "the newest files": lambda home: home.client.page_newest(limit=10, current=True),
     "undelete": lambda home: home.run("restore", "box/work/3"),
     "undelete of a folder": lambda home: home.run("restore", "-r", "box/work"),
     "status": lambda home: home.run("status"),

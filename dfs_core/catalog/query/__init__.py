@@ -26,6 +26,7 @@ from dfs_core.catalog.query.garbage import DeletionRecord, GarbageQueries, Pendi
 from dfs_core.catalog.query.histories import HistoryQueries
 from dfs_core.catalog.query.listings import ListingQueries, RecordedMove
 from dfs_core.catalog.query.locks import LockQueries
+from dfs_core.catalog.query.newest import NewestQueries
 from dfs_core.catalog.query.recovery import GenerationRecord, KeptSnapshot, RecoveryQueries, SecretEpochRecord
 from dfs_core.catalog.query.totals import INDEXED_ROWS_MIN, Counts, TotalQueries
 
@@ -61,6 +62,7 @@ class CatalogReader(
     HistoryQueries,
     ListingQueries,
     LockQueries,
+    NewestQueries,
     RecoveryQueries,
     TotalQueries,
 ):

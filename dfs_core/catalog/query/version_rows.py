@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Container, Iterable, Mapping
+from functools import partial
 from typing import Any
 
 from dfs_core.catalog.schema import (
@@ -49,3 +51,20 @@ def read_heads(
     for among, batch in batched_in_clauses(row[NUMBER_COLUMN] for row in rows if row[_ID_COLUMN] not in known):
         head_by_number.update(connection.execute(f"SELECT number, sealed FROM head WHERE number {among}", batch))
     return head_by_number
+
+
+def last_entry_up_to(connection: SqliteConnection, number: int) -> int:
+    """Return the index of the last log entry that has a version with at most this `number`, or -1.
+
+    The column `number` has no index, but it grows with `log_index`, which has one. So this is a binary search of the
+    log indexes, with one query per step.
+    """
+    (applied,) = connection.execute("SELECT log_index FROM applied").fetchone()
+    return bisect_right(range(applied + 1), number, key=partial(_first_number_from, connection)) - 1
+
+
+def _first_number_from(connection: SqliteConnection, log_index: int) -> int:
+    """Return the number of the first version stored at `log_index` or later, or `NUMBER_MAX` if there is none."""
+    query = "SELECT number FROM version WHERE log_index >= ? ORDER BY log_index, number LIMIT 1"
+    row = connection.execute(query, (log_index,)).fetchone()
+    return row[0] if row else NUMBER_MAX

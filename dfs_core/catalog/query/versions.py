@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import threading
-from bisect import bisect_right
 from collections.abc import Collection, Iterable, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,13 +13,13 @@ from dfs_core.catalog import (
 )
 from dfs_core.catalog.query.connection_pool import ConnectionPool
 from dfs_core.catalog.query.version_rows import (
-    NUMBER_MAX,
     as_version,
+    last_entry_up_to,
     read_version,
 )
 from dfs_core.catalog.recent_sizes import recent_sizes
 from dfs_core.catalog.schema import SELECT_WITH_HEAD
-from dfs_core.db.connection import SqliteConnection, batched_in_clauses
+from dfs_core.db.connection import batched_in_clauses
 from dfs_core.model.history.file_version import Version
 from dfs_core.model.space.quotas import RecentSizes
 
@@ -64,11 +62,7 @@ class VersionQueries(ConnectionPool):
         """Return up to `limit` versions and tombstones with numbers above `number`, in log order."""
         query = f"{SELECT_WITH_HEAD} WHERE log_index >= ? AND number > ? ORDER BY log_index, number LIMIT ?"
         with self._borrowed() as connection:
-            (applied,) = connection.execute("SELECT log_index FROM applied").fetchone()
-            # The column `number` has no index, but it grows with `log_index`, which has one. A binary search of the log
-            # indexes, with one query per step, finds the first from which on all versions are above `number`.
-            all_above_from = bisect_right(range(applied + 1), number, key=partial(_first_number_from, connection))
-            start_index = all_above_from - 1  # that entry may have stored both `number` and later versions
+            start_index = last_entry_up_to(connection, number)  # it may have stored both `number` and later versions
             rows = connection.execute(query, (start_index, number, limit)).fetchall()
         return [as_version(row) for row in rows]
 
@@ -131,10 +125,3 @@ class VersionQueries(ConnectionPool):
         with self._borrowed() as connection:
             row = connection.execute(query, values).fetchone()
         return as_version(row) if row else None
-
-
-def _first_number_from(connection: SqliteConnection, log_index: int) -> int:
-    """Return the number of the first version stored at `log_index` or later, or `NUMBER_MAX` if there is none."""
-    query = "SELECT number FROM version WHERE log_index >= ? ORDER BY log_index, number LIMIT 1"
-    row = connection.execute(query, (log_index,)).fetchone()
-    return row[0] if row else NUMBER_MAX

@@ -32,6 +32,7 @@ from dfs_core.encoding.control_messages import (
     LevelPage,
     ListKeys,
     ListLevel,
+    ListNewest,
     StatKey,
     VersionPage,
 )
@@ -316,6 +317,19 @@ class KeyListings:
         if request.in_bucket:
             entries = [msgspec.structs.replace(entry, key=key) for entry in entries]
         await exchange.respond(VersionPage(entries, versions[-1].number if more else 0, stale))
+
+    @answers(ListNewest)
+    async def _list_newest(self, exchange: Exchange, request: ListNewest) -> None:
+        _check_limit(request.limit)
+        if not 0 <= request.before <= VERSION_MAX:
+            raise InvalidInput("cannot continue the list of changes: `before` must be that of the previous page")
+        stale = not await self._log.catch_up()
+        query = partial(self._catalog.newest_changes, current=request.current)
+        found, before = await asyncio.to_thread(query, request.before, request.limit)
+        versions, _ = _fitting_versions(found, request.limit, {})
+        if len(versions) < len(found):
+            before = versions[-1].number
+        await exchange.respond(VersionPage([self._describer.entry(version) for version in versions], before, stale))
 
     @answers(ListDeleted)
     async def _list_deleted(self, exchange: Exchange, request: ListDeleted) -> None:

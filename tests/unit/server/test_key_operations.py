@@ -260,6 +260,8 @@ async def test_invalid_requests_are_refused(world):
         client.page_found("a", limit=0),
         client.page_history(key, limit=LIST_PAGE_MAX + 1),
         client.page_history(key, before=-1),
+        client.page_newest(limit=0),
+        client.page_newest(before=-1),
         client.move(key, key),
         *(client.stat(invalid) for invalid in ("", "/a", "a/../b")),
         *(world.node.full.lookup.find("", text) for text in ("ab", "zz" * 32, "ab" * 33, "é")),
