@@ -6,6 +6,7 @@ that true after a mass removal, a page ends early once it has passed over many r
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import closing
 
 from msgspec.structs import replace
@@ -27,19 +28,21 @@ _RENAMED_FROM = "(SELECT key FROM move WHERE target = version.key AND arrival = 
 class NewestQueries(ConnectionPool):
     """The query of `CatalogReader` for the changes that were made last."""
 
-    def newest_changes(self, before: int, limit: int, *, current: bool) -> tuple[list[Version], int]:
+    def newest_changes(
+        self, before: int, limit: int, *, current: bool, is_shown: Callable[[str], bool] = bool
+    ) -> tuple[list[Version], int]:
         """Return up to `limit` versions and tombstones of files, newest first, and the `before` of the next page.
 
         Their numbers are below `before`, unless that is 0. The returned number is 0 after the last page; an earlier
         page may be short or empty. A rename is one version, with `renamed_from`. With `current`, only the current
-        versions are returned.
+        versions are returned. A change is left out unless `is_shown` accepts its key or the one before the rename.
         """
         found: list[Version] = []
         with self._borrowed() as connection:
             start = (last_entry_up_to(connection, before - 1), before) if before else (NUMBER_MAX, NUMBER_MAX)
             with closing(connection.execute(_select(connection, current=current), start)) as rows:
                 for count, (*row, is_wanted, renamed_from) in enumerate(rows, 1):
-                    if is_wanted:
+                    if is_wanted and (is_shown(row[0]) or is_shown(renamed_from or "")):
                         found.append(replace(as_version(tuple(row)), renamed_from=renamed_from or ""))
                     if len(found) == limit or count - len(found) == SKIPPED_ROWS_MAX:
                         return found, row[NUMBER_COLUMN]

@@ -100,11 +100,8 @@ class RequestSender(ABC):
         """
         message = cast("Message", request)
         check_str_fields(message)
-        if (
-            self.is_limited
-            and wants_own_folders_only()
-            and (listing := await self._own_folders.joined_listing(message))
-        ):
+        may_join = self.is_limited and wants_own_folders_only()
+        if may_join and (listing := await self._own_folders.joined_listing(message)):
             return cast("Reply", listing)
 
         async def send(link: Link) -> Reply:

@@ -325,7 +325,8 @@ class KeyListings:
         if not 0 <= request.before <= VERSION_MAX:
             raise InvalidInput("cannot continue the list of changes: `before` must be that of the previous page")
         stale = not await self._log.catch_up()
-        query = partial(self._catalog.newest_changes, current=request.current)
+        is_shown = exchange.folder_limit.contains if exchange.folder_limit else bool
+        query = partial(self._catalog.newest_changes, current=request.current, is_shown=is_shown)
         found, before = await asyncio.to_thread(query, request.before, request.limit)
         versions, _ = _fitting_versions(found, request.limit, {})
         if len(versions) < len(found):

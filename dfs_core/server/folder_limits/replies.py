@@ -34,6 +34,7 @@ from dfs_core.encoding.control_messages import (
     KeysRemoved,
     LevelPage,
     ListKeys,
+    ListNewest,
     NodeStatus,
     PeersListed,
     SettingsListed,
@@ -163,6 +164,8 @@ class Replies:
                 # Without its row, a sync would conclude that the cluster has lost the version, and upload it again.
                 readable = self._readable(rows)
                 return replace(history, entries=[self._entry_or_trace(row, readable) for row in rows])
+            case VersionPage(entries=rows) as newest, ListNewest(current=False):
+                return replace(newest, entries=self._history([self._as_departure(row) for row in rows]))
             case VersionPage(entries=rows) as history, _:
                 return replace(history, entries=self._history(rows))
             case KeyDetail(entry=entry, history=rows) as detail, _:
@@ -190,6 +193,12 @@ class Replies:
         readable = self._readable(rows)
         own = (row for row in rows if self._limit.contains(row.key))
         return [self._entry(row) for row in own if row.removed or row.version in readable]
+
+    def _as_departure(self, change: KeyEntry) -> KeyEntry:
+        """Return a rename to another folder as the removal of the old key, and any other change as it is."""
+        if self._limit.contains(change.key) or not change.renamed_from:
+            return change
+        return replace(change, key=change.renamed_from, removed=True, size=0, renamed_from="", renamed_to=ELSEWHERE)
 
     def _entry_or_trace(self, entry: KeyEntry, readable: Collection[int]) -> KeyEntry:
         """Return a readable entry, and of any other only that it exists."""

@@ -12,7 +12,7 @@ from dfs_core.catalog.query import VERSION_MAX
 from dfs_core.encoding.control_messages import ComposeFile
 from dfs_core.errors import KeyNotFound, VersionNotFound
 from dfs_core.model.history.version_note import is_note
-from dfs_core.model.ids import FOLDER_PART
+from dfs_core.model.ids import FOLDER_PART, slash_error
 from dfs_core.model.members.folder_limit import FolderLimit
 from dfs_core.server.folder_limits.request_table import REQUESTS, Row, Use
 
@@ -55,7 +55,8 @@ class RequestCheck:
         if use is Use.PREFIX and self._limit.covers(value):
             return f"{value}/"
         # Clients ask whether a folder is a file, and for the entries of the folders above their own.
-        if use is Use.LOOKUP and value and self._limit.leads_to(value.removesuffix(f"/{FOLDER_PART}")):
+        folder = value.removesuffix(f"/{FOLDER_PART}")
+        if use is Use.LOOKUP and not slash_error(folder) and self._limit.leads_to(folder):
             if not is_in_batch:
                 raise KeyNotFound(value)
             return value  # its result is removed from the reply

@@ -20,6 +20,7 @@ from dfs_core.encoding.control_messages import (
     GetStatus,
     ListKeys,
     ListLevel,
+    ListNewest,
     ListPeers,
     RemoveKeys,
     RetrieveFile,
@@ -91,7 +92,9 @@ REQUESTS: Mapping[type[msgspec.Struct], Row] = {
     ListChanges: {"prefix": Use.PREFIX},
     SumFolders: {"folder": Use.INSIDE},
     MeasureFolders: {"folder": Use.INSIDE},
-    FindKeys: _NO_PATHS,  # its handler searches only the folders
+    # Searches. Their handlers keep to the folders.
+    FindKeys: _NO_PATHS,
+    ListNewest: _NO_PATHS,
     # Reading.
     FindFiles: {"keys": Use.LOOKUP},
     StatKey: _READ,
