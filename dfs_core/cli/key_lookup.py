@@ -6,13 +6,15 @@ another program. A script that names a key twice, such as `rm 'a[1].jpg'`, there
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from dfs_core.cli.command_hints import plain_key
 from dfs_core.cli.key_patterns import Item, has_wildcards, matching
 from dfs_core.client.connections.read_scope import own_folders_only
 from dfs_core.client.filename_key_mapping import folders_above
-from dfs_core.errors import InvalidInput, KeyNotFound
+from dfs_core.errors import InvalidInput, KeyNotFound, NotAllowed
 from dfs_core.model.ids import slash_error, to_nfc
 
 if TYPE_CHECKING:
@@ -21,17 +23,36 @@ if TYPE_CHECKING:
     from dfs_core.client import Client, KeyEntry
 
 
+@contextmanager
+def _as_far_as_permitted(client: Client) -> Iterator[None]:
+    """End the block if it asks about a path outside the folders of a limited operator.
+
+    The argument may be a local path or a pattern. If it is a key after all, the node refuses the command itself.
+    """
+    with own_folders_only(), suppress(*[NotAllowed] if client.is_limited else []):
+        yield
+
+
 async def file_entry(client: Client, key: str, at: datetime | None = None) -> KeyEntry | None:
     """Return the entry of the file `key`, or None if there is no such file."""
-    with own_folders_only():
+    with _as_far_as_permitted(client):
         entries = (await client.page_keys(key, limit=1, at=at)).entries
-    return next((entry for entry in entries if to_nfc(entry.key) == to_nfc(key)), None)
+        return next((entry for entry in entries if to_nfc(entry.key) == to_nfc(key)), None)
+    return None
+
+
+async def has_prefix(client: Client, prefix: str, at: datetime | None = None) -> bool:
+    """Return whether the first key that begins with `prefix` is that of a file."""
+    with _as_far_as_permitted(client):
+        return bool((await client.page_keys(prefix, limit=1, at=at)).entries)
+    return False
 
 
 async def is_folder(client: Client, key: str, at: datetime | None = None) -> bool:
     """Return whether `key` is a folder, which may be empty. The top folder, "", always exists."""
-    with own_folders_only():
+    with _as_far_as_permitted(client):
         return not key or bool((await client.page_keys(f"{key.rstrip('/')}/", limit=1, folders=True, at=at)).entries)
+    return False
 
 
 async def refuse_file_as_folder(client: Client, folder: str) -> None:
@@ -50,13 +71,11 @@ async def has_existed(client: Client, text: str) -> bool:
         return False
     if await is_folder(client, key):
         return True
-    with own_folders_only():
+    with _as_far_as_permitted(client), suppress(KeyNotFound):
         if (await client.page_keys(f"{key}/", limit=1, removed=True, folders=True)).entries:
             return True
-    try:
         return bool((await client.page_history(key, limit=1)).entries)
-    except KeyNotFound:
-        return False
+    return False
 
 
 async def meant_key(client: Client, text: str) -> str:

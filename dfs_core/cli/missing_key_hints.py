@@ -21,6 +21,7 @@ from dfs_core.cli.terminal import say
 from dfs_core.client.api.client import Client
 from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, KeyNotFound, NotFound, VersionNotFound
 from dfs_core.model.ids import slash_error
+from dfs_core.model.members.folder_limit import ELSEWHERE, FolderLimit
 from dfs_core.util.format import command_line, format_wall, shell_word, suggest
 
 if TYPE_CHECKING:
@@ -32,15 +33,18 @@ _COMMANDS_WITH_PATTERNS = ("ls", "retrieve", "cat", "rm", "du")
 _COMMANDS_WITH_NEW_KEYS = ("store", "mkdir", "sync", "copies", "import")
 
 
-async def with_advice(client: Client, error: KeyNotFound) -> KeyNotFound:
+async def with_advice(client: Client, error: KeyNotFound) -> DfsError:
     """Return `error` with a hint added, if there is a likely reason why the key was not found.
 
-    The name may be that of a folder, a removed key, or a local file that was never stored.
+    The name may be that of a folder, a removed key, or a local file that was never stored. For a path outside the
+    folders of a limited operator, the result is the refusal.
     """
     if error.noun != "key" or error.key.startswith("b3:") or error.stale:
         return error
     name = error.key.rstrip("/")
     try:
+        if client.is_limited and not (limit := FolderLimit((await client.status()).limited_to)).overlaps(name):
+            return limit.path_refusal(name)
         advice = await _why_missing(client, name)
     except DfsError:
         return error
@@ -120,6 +124,8 @@ async def _advice(client: Client, key: str) -> str:
         return f"it is a folder: {_folder_hint(key)}"
     newest = await _newest_entry(client, key)
     if newest is not None:
+        if newest.renamed_to == ELSEWHERE:
+            return "it was moved out of your folders"
         if newest.renamed_to:
             return "it was renamed: " + suggest(f"dfs-core history {shell_word(newest.renamed_to)}", "shows it")
         if newest.removed:
@@ -141,7 +147,7 @@ async def _advice(client: Client, key: str) -> str:
 async def describe_move(client: Client, folder: str, old: str, new: str) -> str:
     """Say that the file `old`, below `folder`, was moved to `new`, and what has happened to it there since."""
     moved = f"{old} was moved to {new}"
-    newest = await _newest_entry(client, new)
+    newest = None if new == ELSEWHERE else await _newest_entry(client, new)
     if newest is None or newest.renamed_from:
         return moved
     if not newest.removed:

@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.doctor.finding import Finding, Result, noted, passed
+from dfs_core.model.members.folder_limit import folder_list
 from dfs_core.problems.advice import SEE_HEALTH_ITEMS, with_labels
 from dfs_core.problems.cluster_kinds import SNAPSHOT_STUCK
 from dfs_core.problems.kinds import kind_of
@@ -23,6 +24,9 @@ def report_cluster(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[
     of_files = [each for each in problems if each.in_health and kind_of(each).check == "files"]
     yield passed("node", f"{status.name}, {status.role}, running for {format_duration(status.up_s)}")
     yield _files(status, of_files)
+    if status.limited_to:  # the rest of the status is empty
+        yield passed("folders", f"this operator is limited to {folder_list(status.limited_to)}")
+        return
     yield from _disks(status)
     yield from _snapshots(status, problems)
     failed_checks = {kind_of(each).check for each in problems}
@@ -34,7 +38,9 @@ def report_cluster(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[
 def _files(status: NodeStatus, problems: list[Problem]) -> Finding:
     """Return the one line for the health state, which scripts look for."""
     steps = [each.remedy.text for each in problems if each.remedy.text]
-    if status.under_chunks and status.role == "full":
+    if status.limited_to and status.health != "HEALTHY":
+        steps.append("the cluster's owner sees why")
+    elif status.under_chunks and status.role == "full":
         steps.append(SEE_HEALTH_ITEMS())
     text = "; ".join((status.health, *(each.statement for each in problems)))
     advice = "; ".join(dict.fromkeys(steps))

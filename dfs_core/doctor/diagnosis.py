@@ -55,7 +55,9 @@ async def examine(client: Client) -> Examination:
 def diagnose(found: Examination, *, is_remote: bool) -> list[Finding]:
     """Return the findings about a running node, its cluster and this machine."""
     status = found.status
-    results = [*report_cluster(status, found.settings), *check_connections(status, found.members)]
+    results = list(report_cluster(status, found.settings))
+    if not status.limited_to:
+        results += check_connections(status, found.members)
     if is_remote:
         results = [_about_remote_node(each, status.name) for each in results]
     else:

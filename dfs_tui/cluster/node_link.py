@@ -190,7 +190,8 @@ class NodeLink:
                     self._emit(Noted(Level.INFO, text, self.name, message.at_ms / 1000, news=""))
 
     async def _watch(self, client: Client) -> None:
-        events = client.watch(WATCH_S, QUIET_S, recorded=not self._has_history, jobs=True)
+        sees_all = not client.is_limited  # the event log, jobs, workers and alerts may name any file
+        events = client.watch(WATCH_S, QUIET_S, recorded=sees_all and not self._has_history, jobs=sees_all)
         missed = True  # worker changes may have been missed before the first event, or when events were dropped
         try:
             while True:
@@ -201,7 +202,7 @@ class NodeLink:
                 if self.client is None:
                     self._open(client)
                 self._handle_event(event)
-                if missed or isinstance(event, EventsDropped):
+                if sees_all and (missed or isinstance(event, EventsDropped)):
                     await self._fetch_workers(client)
                     await self._fetch_alerts(client)
                     missed = False

@@ -26,6 +26,7 @@ from dfs_core.client.operations.warning_types import (
     of_type,
 )
 from dfs_core.errors import NotFound
+from dfs_core.model.members.folder_limit import ELSEWHERE
 from dfs_core.util.format import counted, format_duration, format_wall, shell_word
 
 _LEFT_OUT_NAMED = 20  # how many journals, and how many repositories, are named; further ones are only counted
@@ -86,7 +87,8 @@ async def _say_old_names(client: Client, prefix: str, left_out: Sequence[LeftOut
     first = old_names[0]
     example = await describe_move(client, prefix, old=first.key, new=first.related)
     say(f"left out {counted(len(old_names), 'old name')} of renamed files; for example, {example}")
-    say("to get a copy under an old name, run 'dfs-core restore KEY'; --at restores all names of an earlier time")
+    if any(file.related != ELSEWHERE for file in old_names):
+        say("to get a copy under an old name, run 'dfs-core restore KEY'; --at restores all names of an earlier time")
 
 
 def _say_journals(left_out: Sequence[LeftOut]) -> None:

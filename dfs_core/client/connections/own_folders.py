@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from dfs_core.client.connections.paged_listing import pages_after, pages_before
 from dfs_core.encoding.admin_messages import FoldersSummed, FolderTotal, SumFolders
-from dfs_core.encoding.control_messages import GetStatus, KeyPage, LevelPage, ListKeys, ListLevel
+from dfs_core.encoding.control_messages import GetStatus, KeyEntry, KeyPage, LevelPage, ListKeys, ListLevel
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import FoldersMeasured, MeasureFolders
 from dfs_core.encoding.trash_messages import DeletedPage, ListDeleted
@@ -71,6 +71,8 @@ class OwnFolders:
             room = request.limit - len(joined.entries) - len(names)
             after = request.after if is_continued else ""
             page: KeyPage = await self._send(replace(request, prefix=folder, after=after, limit=room))
+            if not (page.entries or page.names or is_continued or request.removed or request.at_ms):
+                page = _empty_folder(folder, page, is_full=room == 1, as_names=request.names)
             names += page.names.split("\0") if page.names else []
             joined = KeyPage([*joined.entries, *page.entries], page.after, joined.stale or page.stale)
             if page.after:  # a full page always has a cursor
@@ -107,6 +109,15 @@ class OwnFolders:
                 totals += [replace(total, folder=_step(request.folder, folder)) for total in page.totals]
                 is_stale = is_stale or page.stale
         return FoldersSummed(totals, "", is_stale)  # the caller adds up the totals of one folder
+
+
+def _empty_folder(folder: str, page: KeyPage, *, is_full: bool, as_names: bool) -> KeyPage:
+    """Return `page` with a made-up entry for `folder`, so that the operator sees where it may store files."""
+    key = folder + FOLDER_PART
+    page = replace(page, after=key if is_full else "")
+    if as_names:
+        return replace(page, names=key)
+    return replace(page, entries=[KeyEntry(key, 0, size=0, mtime_ns=0, mode=0, stored_ms=0, chunks=0)])
 
 
 def _step(prefix: str, folder: str) -> str:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from dfs_core.encoding.control_messages import ListKeys
 from dfs_core.errors import DfsError, NoMajority
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S
+from dfs_core.model.history.version_note import GIVEN_UP
 from dfs_core.problems.advice import Explanation, explained, no_majority_summary
 
 if TYPE_CHECKING:
@@ -26,7 +27,8 @@ _HEAD_START_S = 0.1  # for the client's own node, so that one slow confirmation 
 
 async def is_confirmed(link: Link, *, patient: bool) -> bool:
     """Return whether a leader confirms that the node is up to date. With `patient`, the node waits for a leader."""
-    page = await link.call(ListKeys("", "", 1, names=True, patient=patient), timeout_s=CLIENT_REPLY_TIMEOUT_S)
+    request = ListKeys(GIVEN_UP.prefix, limit=1, names=True, patient=patient)  # even a limited operator may list these
+    page = await link.call(request, timeout_s=CLIENT_REPLY_TIMEOUT_S)
     return not page.stale
 
 

@@ -18,6 +18,7 @@ from dfs_core.client.filename_key_mapping import folders_above, is_below, is_fol
 from dfs_core.encoding.admin_messages import KeyChange
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.limits import CLOCK_DIFFERENCE_S_MAX
+from dfs_core.model.members.folder_limit import ELSEWHERE
 
 if TYPE_CHECKING:
     from dfs_core.client.api.client import Client
@@ -32,6 +33,7 @@ class FolderRestore:
     current: dict[str, int] = field(default_factory=dict)  # the versions that they replace
     newer: dict[str, int] = field(default_factory=dict)  # the keys that did not exist then, and do not move back
     misdated: list[KeyEntry] = field(default_factory=list)  # files that only seem newer, and stay despite `delete`
+    unreadable: list[str] = field(default_factory=list)  # files that have left the folders of a limited operator
     moves: dict[str, KeyEntry] = field(default_factory=dict)  # old name -> the current file that moves back to it
     renamed: dict[str, str] = field(default_factory=dict)  # current key -> old name, whether it gets the file or a copy
     # Current key -> old name, for the files that have only one of these names in the folder, and so never move back.
@@ -67,6 +69,8 @@ async def compare_with_past(client: Client, prefix: str, at: datetime, *, delete
             if delete and origin:
                 arrivals[origin.key] = now
                 _note_outside_moves(plan, change, prefix)
+        elif before is not None and change.destination and change.destination.key == ELSEWHERE:
+            plan.unreadable += [] if is_folder_key(before.key) else [before.key]
         elif before is not None and not (now and is_same(before, now)):
             plan.entries.append(before)
             plan.current |= {before.key: now.version} if now else {}

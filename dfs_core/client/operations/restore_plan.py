@@ -30,6 +30,7 @@ from dfs_core.client.operations.warning_types import (
     CopiesMoveBack,
     ForeignJournal,
     FutureDate,
+    LeftOut,
     NewerJournal,
     OperationWarning,
     OutsideMoves,
@@ -37,6 +38,7 @@ from dfs_core.client.operations.warning_types import (
 from dfs_core.client.texts.timespec import empty_at_time_error
 from dfs_core.encoding.trash_messages import PlannedRemoval
 from dfs_core.errors import DfsError, Refused
+from dfs_core.model.members.folder_limit import ELSEWHERE
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -279,6 +281,7 @@ async def plan_return_to(client: Client, folder: str, at: datetime, *, delete: b
     if not delete:
         plan.warnings += map(NewerJournal, journals_of([*plan.keys], found.newer))
     plan.warnings += [FutureDate(entry.key, entry.stored_ms) for entry in found.misdated]
+    plan.warnings += [LeftOut(key, "renamed", ELSEWHERE) for key in found.unreadable]
     plan.warnings += plan.copies_warnings(numbers_after(found, plan.numbers, plan.folders), None)
     for moved, inward in ((found.moved_in, True), (found.moved_out, False)):
         plan.warnings += [OutsideMoves(moved, inward)] * bool(moved)

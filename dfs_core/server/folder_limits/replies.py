@@ -17,6 +17,7 @@ from dfs_core.encoding.admin_messages import (
     HealthFound,
     KeyChange,
     KeyVerified,
+    VerifyProgressed,
 )
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles, FoundFile
 from dfs_core.encoding.control_messages import (
@@ -69,6 +70,7 @@ _UNCHANGED = frozenset(
     {
         *(Done, WatchStarted, EventsDropped, JobsNoted, MembersKnown, SettingsListed, SyncCheckpointFound),
         *(FileMoved, SectionStored, FileStored, StoreSettled, QuotaChecked, FilesRetrieved, FileMended, KeyVerified),
+        VerifyProgressed,
         *(KeysCopied, KeysRemoved, RemovalPage, DeletedPage, FoldersSummed, FoldersMeasured, LinkFound, LinksListed),
     }
 )
@@ -206,12 +208,15 @@ class Replies:
             return self._entry(entry)
         if self._may_see(entry.key):
             return self._entry(replace(entry, hash="", attributes={}))
-        return KeyEntry(ELSEWHERE, entry.version, size=0, mtime_ns=0, mode=0, stored_ms=0, chunks=0)
+        return _elsewhere(entry)
 
     def _change(self, change: KeyChange) -> KeyChange:
         entries = (change.before, change.now, change.origin, change.destination)
         readable = self._readable(filter(None, entries))
-        return KeyChange(*(entry and self._entry_or_trace(entry, readable) for entry in entries))
+        narrowed = KeyChange(*(entry and self._entry_or_trace(entry, readable) for entry in entries))
+        if change.before and change.before.version not in readable and not getattr(self._request, "to_ms", 0):
+            return replace(narrowed, destination=_elsewhere(change.before))  # also if it was deleted there since
+        return narrowed
 
     def _base(self, file: BaseQuery, base: BaseVersion) -> BaseVersion:
         """Return `base` if it is readable, and otherwise the current version of the file's own key."""
@@ -220,6 +225,10 @@ class Replies:
         assert self._catalog is not None
         current = self._catalog.current(file.key)
         return BaseVersion(current.key, current.number, current.size) if current else BaseVersion()
+
+
+def _elsewhere(entry: KeyEntry) -> KeyEntry:
+    return KeyEntry(ELSEWHERE, entry.version, size=0, mtime_ns=0, mode=0, stored_ms=0, chunks=0)
 
 
 def _with_narrowed_error(result: FileResult) -> FileResult:

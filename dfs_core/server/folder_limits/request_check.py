@@ -60,7 +60,9 @@ class RequestCheck:
             if not is_in_batch:
                 raise KeyNotFound(value)
             return value  # its result is removed from the reply
-        raise self._limit.path_refusal(value)
+        if use is Use.REMOVED and self._limit.covers(value):  # as for any folder that is named without `prefix`
+            raise KeyNotFound(value)
+        raise self._limit.path_refusal(folder)
 
     def _allows(self, use: Use, path: str) -> bool:
         if use is Use.FOLDER_OR_ALL and not path:
