@@ -18,14 +18,14 @@ from pathlib import Path
 
 from tests.simulation.seeds import SeedResult, run
 from tests.support.memory_folder import memory_folder
-from tests.sync_model.month import months
+from tests.sync_model.month import Month, months
 
 _SEEDS_PER_NODE = 50  # a node with a long past is slower
 
 
-def _results(seeds: Sequence[int]) -> Iterator[SeedResult]:
+def month_results(seeds: Sequence[int], kind: type[Month] = Month) -> Iterator[SeedResult]:
     for start in range(0, len(seeds), _SEEDS_PER_NODE):
-        with memory_folder() as place, months(place) as live:
+        with memory_folder() as place, months(place, kind) as live:
             gc.freeze()
             for seed in seeds[start : start + _SEEDS_PER_NODE]:
                 began, error, diary = time.process_time(), "", []
@@ -39,7 +39,7 @@ def _results(seeds: Sequence[int]) -> Iterator[SeedResult]:
             gc.unfreeze()
 
 
-def main(results: Callable[[Sequence[int]], Iterator[SeedResult]] = _results) -> int:
+def main(results: Callable[[Sequence[int]], Iterator[SeedResult]] = month_results) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sync_model")
     parser.add_argument("seeds", help="a seed, or a range such as 1-2000")
     parser.add_argument("--log", type=Path, metavar="FILE", help="record results here and skip recorded seeds")

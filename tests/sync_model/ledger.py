@@ -41,7 +41,7 @@ def excluding_patterns(tree: Tree, name: str) -> set[str]:
 class Ledger:
     """A record of the changes that users made on all machines, against which the model checks the sync."""
 
-    def __init__(self) -> None:
+    def __init__(self, tokens_after: int = 0) -> None:
         self.diary: list[str] = []
         self.wanted: set[bytes] = set()  # written, and not discarded by any user
         self.discarded: set[bytes] = set()
@@ -50,7 +50,7 @@ class Ledger:
         self.lifted: set[str] = set()  # patterns that a user has removed somewhere since the machines were in sync
         self.actors: set[str] = set()  # the machines whose users have acted since then
         self.modes = {0o644}  # the permissions that users gave to files
-        self._count, self._began_s = 0, time.monotonic()
+        self._count, self._began_s = tokens_after, time.monotonic()
 
     def log(self, text: str) -> None:
         self.diary.append(f"{time.monotonic() - self._began_s:8.3f} {text}")

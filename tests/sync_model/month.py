@@ -20,8 +20,10 @@ import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from pathlib import Path
 from random import Random
+from typing import Any
 from unittest.mock import patch
 
+from dfs_core.client import Client
 from dfs_core.client.api import upload_calls
 from dfs_core.client.connections import connection
 from dfs_core.client.folders import scheduler
@@ -30,6 +32,7 @@ from dfs_core.client.folders.observe import new_files
 from dfs_core.client.transfers import batch, delta_upload
 from dfs_core.encoding.control_messages import KeyChanged, KeyEntry
 from dfs_core.errors import KeyNotFound, NotFound, Unconfirmed
+from dfs_core.transport.link import Link
 from tests.sync_model import laws
 from tests.sync_model.commands import BATCH_FILES, DOWNLOADS, TWO_WAY, UPLOADS, run_command
 from tests.sync_model.computer import Computer, simulated_disks
@@ -82,7 +85,19 @@ class Month:
         if self._random.random() < 0.5:
             options["outside_links"] = True
         umask = self._random.choice((0o022, 0o022, 0o002, 0o077))
+        options |= self._computer_options(home.name)
         return Computer(self._world, home, Random(self._random.random()), umask=umask, is_exfat=is_exfat, **options)
+
+    # `limited.py` overrides these three, to connect the computers as operators.
+
+    def _computer_options(self, name: str) -> dict[str, Any]:
+        return {}
+
+    def _client_of(self, computer: Computer) -> contextlib.AbstractAsyncContextManager[Client]:
+        return contextlib.nullcontext(self._world.client)
+
+    def _last_used_link(self) -> Link:
+        return self._world.link
 
     async def live(self) -> None:
         """Run all days. Raises AssertionError with the diary and all files if a law is broken."""
@@ -217,9 +232,10 @@ class Month:
             HOST.set(computer)
             outside_links = computer.options.get("outside_links", False)
             with contextlib.suppress(Unconfirmed, KeyNotFound):
-                await run_command(
-                    self._world.client, command, computer.folder, self._world.key("k"), outside_links=outside_links
-                )
+                async with self._client_of(computer) as client:
+                    await run_command(
+                        client, command, computer.folder, self._world.key("k"), outside_links=outside_links
+                    )
 
         async def between() -> None:
             if self._commands.random() < 0.6:
@@ -235,7 +251,7 @@ class Month:
     async def _cut_connection(self, delay_s: float) -> None:
         await asyncio.sleep(delay_s)
         self._log("the connection that was used last breaks")
-        self._world.link.drop("dropped by the test")
+        self._last_used_link().drop("dropped by the test")
 
     async def _restore_backup(self, user: User) -> None:
         """Edit all files, restore their older versions, and choose the newer ones when the service asks."""
@@ -353,10 +369,10 @@ def _as_remote_clients() -> Iterator[None]:
         yield
 
 
-async def _live(world: World, seed: int) -> list[str]:
+async def _live(world: World, seed: int, kind: type[Month]) -> list[str]:
     world.folder, place = f"month {seed}", world.place / str(seed)
     await asyncio.sleep(1 - asyncio.get_running_loop().time() % 1)
-    month = Month(world, place, seed)
+    month = kind(world, place, seed)
     try:
         with _as_remote_clients() if seed % 2 == 0 else contextlib.nullcontext():
             await month.live()
@@ -368,12 +384,12 @@ async def _live(world: World, seed: int) -> list[str]:
 
 
 @contextlib.contextmanager
-def months(place: Path) -> Iterator[Callable[[int], list[str]]]:
+def months(place: Path, kind: type[Month] = Month) -> Iterator[Callable[[int], list[str]]]:
     """Start a node in the directory `place`, and yield a function that runs one seed and returns its diary."""
     with asyncio.Runner(loop_factory=SkippingLoop) as runner:
         stack = contextlib.AsyncExitStack()
         world = runner.run(stack.enter_async_context(_running_world(place)))
         try:
-            yield lambda seed: runner.run(_live(world, seed))
+            yield lambda seed: runner.run(_live(world, seed, kind))
         finally:
             runner.run(stack.aclose())

@@ -16,6 +16,13 @@ def test_the_laws_of_synced_folders_hold():
 
 
 @pytest.mark.model
+def test_laptops_that_are_limited_to_folders_sync_them_and_receive_nothing_of_the_others():
+    command = [sys.executable, "-m", "tests.sync_model.limited", "1-2"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.model
 def test_an_interrupted_sync_takes_no_file_for_a_new_or_deleted_one():
     command = [sys.executable, "-m", "tests.sync_model.interruptions", "1-136"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
