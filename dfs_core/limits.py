@@ -165,6 +165,7 @@ HOST_BYTES_MAX = 253  # a DNS name
 ZONE_BYTES_MAX = 64
 NODE_NAME_BYTES_MAX = 64
 ACCESS_NAME_BYTES_MAX = 64  # name or id of an access key
+AUTHOR_NAME_BYTES_MAX = 128  # the name of a member may be followed by digits of its id
 CAPACITY_BYTES_MAX = 2**60  # one exbibyte: anything larger is a typo
 CERTIFICATE_BYTES_MAX = 2 * KIB  # certificates created by dfs have about 400 bytes
 SUSPECT_AFTER_S = 3.0  # three missed pings: reads then prefer other nodes

@@ -32,6 +32,7 @@ from typing import Any, NamedTuple
 import apsw
 
 from dfs_core.catalog import (
+    apply_authors,
     apply_cluster,
     apply_cluster_lock,
     apply_files,
@@ -94,6 +95,7 @@ from dfs_core.encoding.commands import (
     LiftHold,
     LockVersion,
     MarkRemoved,
+    NameAuthor,
     Outcome,
     PauseLink,
     PlaceGroups,
@@ -181,6 +183,7 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     RevokeAccess: apply_cluster.revoke_access,
     EndVersion: apply_cluster.end_one_version,
     MarkRemoved: apply_object_lock.mark_removed,
+    NameAuthor: apply_authors.name_author,
     LockVersion: apply_object_lock.lock_version,
     SetCopies: folder_target_copies.set_copies,
     Recount: folder_target_copies.recount,
@@ -227,6 +230,7 @@ class Applier:
     - `level`: the cluster's feature level.
     - `chooses_copies`: whether any folder has its own number of copies.
     - `quotas`: the quota and the use of each folder that has one.
+    - `author_names`: the name of each author, by its id.
     - `deleted_versions`: how many versions and tombstones have ever been purged or have expired.
 
     These attributes name the newest log entry of a kind since the catalog was opened, and are set before the commit:
@@ -295,6 +299,7 @@ class Applier:
         self.level = self._rows.counter("level")
         self.chooses_copies = self._rows.counter("folder_copies") + self._rows.counter("chunk_copies") > 0
         self.quotas: Quotas = self._rows.quotas.copy()
+        self.author_names = self._rows.author_names
         self.applied_index = self._rows.applied_index
         self.applied_term = self._rows.applied_term
         self.digest = self._rows.digest

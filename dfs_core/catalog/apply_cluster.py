@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from dfs_core.catalog import head_migration
+from dfs_core.catalog import apply_authors, head_migration
 from dfs_core.catalog.access_rows import delete_access, links_of
 from dfs_core.catalog.apply_context import (
     INTEGER_MAX,
@@ -88,6 +88,7 @@ from dfs_core.limits import (
 from dfs_core.model.copies.layout import (
     FEATURE_LEVEL,
     LEVEL_ACCESS_RULES,
+    LEVEL_AUTHORS,
     LEVEL_HEAD_ROWID,
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
@@ -323,6 +324,8 @@ def set_level(context: ApplyContext, level: int) -> None:
                     context.rows.execute(statement)
     if before < LEVEL_HEAD_ROWID <= level:
         head_migration.begin(context.rows)
+    if before < LEVEL_AUTHORS <= level:
+        apply_authors.name_existing_access_keys(context.rows)
     context.rows.execute(f"PRAGMA user_version = {SCHEMA_VERSION + level}")
 
 
@@ -400,6 +403,8 @@ def grant_access(context: ApplyContext, command: GrantAccess) -> Outcome:
         require(len(command.prefix.encode()) <= KEY_BYTES_MAX, f"a prefix can have at most {KEY_BYTES_MAX} bytes")
     row = (command.access_key_id, command.name, int(command.read_only), command.bucket, command.epoch, command.wall_ms)
     context.rows.insert(ACCESS, row)
+    if command.can != LINK:
+        apply_authors.access_key_created(context.rows, command.name)
     if limits_rights:
         _record_grant(context, command.access_key_id.encode(), command.can, command.prefix, command.made_by)
     if command.sealed and context.rows.counter("level") >= LEVEL_IMPORTED_SECRETS:  # older releases ignore this field

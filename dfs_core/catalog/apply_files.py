@@ -63,6 +63,7 @@ from dfs_core.limits import (
     SEALED_BYTES_MAX,
 )
 from dfs_core.model.copies.layout import (
+    LEVEL_AUTHORS,
     LEVEL_COMPRESSION,
     LEVEL_FOLDER_COPIES,
     LEVEL_MOVES,
@@ -155,7 +156,7 @@ def _remove_move_source(context: ApplyContext, command: Commit, target_number: i
     source = current_of(context, source_key)
     assert source is not None, "internal error: the source of a move vanished after it was checked"
     source_number, _ = source
-    tombstone = add_tombstone(context, source_key, source, command.wall_ms)
+    tombstone = add_tombstone(context, source_key, source, command.wall_ms, command.stored_by)
     # A move to a hidden key only serves to delete the source if it is unchanged, so the histories are not linked.
     if context.rows.counter("level") < LEVEL_MOVES or is_hidden(source_key) or is_hidden(target_key):
         return
@@ -164,7 +165,7 @@ def _remove_move_source(context: ApplyContext, command: Commit, target_number: i
     move = Move(source_key, tombstone, source=source_number, target=target_key, arrival=target_number, start=start)
     record_move(context.rows, move)
     if needs_tombstone:  # the history of that earlier file must end as deleted
-        add_tombstone(context, source_key, None, command.wall_ms)
+        add_tombstone(context, source_key, None, command.wall_ms, command.stored_by)
     # The older versions of the file now need the number of copies that applies to the target key.
     is_recounting = context.rows.counter("recount")
     if is_recounting or effective_copies(context, source_key) != effective_copies(context, target_key):
@@ -230,7 +231,7 @@ def remove(context: ApplyContext, command: Remove) -> Outcome:
         return _purge(context, command.key, current)
     if current is None:
         raise Refused("missing", f"no such key: '{command.key}'")
-    return context.applied(add_tombstone(context, command.key, current, command.wall_ms))
+    return context.applied(add_tombstone(context, command.key, current, command.wall_ms, command.author or b""))
 
 
 def purge_planned(context: ApplyContext, command: PurgePlanned) -> Outcome:
@@ -240,13 +241,15 @@ def purge_planned(context: ApplyContext, command: PurgePlanned) -> Outcome:
     return _purge(context, command.key, current_of(context, command.key), command.up_to)
 
 
-def add_tombstone(context: ApplyContext, key: str, current: NumberAndSize | None, wall_ms: int) -> int:
+def add_tombstone(context: ApplyContext, key: str, current: NumberAndSize | None, wall_ms: int, author: bytes) -> int:
     """Mark `key` as removed, and return the number of the tombstone."""
     rows = context.rows
+    if rows.counter("level") < LEVEL_AUTHORS or len(author) != NodeId.size:  # older releases record no author
+        author = b""
     number = rows.count("version", 1)
     no_file = (b"", 0, 0, 0)  # version_id, size, mtime_ns, mode
-    no_content = (0, 1, 0, b"", b"")  # chunks, removed, page_count, content_token, stored_by
-    rows.insert(VERSION, (key, number, *no_file, wall_ms, *no_content, context.index, context.log_ms))
+    no_content = (0, 1, 0, b"")  # chunks, removed, page_count, content_token
+    rows.insert(VERSION, (key, number, *no_file, wall_ms, *no_content, author, context.index, context.log_ms))
     rows.count("versions", 1)
     set_current(context, key, current, None)
     apply_links.row_added(rows, key, number)

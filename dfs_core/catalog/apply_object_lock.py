@@ -35,7 +35,7 @@ def mark_removed(context: ApplyContext, command: MarkRemoved) -> Outcome:
         raise Refused(
             "changed", f"the key was changed in the meantime: its current version is {number}, not {command.expects}"
         )
-    return context.applied(add_tombstone(context, command.key, current, command.wall_ms))
+    return context.applied(add_tombstone(context, command.key, current, command.wall_ms, command.author or b""))
 
 
 def lock_version(context: ApplyContext, command: LockVersion) -> Outcome:

@@ -22,6 +22,7 @@ from dfs_core.db.connection import SqliteConnection, batched_in_clauses, open_re
 from dfs_core.errors import StoreError
 from dfs_core.model.copies.layout import (
     FEATURE_LEVEL,
+    LEVEL_AUTHORS,
     LEVEL_CLUSTER_LOCK,
     LEVEL_FOLDER_COPIES,
     LEVEL_IMPORTED_SECRETS,
@@ -215,6 +216,9 @@ SHARED_ADDRESS = _table(
 
 CLUSTER_LOCK = _table("cluster_lock", 1, "one INTEGER, state TEXT, epoch INTEGER, hash BLOB, proved_ms INTEGER")
 
+# The names for the ids in `version.stored_by`.
+AUTHOR = _table("author", 1, "id BLOB, name TEXT")
+
 GIVEN_SECRET = _table("given_secret", 1, "access_key_id TEXT, sealed BLOB")
 
 # One row for each vault that has issued a receipt. Removing the vault deletes its row.
@@ -263,6 +267,7 @@ ADDED_TABLES = {
     LEVEL_LINK_STATES: (LINK_STATE,),
     LEVEL_SHARED_ADDRESS: (SHARED_ADDRESS,),
     LEVEL_CLUSTER_LOCK: (CLUSTER_LOCK,),
+    LEVEL_AUTHORS: (AUTHOR,),
 }
 
 EVERY_TABLE = (*TABLES, *(table for tables in ADDED_TABLES.values() for table in tables))
@@ -345,6 +350,8 @@ class Rows:
         quotas = connection.execute("SELECT * FROM quota") if self.counter("level") >= LEVEL_QUOTAS else ()
         self.quotas = {path: Quota(*values) for path, *values in quotas}
         self._written_quotas: dict[str, Quota | None] = {}  # of the folders that this transaction has changed
+        authors = connection.execute("SELECT * FROM author") if self.counter("level") >= LEVEL_AUTHORS else ()
+        self.author_names: Mapping[bytes, str] = dict(authors)
 
     @property
     def digest(self) -> bytes:
@@ -404,6 +411,12 @@ class Rows:
         self._written_quotas.setdefault(path, self.quotas.pop(path, None))
         if quota is not None:
             self.quotas[path] = quota
+
+    def name_authors(self, names: Mapping[bytes, str]) -> None:
+        """Set the names of these authors. `author_names` is replaced, because other threads read the previous one."""
+        for row in names.items():
+            self.put(AUTHOR, row)
+        self.author_names = {**self.author_names, **names}
 
     def _write_quotas(self) -> None:
         while self._written_quotas:

@@ -28,12 +28,14 @@ _IS_FILE = f"NOT {IS_FOLDER} AND substr(key, 1, {len(UPLOADS)}) != '{UPLOADS}'"
 class DeletedRow(NamedTuple):
     """A deleted file, or a deleted folder if `key` ends with a slash.
 
-    `number` and `deleted_ms` are those of the newest tombstone. `version` is a file's last version, and 0 for a folder.
+    `number`, `deleted_ms` and `deleted_by` are those of the newest tombstone. `version` is a file's last version, and 0
+    for a folder.
     """
 
     key: str
     number: int
     deleted_ms: int
+    deleted_by: bytes
     size: int
     version: int
     files: int = 1
@@ -50,7 +52,7 @@ def deleted(
     has_moves = Moves.reading(connection).exist
     folders: dict[str, DeletedRow | None] = {}
     with closing(_newest_first(connection, prefix, before or NEWEST, has_moves)) as rows:
-        for key, number, deleted_ms, version in rows:
+        for key, number, deleted_ms, deleted_by, version in rows:
             folder, end = None, len(prefix) - 1
             while not flat and folder is None and (end := key.find("/", end + 1)) >= 0:
                 if (name := key[: end + 1]) not in folders:
@@ -58,14 +60,14 @@ def deleted(
                 folder = folders[name]
             if folder is None:
                 size = connection.execute("SELECT size FROM version WHERE key = ? AND number = ?", (key, version))
-                yield DeletedRow(key, number, deleted_ms, size.fetchone()[0], version)
+                yield DeletedRow(key, number, deleted_ms, deleted_by, size.fetchone()[0], version)
             elif folder.number == number:
                 yield folder
 
 
 def _newest_first(
     connection: SqliteConnection, prefix: str, before: int, has_moves: bool
-) -> Generator[tuple[str, int, int, int], None, None]:
+) -> Generator[tuple[str, int, int, bytes, int], None, None]:
     """Yield the rows of `_select_deleted` for `prefix` that have a tombstone below `before`, newest first.
 
     Sorting a large folder for each page would be slow, and so would a search of all tombstones for those of a small
@@ -114,12 +116,12 @@ def removed_version(connection: SqliteConnection, moves: Moves, key: str) -> int
 
 
 def _select_deleted(where: str, has_moves: bool, indexed_by: str = "") -> str:
-    """Return an SQL SELECT of the key, tombstone, time and last version of the deleted files that match `where`."""
+    """Return an SQL SELECT of the key, tombstone, time, author and last version of the deleted files in `where`."""
     stays = not_moved("gone.key", "gone.number") if has_moves else "1"
     same_file = "key = gone.key" + f" AND {not_moved('version.key', 'version.number')}" * has_moves
     content = f"SELECT number FROM version WHERE {same_file} AND removed = 0 ORDER BY number DESC LIMIT 1"
     return (
-        f"SELECT key, number, stored_ms, ({content}) AS content FROM version AS gone {indexed_by}"
+        f"SELECT key, number, stored_ms, stored_by, ({content}) AS content FROM version AS gone {indexed_by}"
         f" WHERE removed = 1 AND {where} AND {stays} AND {_IS_FILE}"
         f" AND NOT EXISTS (SELECT 1 FROM version WHERE {same_file} AND number > gone.number) AND content IS NOT NULL"
     )
@@ -133,13 +135,14 @@ def _deleted_folder(
     exists = connection.execute(f"SELECT 1 FROM current WHERE {where} LIMIT 1", values).fetchone()
     if exists and not by_subfolder:
         return None
-    number, deleted_ms, size, files = connection.execute(  # SQLite takes `stored_ms` from the row with the maximum
-        f"SELECT max(each.number), each.stored_ms, total(version.size), count(*) FROM"
+    # SQLite takes `stored_ms` and `stored_by` from the row with the maximum.
+    number, deleted_ms, deleted_by, size, files = connection.execute(
+        f"SELECT max(each.number), each.stored_ms, each.stored_by, total(version.size), count(*) FROM"
         f" ({_select_deleted(where, has_moves)}) AS each JOIN version ON version.key = each.key"
         " AND version.number = each.content",
         values,
     ).fetchone()
-    row = DeletedRow(folder, number, deleted_ms, int(size), 0, files)
+    row = DeletedRow(folder, number, deleted_ms, deleted_by, int(size), 0, files)
     if by_subfolder and files > 1:
         return row
     moved_later = f"SELECT 1 FROM move WHERE {where} AND number > ? LIMIT 1"

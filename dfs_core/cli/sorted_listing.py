@@ -40,7 +40,7 @@ def _rank(item: Item, order: str) -> tuple[int, ...]:
     """Folders have no time or size, so they precede the files."""
     if order == "name" or item.entry is None:
         return (0,)
-    return (1, -item.entry.size) if order == "size" else (1, -item.entry.stored_ms, -item.entry.version)
+    return (1, -item.entry.size) if order == "size" else (1, -item.entry.mtime_ns, -item.entry.version)
 
 
 def _packed(rows: Sequence[_Row]) -> list[bytes]:

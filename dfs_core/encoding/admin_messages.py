@@ -997,6 +997,7 @@ class MarkKeyRemoved(ClientRequest, frozen=True, tag="mark_key_removed"):
 
     key: str
     expects: int = -1
+    access_key: str = ""  # as in `StoreFile`
     reply = Done
     right = "store"
 

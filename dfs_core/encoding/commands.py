@@ -149,6 +149,8 @@ class Commit(Command, frozen=True, tag="commit"):
     If `source_key` and `source_version` are given, as for cp and restore, that version must exist. With `moves`, it
     must be the source key's current version, and the same entry removes the source key. If `expects` is not negative,
     the key's current version must have that number (0 means that the key must not exist).
+
+    `stored_by` is the id of the author (`model/history/authors.py`), or below feature level 17 that of the proposer.
     """
 
     version_id: bytes
@@ -181,11 +183,15 @@ class CommitLocked(Commit, frozen=True, tag="commit_locked"):
 
 
 class Remove(Command, frozen=True, tag="remove"):
-    """Remove a key by adding a tombstone, and keep its history for the retention time. `purge` deletes the history."""
+    """Remove a key by adding a tombstone, and keep its history for the retention time. `purge` deletes the history.
+
+    From feature level 17 on, the tombstone records `author`. An unset field is not encoded.
+    """
 
     key: str
     wall_ms: int
     purge: bool = False
+    author: bytes | msgspec.UnsetType = msgspec.UNSET
 
 
 class PurgePlanned(Command, frozen=True, tag="purge_planned"):
@@ -410,11 +416,20 @@ class MarkRemoved(Command, frozen=True, tag="mark_removed"):
     """Add a tombstone to a key, even if the key is already removed or never existed. Needs feature level 5.
 
     If `expects` is not negative, the key's current version must have that number (0 means that the key must not exist).
+    `author` is as in `Remove`.
     """
 
     key: str
     wall_ms: int
     expects: int = -1
+    author: bytes | msgspec.UnsetType = msgspec.UNSET
+
+
+class NameAuthor(Command, frozen=True, tag="name_author"):
+    """Record the name of the member with the id `author`. Needs feature level 17."""
+
+    author: bytes
+    name: str
 
 
 class LockVersion(Command, frozen=True, tag="lock_version"):
@@ -554,6 +569,7 @@ AnyCommand = (
     | RevokeAccess
     | EndVersion
     | MarkRemoved
+    | NameAuthor
     | LockVersion
     | SetCopies
     | SetQuota

@@ -39,12 +39,13 @@ class KeyEntry(msgspec.Struct, frozen=True):
     chunks: int
     removed: bool = False
     hash: str = ""
-    stored_by: str = ""  # node id in hex
+    stored_by: str = ""  # id of the author in hex: an operator, an access key, or the node of a local program
     copies: int = 0  # copies of its least replicated chunk; -1 if unknown
     attributes: dict[str, str] = {}  # set only if `hash` is set
     log_ms: int = -1  # log time at which it was stored; -1 if unknown
     renamed_from: str = ""  # in a history: the key from which a move brought this version
     renamed_to: str = ""  # in a history or a listing of removed keys: the current key of the file that moved away
+    author: str = ""  # name of the author; empty if unknown
 
 
 class FileStored(Message, frozen=True, tag="file_stored"):
@@ -73,6 +74,8 @@ class StoreFile(ClientRequest, frozen=True, tag="store_file"):
     `lent` is the token of a passed file descriptor (`transport/fd_passing.py`). The node then reads the first `size`
     bytes itself and reports progress with `FileMoved`. The stream is empty, and its end confirms that the file did not
     change while it was read.
+
+    With `access_key`, a gateway names the access key that is the author. Such a request needs the permission `manage`.
     """
 
     key: str
@@ -82,6 +85,7 @@ class StoreFile(ClientRequest, frozen=True, tag="store_file"):
     mode: int
     min_copies: int = 0
     lent: bytes = b""
+    access_key: str = ""
     reply = FileStored
     right = "store"
 
@@ -143,6 +147,7 @@ class SmallFile(msgspec.Struct, frozen=True):
     content: bytes
     expects: int = -1
     attributes: dict[str, str] = {}
+    access_key: str = ""  # as in `StoreFile`
 
 
 class SmallFileOutcome(msgspec.Struct, frozen=True):
@@ -286,6 +291,7 @@ class ComposeFile(ClientRequest, frozen=True, tag="compose_file"):
     attributes: dict[str, str] = msgspec.field(default_factory=dict)
     hash: bytes = b""
     lock: VersionLock | None = None
+    access_key: str = ""  # as in `StoreFile`
     reply = FileStored
     right = "store"
 
@@ -498,6 +504,7 @@ class RemoveKeys(ClientRequest, frozen=True, tag="remove_keys"):
     prefix: bool = False
     purge: bool = False
     up_to: int = 0
+    access_key: str = ""  # as in `StoreFile`
     reply = KeysRemoved
     right = "store"
 
@@ -514,6 +521,7 @@ class CopyKey(ClientRequest, frozen=True, tag="copy_key"):
     version: int = 0
     id: bytes = b""
     expects: int = -1
+    access_key: str = ""  # as in `StoreFile`
     reply = FileStored
     right = "store"
 

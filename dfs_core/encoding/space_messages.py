@@ -342,4 +342,5 @@ class AnswerForClient(Message, frozen=True, tag="answer_for_client"):
     """
 
     request: bytes
+    operator: bytes = b""  # the id of the client, unless it is a program on the sending node
     senders = FULL

@@ -11,7 +11,8 @@ from dfs_core.encoding.message_base import ClientRequest, Message
 class DeletedEntry(msgspec.Struct, frozen=True):
     """A deleted file or, if `key` ends with a slash, a deleted folder with the total `size` of its `files`.
 
-    `deleted_ms` is the time of the latest deletion. `last` is the last version of a file, and None for a folder.
+    `deleted_ms` is the time of the latest deletion, and `deleted_by` and `author` are the id and the name of its
+    author, as in `KeyEntry`. `last` is the last version of a file, and None for a folder.
     """
 
     key: str
@@ -19,6 +20,8 @@ class DeletedEntry(msgspec.Struct, frozen=True):
     size: int
     files: int = 1
     last: KeyEntry | None = None
+    deleted_by: str = ""
+    author: str = ""
 
 
 class DeletedPage(Message, frozen=True, tag="deleted_page"):

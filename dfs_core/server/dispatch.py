@@ -118,6 +118,7 @@ class Dispatcher:
         Raises NotAllowed if this node has no handler for it, for example if a vault receives a request about files.
         """
         if isinstance(exchange.request, AnswerForClient):
+            exchange.forwarded_for = exchange.request.operator
             exchange.request = unpacked(exchange.request)
         kind = type(exchange.request)
         if self._authorize is not None and exchange.link.role == "operator":

@@ -28,6 +28,7 @@ from dfs_core.encoding.space_messages import AnswerForClient, FreeSpace, Measure
 from dfs_core.encoding.trash_messages import ListDeleted, PlanRemoval
 from dfs_core.errors import NotAllowed
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.files.request_author import author_of
 from dfs_core.transport.exchange import Exchange
 
 FORWARDED = (
@@ -70,7 +71,7 @@ class Forwarding:
         if (leader := consensus.leader) is None or consensus.leads or not peers.is_linked(leader):
             return False
         # It declares no reply, because it gets that of the request inside it.
-        packed = cast("RequestFor[Message]", AnswerForClient(_CODEC.encode(request)))
+        packed = cast("RequestFor[Message]", AnswerForClient(_CODEC.encode(request), author_of(exchange)))
         await exchange.respond(await peers.call(leader, packed, timeout_s=TIMEOUT_S))
         return True
 

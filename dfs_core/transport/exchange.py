@@ -59,6 +59,8 @@ class Signal:
 class BaseExchange:
     """The attributes of a request in progress, whether it came over the main link or over a data connection (lane)."""
 
+    forwarded_for = b""  # the id of the operator whose request another node has forwarded
+
     def __init__(self, link: Link, request: msgspec.Struct) -> None:
         self.link = link
         self.request = request

@@ -32,13 +32,13 @@ class LostCluster:
         self._stack, self._restored = AsyncExitStack(), 0
 
     async def __aenter__(self) -> Self:
-        self._world = await self._stack.enter_async_context(World.running(self.folder))
-        self._world.resume("resync", "rebalance")
+        self.world = await self._stack.enter_async_context(World.running(self.folder))
+        self.world.resume("resync", "rebalance")
         if self._three_disks:
-            self._world.three_disks.add("n2")
-        self.sheet = RecoverySheet.parse(self._world.founded.recovery_sheet)
-        self.full, self.vault = self._world.node, await self._world.join()
-        self.vault_chunks = self._world.chunks[self.vault.node_id].chunks  # a test may damage or lose some
+            self.world.three_disks.add("n2")
+        self.sheet = RecoverySheet.parse(self.world.founded.recovery_sheet)
+        self.full, self.vault = self.world.node, await self.world.join()
+        self.vault_chunks = self.world.chunks[self.vault.node_id].chunks  # a test may damage or lose some
         await self.full.store("file", self.data)
         await self.take_snapshot()
         return self
@@ -56,15 +56,15 @@ class LostCluster:
 
     @property
     def chunks_of_full(self) -> dict[Address, bytes]:
-        return self._world.chunks[self.full.node_id].chunks
+        return self.world.chunks[self.full.node_id].chunks
 
     def pause(self, *names: str) -> None:
         """Pause these workers on all present and future nodes."""
-        self._world.pause(*names)
+        self.world.pause(*names)
 
     def resume(self, *names: str) -> None:
         """Run these workers on all present and future nodes."""
-        self._world.resume(*names)
+        self.world.resume(*names)
 
     async def take_snapshot(self) -> None:
         """Take a snapshot and wait until the vault has everything needed for a restore."""
@@ -78,7 +78,7 @@ class LostCluster:
     def fill_vault(self) -> None:
         """Make the vault refuse all further chunks. Uploads go on with one copy, as if there were more full nodes."""
         self._stack.enter_context(patch.object(self.full.full.writer, "write_quorum", return_value=1))
-        self._world.chunks[self.vault.node_id].set_capacity(1)
+        self.world.chunks[self.vault.node_id].set_capacity(1)
 
     def write_vault_chunks(self) -> None:
         """Copy the vault's chunks from memory into its data directory, for commands that read it without the node."""
@@ -89,11 +89,11 @@ class LostCluster:
 
     async def run(self, *arguments: str) -> tuple[int, str]:
         """Run a command on the full node's machine, and return its exit code and output."""
-        return await self._world.run(*arguments, node=self.full)
+        return await self.world.run(*arguments, node=self.full)
 
     async def run_on_vault(self, *arguments: str) -> tuple[int, str]:
         """Run a command on the vault's machine, and return its exit code and output."""
-        return await self._world.run(*arguments, node=self.vault)
+        return await self.world.run(*arguments, node=self.vault)
 
     async def come_back(self, *, at_ms: int | None = None) -> None:
         """Destroy the full node and restore a new one from the newest snapshot, or the newest one up to `at_ms`.
@@ -118,20 +118,20 @@ class LostCluster:
         await advance_until(lambda: bool(self.full.full.context.peers.alive()))
 
     async def lose_full_node(self) -> None:
-        await self._world.stop(self.full)
+        await self.world.stop(self.full)
         await asyncio.to_thread(shutil.rmtree, self.place)
 
     async def add_vault(self) -> Node:
         """Add another vault, and wait until it has all chunks."""
-        vault = await self._world.join()
-        chunks = self._world.chunks
+        vault = await self.world.join()
+        chunks = self.world.chunks
         await advance_until(lambda: chunks[self.full.node_id].chunks.keys() <= chunks[vault.node_id].chunks.keys())
         return vault
 
     async def stop(self, node: Node) -> None:
         """Stop a node and keep its data directory."""
-        await self._world.stop(node)
+        await self.world.stop(node)
 
     async def start(self, name: str) -> Node:
         """Start the node whose data directory is called `name`. It runs until the cluster's block ends."""
-        return await self._world.start(name)
+        return await self.world.start(name)

@@ -7,6 +7,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage
@@ -27,7 +29,9 @@ async def list_deleted(client: Client, prefix: str, *, flat: bool) -> DeletedPag
         with suppress(NotFound):  # only the tombstone is left
             older = (await client.page_history(removal.key, removal.version, HISTORY_DEPTH)).entries
             if (last := next((entry for entry in older if not entry.removed), None)) is not None:
-                files[removal.version] = DeletedEntry(removal.key, removal.stored_ms, last.size, 1, last)
+                files[removal.version] = DeletedEntry(
+                    removal.key, removal.stored_ms, last.size, 1, last, removal.stored_by, removal.author
+                )
 
     stale = False
     async for page in pages_after(partial(client.page_keys, prefix, removed=True)):
@@ -48,8 +52,8 @@ async def _with_folders(client: Client, prefix: str, files: list[DeletedEntry]) 
             if folder not in is_empty:
                 is_empty[folder] = not (await client.page_keys(folder, limit=1, folders=True)).entries
             if is_empty[folder]:
-                total = entries.get(folder, DeletedEntry(folder, file.deleted_ms, 0, 0))
-                entries[folder] = DeletedEntry(folder, total.deleted_ms, total.size + file.size, total.files + 1)
+                total = entries.get(folder, replace(file, key=folder, size=0, files=0, last=None))
+                entries[folder] = replace(total, size=total.size + file.size, files=total.files + 1)
                 break
         else:
             entries[file.key] = file

@@ -18,7 +18,8 @@ def plain(value: Any) -> Any:
     if isinstance(value, bytes):
         return value.hex()
     if isinstance(value, msgspec.Struct):
-        return {name: plain(getattr(value, name)) for name in value.__struct_fields__}
+        fields = msgspec.structs.asdict(value)
+        return {name: plain(field) for name, field in fields.items() if field is not msgspec.UNSET}
     return [plain(item) for item in value] if isinstance(value, list) else value
 
 

@@ -134,7 +134,10 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         ),
         "removed": "whether this version is a tombstone, which marks the key as removed",
         "hash": "BLAKE3 hash of the file in hex; empty for `find` and `history`",
-        "stored_by": "id of the node that stored the version",
+        "stored_by": (
+            "id of the author: an operator, an access key, or the node of a local program; empty for a tombstone that"
+            " is older than the upgrade to 0.18.0"
+        ),
         "copies": "the lowest number of copies that any chunk of the file has; -1 if the copies were not counted",
         "attributes": "names and values that a program stored with the version; empty in listings",
         "log_ms": (
@@ -144,6 +147,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "in `history`, the file's previous key if this version was created by a rename; otherwise empty"
         ),
         "renamed_to": "in `history`, the file's current key if the file was renamed away from `key`; otherwise empty",
+        "author": "name of the author; empty if it is not known",
     },
     FolderTotal: {
         "folder": "the folder, ending in a slash; empty for the whole cluster",
@@ -183,6 +187,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "size": "size of the file, or total size of the folder's deleted files",
         "files": "number of deleted files in the folder; 1 for a file",
         "last": "the file's last version (fields as for `ls`); null for a folder",
+        "deleted_by": "id of the author of that deletion, like `stored_by`",
+        "author": "name of the author of that deletion; empty if it is not known",
     },
     KeyDetail: {
         "entry": "the version (fields as for `ls`)",

@@ -14,7 +14,7 @@ from dfs_core.util.format import format_size, format_wall
 
 async def list_deleted(client: Client, prefix: str, *, null: bool, as_json: bool) -> int:
     """Print the deleted files that begin with `prefix`, newest first, and return the exit code."""
-    titles = ("DELETED", "FILES", "SIZE", "KEY")
+    titles = ("DELETED", "BY", "FILES", "SIZE", "KEY")
     has_files = False
     async for page in pages_before(partial(client.page_deleted, prefix)):
         if not page.entries:
@@ -26,12 +26,13 @@ async def list_deleted(client: Client, prefix: str, *, null: bool, as_json: bool
             for entry in page.entries:
                 out(printable(entry.key) if sys.stdout.isatty() else entry.key, end="\0")
         else:
-            out_table(titles, map(_row, page.entries), right=frozenset((1, 2)))
-            titles = ("", "", "", "")
+            out_table(titles, map(_row, page.entries), right=frozenset((2, 3)))
+            titles = ("", "", "", "", "")
     if not has_files:
         say(f"no deleted file begins with {prefix!r}" if prefix else "there are no deleted files")
     return 0
 
 
-def _row(entry: DeletedEntry) -> tuple[str, str, str, str]:
-    return format_wall(entry.deleted_ms), "" if entry.last else f"{entry.files:,}", format_size(entry.size), entry.key
+def _row(entry: DeletedEntry) -> tuple[str, ...]:
+    files = "" if entry.last else f"{entry.files:,}"
+    return format_wall(entry.deleted_ms), entry.author, files, format_size(entry.size), entry.key

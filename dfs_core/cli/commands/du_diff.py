@@ -48,7 +48,7 @@ async def list_folder(client: Client, folder: str, at: datetime | None, *, as_js
     await warn_if_expired(client, at)
     summed = await client.folder_totals(folder, at=at)
     totals = {total.folder: total for total in summed.totals}
-    titles = ("FILES", "SIZE", "STORED", "KEY")
+    titles = ("FILES", "SIZE", "MODIFIED", "KEY")
     prefix = _prefix(folder)
     is_only_page = True
     async for page in pages_after(partial(client.list_level, prefix, at=at)):
@@ -71,7 +71,7 @@ async def list_folder(client: Client, folder: str, at: datetime | None, *, as_js
 def _row(item: KeyEntry | FolderTotal) -> tuple[str, str, str, str]:
     if isinstance(item, FolderTotal):
         return f"{item.files:,}", format_size(item.bytes), "", item.folder
-    return "", format_size(item.size), format_wall(item.stored_ms), item.key
+    return "", format_size(item.size), format_wall(item.mtime_ns // 1_000_000), item.key
 
 
 @click.command()

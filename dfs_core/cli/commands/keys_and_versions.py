@@ -19,16 +19,19 @@ from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.connections.paged_listing import pages_before
 from dfs_core.client.connections.read_scope import confirmed_reads
+from dfs_core.client.texts.author_text import author_text
 from dfs_core.client.texts.rename_text import rename_note
 from dfs_core.errors import DfsError, KeyNotFound
 from dfs_core.model.ids import check_key, known_normal_form
 from dfs_core.model.s3.object_acl import has_public_acl
-from dfs_core.util.format import format_size, format_wall, short_id
+from dfs_core.util.format import format_size, format_wall
 
 if TYPE_CHECKING:
     from datetime import datetime
 
     from dfs_core.client import Client, KeyDetail, KeyEntry
+
+_VERSION_TITLES = ("VERSION", "SIZE", "STORED", "BY")
 
 
 @click.command()
@@ -103,7 +106,7 @@ def _show(detail: KeyDetail, named: Callable[[str], str], public: str) -> None:
             ("size", f"{format_size(entry.size)} ({entry.size:,} bytes)"),
             ("hash", f"b3:{entry.hash}"),
             ("version", str(entry.version)),
-            ("stored", f"{format_wall(entry.stored_ms)} via {named(entry.stored_by)}"),
+            ("stored", f"{format_wall(entry.stored_ms)} by {author_text(entry)}"),
             ("modified", format_wall(entry.mtime_ns // 1_000_000)),
             ("mode", f"{entry.mode:04o}" if entry.mode else "not set"),
             ("chunks", f"{entry.chunks:,}" if entry.chunks else "none: the file is stored inline in the catalog"),
@@ -127,7 +130,7 @@ def _show(detail: KeyDetail, named: Callable[[str], str], public: str) -> None:
         out_table(("CHUNK", "BYTES", "HOLDERS"), rows, right=frozenset((1,)))
     if len(detail.history) > 1:
         out("")
-        _show_versions(("VERSION", "SIZE", "STORED"), detail.history, entry.key, named)
+        _show_versions(_VERSION_TITLES, detail.history, entry.key)
 
 
 def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tuple[str, str, str]]:
@@ -142,8 +145,8 @@ def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tup
 def history(key: str, as_json: bool, where: NodeSelector) -> int:
     """List the stored versions of KEY, newest first, even if KEY was removed.
 
-    The list follows the file across renames, and for an old name it shows where the file went. VIA is the node
-    through which a version was uploaded, not its author.
+    The list follows the file across renames, and for an old name it shows where the file went. BY is the author: an
+    operator, an access key, or the node on whose machine the program ran.
 
     'dfs-core get KEY --version N' downloads a version, and 'dfs-core restore KEY --version N' makes it current
     again. 'dfs-core settings' shows how long versions are kept.
@@ -154,15 +157,14 @@ def history(key: str, as_json: bool, where: NodeSelector) -> int:
         fetch = partial(client.page_history, key, follow=True)
         first = await fetch()
         name = known_normal_form(key, lambda form: any(entry.key == form for entry in first.entries))
-        named = short_id if as_json else await names_of(client)
 
         def print_page(entries: list[KeyEntry], titles: tuple[str, str, str, str]) -> None:
             if as_json:
                 out_json(*entries)
             else:
-                _show_versions(titles, entries, name, named)
+                _show_versions(titles, entries, name)
 
-        print_page(first.entries, ("VERSION", "SIZE", "STORED", "VIA"))
+        print_page(first.entries, _VERSION_TITLES)
         if first.before:
             async for page in pages_before(fetch, first.before):
                 print_page(page.entries, ("", "", "", ""))
@@ -171,16 +173,13 @@ def history(key: str, as_json: bool, where: NodeSelector) -> int:
     return with_client(where, show)
 
 
-def _show_versions(titles: Sequence[str], entries: Sequence[KeyEntry], key: str, named: Callable[[str], str]) -> None:
-    """Print a table of versions from the history of `key`.
-
-    The columns are number, size, time and node. If there are fewer `titles`, the last columns are left out.
-    """
+def _show_versions(titles: Sequence[str], entries: Sequence[KeyEntry], key: str) -> None:
+    """Print a table of versions from the history of `key`."""
     rows = []
     for entry in entries:
         size = "renamed" if entry.renamed_to else "removed" if entry.removed else format_size(entry.size)
-        cells = (str(entry.version), size, format_wall(entry.stored_ms), named(entry.stored_by))
-        rows.append((*cells[: len(titles)], rename_note(entry, key)))
+        stored = format_wall(entry.stored_ms)
+        rows.append((str(entry.version), size, stored, author_text(entry), rename_note(entry, key)))
     out_table((*titles, ""), rows, right=frozenset((0, 1)))
 
 

@@ -10,6 +10,7 @@ import msgspec
 
 from dfs_core.client.api.request_sender import RequestSender
 from dfs_core.client.api.version_history import wall_ms
+from dfs_core.client.connections.acting_key import acting_key
 from dfs_core.client.connections.connection import check_str_fields
 from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.connections.read_scope import current_demand
@@ -213,19 +214,19 @@ class KeyCalls(RequestSender):
         if self._batchers is not None and isinstance(keys, str) and not prefix and not purge:
             has_one_spelling = len(normal_forms(check_key(keys))) == 1
             if has_one_spelling:
-                existed = await self._batchers.remove(keys)
+                existed = await self._batchers.remove(keys, acting_key())
                 return KeysRemoved(listed, missing=[]) if existed else KeysRemoved([], missing=listed)
         if not purge:
-            return await self._call(RemoveKeys(listed, prefix))
+            return await self._call(RemoveKeys(listed, prefix, access_key=acting_key()))
         from dfs_core.client.api.swap_files import purge_swap_files  # few commands purge
 
         swap_files = await purge_swap_files(cast("Client", self), listed, prefix=prefix)
         reply = await self._call(RemoveKeys(listed, prefix, purge))
         return msgspec.structs.replace(reply, removed=[*reply.removed, *swap_files])
 
-    async def _remove_batch(self, keys: Sequence[str]) -> Sequence[bool]:
+    async def _remove_batch(self, access_key: str, keys: Sequence[str]) -> Sequence[bool]:
         """Remove `keys` with one request, and return for each whether it existed."""
-        reply = await self._call(RemoveKeys(list(keys)))
+        reply = await self._call(RemoveKeys(list(keys), access_key=access_key))
         missing = set(reply.missing)
         return [key not in missing for key in keys]
 
@@ -312,7 +313,7 @@ class KeyCalls(RequestSender):
 
         async def attempt() -> Stored:
             # The node may refuse to commit the id of a failed attempt.
-            attempt_request = msgspec.structs.replace(request, id=upload.new_upload_id())
+            attempt_request = msgspec.structs.replace(request, id=upload.new_upload_id(), access_key=acting_key())
             return await send(await self._open_link(), attempt_request)
 
         return await self._repeat_if_allowed(attempt)

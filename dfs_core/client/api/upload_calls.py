@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dfs_core.client.api.key_calls import KeyCalls
+from dfs_core.client.connections.acting_key import acting_key
 from dfs_core.client.connections.connection import (
     is_node_unreachable,
     label_link_errors,
@@ -79,6 +80,7 @@ class UploadCalls(KeyCalls):
                 content=data,
                 expects=expects,
                 attributes=dict(attributes or {}),
+                access_key=acting_key(),
             )
             return await self._store_small(file)
 
@@ -193,6 +195,7 @@ class UploadCalls(KeyCalls):
                 mtime_ns=source.mtime_ns,
                 mode=source.mode,
                 min_copies=min_copies,
+                access_key=acting_key(),
             )
             if attributes is not None or expects != -1 or lock is not None:
                 fields = msgspec.structs.asdict(request)

@@ -100,12 +100,11 @@ class RequestBatchers:
         self,
         find: Callable[..., Awaitable[Sequence[FilesFound]]],
         store: Callable[[Sequence[SmallFile]], Awaitable[Sequence[FileStored | DfsError]]],
-        remove: Callable[[Sequence[str]], Awaitable[Sequence[bool]]],
+        remove: Callable[[str, Sequence[str]], Awaitable[Sequence[bool]]],
     ) -> None:
         self._store = store
         self._remove = remove
         store_together = partial(_send_together, store, _UPLOAD_REFUSALS)
-        remove_together = partial(_send_together, remove, _REMOVAL_REFUSALS)
         self.finds: Batcher[str, FilesFound] = Batcher(find, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX)
         self.reads: Batcher[str, FilesFound] = Batcher(
             partial(find, small=True), concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
@@ -116,9 +115,7 @@ class RequestBatchers:
         self._chunked_uploads: Batcher[SmallFile, FileStored] = GatheringBatcher(
             store_together, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
         )
-        self._removals: Batcher[str, bool] = Batcher(
-            remove_together, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
-        )
+        self._removals: dict[str, Batcher[str, bool]] = {}  # by access key, since a request has only one author
 
     async def store(self, file: SmallFile) -> FileStored:
         """Upload one small file as part of a batch.
@@ -136,11 +133,14 @@ class RequestBatchers:
             raise stored
         return stored
 
-    async def remove(self, key: str) -> bool:
-        """Remove one key as part of a batch, and return whether it existed."""
+    async def remove(self, key: str, access_key: str) -> bool:
+        """Remove one key as part of a batch, and return whether it existed. `access_key` is that of `RemoveKeys`."""
+        if access_key not in self._removals:
+            together = partial(_send_together, partial(self._remove, access_key), _REMOVAL_REFUSALS)
+            self._removals[access_key] = Batcher(together, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX)
         with suppress(_RefusedInBatch):
-            return await self._removals.submit(key)
-        (existed,) = await self._remove([key])
+            return await self._removals[access_key].submit(key)
+        (existed,) = await self._remove(access_key, [key])
         return existed
 
 

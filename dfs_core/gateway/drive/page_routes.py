@@ -84,6 +84,7 @@ async def _versions(request: DriveRequest) -> web.StreamResponse:
             {
                 "version": each.version,
                 "stored_ms": each.stored_ms,
+                "author": each.author,
                 "modified_ms": each.mtime_ns // 10**6,
                 "size": each.size,
                 "current": each.hash == current,
@@ -160,7 +161,7 @@ async def _trash(request: DriveRequest) -> web.StreamResponse:
 
 def _deleted_row(entry: DeletedEntry) -> dict[str, object]:
     detail = {"version": entry.last.version} if entry.last else {"files": entry.files}
-    return {"path": entry.key, "size": entry.size, "deleted_ms": entry.deleted_ms, **detail}
+    return {"path": entry.key, "size": entry.size, "deleted_ms": entry.deleted_ms, "author": entry.author, **detail}
 
 
 async def _undelete(request: DriveRequest) -> web.StreamResponse:

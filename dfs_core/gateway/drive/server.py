@@ -15,6 +15,7 @@ from aiohttp import web
 from aiohttp.http_exceptions import LineTooLong
 
 from dfs_core.client import Client, DfsError, QuotaExceeded, confirmed_reads
+from dfs_core.client.connections.acting_key import act_for
 from dfs_core.gateway.drive import (
     dav_xml,
     link_routes,
@@ -165,6 +166,7 @@ class Drive:
             return response
         signs_in = method == "POST" and "login" in query
         key = await self._logins.authenticate(request, signs_in=signs_in)
+        act_for(key.name)
         permissions = Permissions(self._dispatcher, key, sender_of(request))
         if signs_in:
             login.set_cookie(request, response := await page_routes.session(permissions), key)

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from dfs_core.client import Client, QuotaExceeded
+from dfs_core.client.connections.acting_key import act_for
 from dfs_core.gateway.s3.acls import PUBLIC_READ, PUBLIC_WRITE, as_private, asks_for_grants, with_acl
 from dfs_core.gateway.s3.authorization import Authorizer
 from dfs_core.gateway.s3.bucket_stubs import BucketStubs
@@ -29,6 +30,7 @@ from dfs_core.gateway.s3.quotas import EarlyQuotaCheck, disclose
 from dfs_core.gateway.s3.rclone_md5 import RcloneMd5s
 from dfs_core.gateway.s3.request import Operation, S3Request, S3Response, access_denied
 from dfs_core.gateway.s3.request_object_scope import Scope, scope_of, scoped_client, set_scope
+from dfs_core.model.history.authors import ANYONE
 
 _MINIO_HEADERS = ("x-minio-force-delete", "x-minio-extract")  # MinIO: recursive delete; read inside zip files
 _FROM_CACHE = ("", "delete", "location", "uploads", "versions")  # subresources that may use a cached bucket
@@ -117,6 +119,7 @@ class S3Dispatcher:
 
     async def execute(self, request: S3Request) -> S3Response:
         """Authorize and execute a request. Raises S3Error if it is denied, is not supported, or fails."""
+        act_for(request.access.name or ANYONE)
         subresource, method = request.subresource, request.method
         if unsupported := [name for name in _MINIO_HEADERS if request.headers.get(name, "").lower() == "true"]:
             raise not_implemented(unsupported[0])

@@ -44,7 +44,7 @@ class Version(msgspec.Struct, frozen=True):
     removed: bool  # a tombstone: size, chunks and pages are 0
     page_count: int
     content_token: bytes  # keyed hash of the whole file; empty for a tombstone
-    stored_by: bytes  # node id; empty for a tombstone
+    stored_by: bytes  # id of the author (`authors.py`); empty for a tombstone from before feature level 17
     index: int  # index of its log entry
     log_ms: int
     head: bytes = b""

@@ -67,7 +67,9 @@ class _PendingPage(NamedTuple):
     recount: Callable[[], Awaitable[int]]
 
 
-def copy_request(source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int) -> WriteRequest:
+def copy_request(
+    source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int, author: bytes
+) -> WriteRequest:
     """Return the request for a copy of `source`. See `FileCopier.copy` for the arguments."""
     version = source.version
     return WriteRequest(
@@ -80,6 +82,7 @@ def copy_request(source: OpenVersion, target: str, version_id: VersionId, *, mov
         attributes=lambda: source.head.attributes,
         source=version,
         moved_from=version.key if move else "",
+        author=author,
     )
 
 
@@ -107,17 +110,24 @@ class FileCopier:
         self._reader, self._writer, self._added_copies, self._admit = reader, writer, added_copies, admit
 
     async def copy(
-        self, source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int = -1
+        self,
+        source: OpenVersion,
+        target: str,
+        version_id: VersionId,
+        *,
+        move: bool,
+        expects: int = -1,
+        author: bytes = b"",
     ) -> FileStored:
         """Commit a new version of the key `target` with the content of `source`.
 
         With `move`, the same log entry removes the source key. `expects` is the version number that `target` must
-        currently have (0 if it must not exist, -1 for no condition).
+        currently have (0 if it must not exist, -1 for no condition). `author` is as in `WriteRequest`.
 
         Raises Refused if the source version no longer exists or, for a move, is no longer current. Other errors are
         those of `FileWriter.store`.
         """
-        request = copy_request(source, target, version_id, move=move, expects=expects)
+        request = copy_request(source, target, version_id, move=move, expects=expects, author=author)
         if not (move and is_hidden(target)):  # that is a conditional deletion
             await self._admit_pages([source])
         return await self._commit(request, source.head, [source], partial(with_source, request))
@@ -326,23 +336,26 @@ class KeyRemover:
             return self._catalog.names_with_history(prefix, after, LIST_PAGE_MAX)
         return [version.key for version in self._catalog.list(prefix, after, LIST_PAGE_MAX)]
 
-    async def remove(self, keys: Sequence[str], *, purge: bool = False, up_to: int = 0) -> tuple[list[str], list[str]]:
+    async def remove(
+        self, keys: Sequence[str], *, purge: bool = False, up_to: int = 0, author: bytes = b""
+    ) -> tuple[list[str], list[str]]:
         """Remove `keys`, and return two lists: the keys that were removed and the keys that did not exist.
 
         Each key is a separate command, although many share a log entry, so some keys may already be removed when an
         error is raised. With `purge`, the whole history is deleted, even for keys that were removed earlier. `up_to`
-        is that of `RemoveKeys`.
+        is that of `RemoveKeys`, and `author` that of `WriteRequest`.
         """
         removed: list[str] = []
         missing: list[str] = []
         parts = [key for key in keys if purge and is_hidden(key)]
         part_chunks = await asyncio.to_thread(self._chunks_of, parts) if parts else {}
         id_ = self._writer.command_id
+        by = self._writer.stored_by(author)
         for start in range(0, len(keys), ENTRY_COMMANDS_MAX):
             part = keys[start : start + ENTRY_COMMANDS_MAX]
             wall_ms = int(self._clock.wall() * 1000)
             commands = [
-                PurgePlanned(id_(), key, up_to) if up_to > 0 else Remove(id_(), key, wall_ms, purge) for key in part
+                PurgePlanned(id_(), key, up_to) if up_to > 0 else Remove(id_(), key, wall_ms, purge, by) for key in part
             ]
             for key, outcome in zip(part, await self._writer.consensus.propose_all(commands), strict=True):
                 if outcome.reason not in ("", "missing"):

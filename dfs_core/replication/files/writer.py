@@ -134,6 +134,7 @@ class WriteRequest:
     - `sent` is called for each section, in order, when its batch starts on its way to the holders.
     - `prefetch(size)` buffers the client's next bytes on disk while memory is short. It must be given if the content
       comes from a client (`client_memory.py`).
+    - `author` is the id of the author, or empty for this node.
     """
 
     key: str
@@ -151,6 +152,7 @@ class WriteRequest:
     sent: Callable[[SentSection], None] | None = None
     prefetch: Prefetch | None = None
     moved_from: str = ""
+    author: bytes = b""
 
 
 # Admission gives new versions their final attributes, modes and locks (`server/files/version_admission.py`). Its
@@ -476,6 +478,7 @@ class FileWriter:
         admit: Admit | None = None,
         members_applied: Callable[[], Awaitable[None]] | None = None,
         spool_directory: Path | None = None,
+        records_authors: Callable[[], bool] = bool,
     ) -> None:
         """Create the writer of a full node.
 
@@ -485,8 +488,10 @@ class FileWriter:
         - Without `compression`, all chunks are stored uncompressed.
         - `admit` decides the attributes, modes and locks of new versions.
         - `members_applied()` returns once the layout of `chunks` reflects every log entry that this node has applied.
+        - `records_authors()` returns whether the cluster has reached the feature level for authors.
         """
         self._context = context
+        self._records_authors = records_authors
         self._secrets = secrets
         self._durable_copies = durable_copies
         self._admit = admit
@@ -658,7 +663,7 @@ class FileWriter:
             pages=pages,
             page_count=page_count,
             as_of=as_of,
-            stored_by=self._context.node.digest,
+            stored_by=self.stored_by(request.author),
             wall_ms=int(self._context.clock.wall() * 1000),
             expects=request.expects,
         )
@@ -667,6 +672,10 @@ class FileWriter:
             return commit
         fields = msgspec.structs.asdict(commit)
         return CommitLocked(**fields, lock_mode=lock.mode, until_ms=lock.until_ms, hold=lock.hold)
+
+    def stored_by(self, author: bytes) -> bytes:
+        """Return the id that a change by `author` records. Older releases take every id for that of a node."""
+        return author if author and self._records_authors() else self._context.node.digest
 
     async def propose(self, command: AnyCommand) -> Outcome:
         """Propose `command` to the log, wait until it is applied, and return its outcome.

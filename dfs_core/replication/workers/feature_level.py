@@ -1,6 +1,6 @@
 """The leader's worker that raises the cluster's feature level and sets how many copies belong on vaults.
 
-It also drives the recount of chunk references after a folder's number of copies changes
+It also records the names of members, drives the recount of chunk references after a folder's number of copies changes
 (`catalog/folder_target_copies.py`), and brings a cluster that an older release has created up to date: its placement
 groups, the states of its links, and the derived tables of its catalog.
 """
@@ -8,10 +8,11 @@ groups, the states of its links, and the derived tables of its catalog.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import replace
 
 from dfs_core.catalog.apply import Applier
-from dfs_core.encoding.commands import PlaceGroups, PlaceOnVaults, RaiseLevel, Recount, Tick, TrackLink
+from dfs_core.encoding.commands import NameAuthor, PlaceGroups, PlaceOnVaults, RaiseLevel, Recount, Tick, TrackLink
 from dfs_core.model.copies.capacity import capacities, estimate_capacity
 from dfs_core.model.copies.layout import FEATURE_LEVEL, Layout
 from dfs_core.replication.files.link_reader import LinkReader
@@ -36,9 +37,13 @@ class FeatureLevelWorker:
 
     name = "level"
 
-    def __init__(self, context: FullContext, applier: Applier, links: LinkReader) -> None:
+    def __init__(
+        self, context: FullContext, applier: Applier, links: LinkReader, next_name: Callable[[], NameAuthor | None]
+    ) -> None:
+        """`next_name()` returns the command for a member whose name the catalog lacks."""
         self._context, self._consensus, self._applier = context, context.consensus, applier
         self._links = links
+        self._next_name = next_name
         self._watch = context.watch(CHECK_INTERVAL_S)
         self.stats = WorkerStats()
 
@@ -54,6 +59,7 @@ class FeatureLevelWorker:
         layout = await asyncio.to_thread(self._context.catalog.layout)
         proposed = (
             self._raise(layout)
+            or self._next_name()
             or await self._place_groups(layout)
             or await self._place_on_vaults(layout)
             or await self._track_link()

@@ -22,6 +22,7 @@ from dfs_core.replication.files.version_operations import copy_request
 from dfs_core.server.dispatch import answers
 from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.server.files.key_lookup import Lookup
+from dfs_core.server.files.request_author import author_of
 from dfs_core.transport.exchange import Exchange
 
 
@@ -40,18 +41,18 @@ class BatchCopiesApi:
         transfers = [each for each in wanted if each.source != each.target]
         found = await self._lookup.find_currents_for_change([each.source for each in transfers])
         copies = [
-            _copy_of(source, each)
+            _copy_of(source, each, exchange)
             for each, source in zip(transfers, found, strict=True)
             if isinstance(source, OpenVersion) and _names(each, source)
         ]
         if restores := [each for each in wanted if _is_restore(each)]:  # the lookup has caught up with the log
-            copies += await asyncio.to_thread(self._restoring_copies, restores)
+            copies += await asyncio.to_thread(self._restoring_copies, restores, exchange)
         stored: dict[bytes, FileStored] = {}
         with suppress(NotEnoughCopies, IntegrityError, Refused):  # nothing was proposed, and some files may pass alone
             stored = await self._copier.copy(copies)
         await exchange.respond(KeysCopied([stored.get(each.id) for each in request.copies]))
 
-    def _restoring_copies(self, restores: Sequence[CopyKey]) -> list[Copy]:
+    def _restoring_copies(self, restores: Sequence[CopyKey], exchange: Exchange) -> list[Copy]:
         """Return the copies for the `restores` that need no special treatment. Does blocking I/O."""
         versions = self._reader.catalog.versions_to_restore((each.source, each.version) for each in restores)
         copies = []
@@ -61,13 +62,14 @@ class BatchCopiesApi:
                 continue
             with suppress(IntegrityError):
                 source = OpenVersion(version, self._reader.head_of(version), stale=False)
-                copies.append(_copy_of(source, request))
+                copies.append(_copy_of(source, request, exchange))
         return copies
 
 
-def _copy_of(source: OpenVersion, request: CopyKey) -> Copy:
-    version_id = VersionId(request.id)
-    return Copy(source, copy_request(source, request.target, version_id, move=request.move, expects=request.expects))
+def _copy_of(source: OpenVersion, request: CopyKey, exchange: Exchange) -> Copy:
+    version_id, author = VersionId(request.id), author_of(exchange, request.access_key)
+    write = copy_request(source, request.target, version_id, move=request.move, expects=request.expects, author=author)
+    return Copy(source, write)
 
 
 def _is_ordinary(request: CopyKey) -> bool:

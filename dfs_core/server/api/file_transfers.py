@@ -90,6 +90,7 @@ from dfs_core.server.dispatch import answers
 from dfs_core.server.files.delta_downloads import DeltaTarget, encode_batch
 from dfs_core.server.files.key_describer import KeyDescriber
 from dfs_core.server.files.key_lookup import Lookup
+from dfs_core.server.files.request_author import author_of
 from dfs_core.server.files.transfer_places import TransferPlaces
 from dfs_core.server.files.upload_receipts import Receipts
 from dfs_core.server.files.version_admission import VersionAdmission
@@ -672,6 +673,7 @@ class FilesApi(DownloadApi):
             min_copies=request.min_copies,
             confirm=confirm,
             prefetch=prefetch,
+            author=author_of(exchange, request.access_key),
         )
         if isinstance(request, StoreFileWith):  # which includes `StoreDelta`
             upload = replace(
@@ -836,6 +838,7 @@ def _upload_or_error(file: SmallFile, size: int, exchange: Exchange) -> WriteReq
             mode=stored_mode(file.mode),
             expects=file.expects,
             attributes=lambda: attributes,
+            author=author_of(exchange, file.access_key),
         )
     except InvalidInput as error:
         return error

@@ -26,6 +26,7 @@ from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.dispatch import answers
 from dfs_core.server.files.bucket_renames import BucketRenames
 from dfs_core.server.files.bucket_settings import BucketSettings
+from dfs_core.server.files.request_author import author_of
 from dfs_core.server.files.unfinished_moves import MOVES_MAX, move_id
 from dfs_core.server.space.copy_space import CopySpace
 from dfs_core.server.space.quota_moves import QuotaMoves
@@ -86,14 +87,14 @@ class FolderMovesApi:
             commands.append(BeginMove(self._writer.command_id(), source, target, by.digest, wall_ms))
         await self._propose(commands)
         if request.move:
-            await self._renames.begin(source, target)
+            await self._renames.begin(source, target, author_of(exchange))
 
     @answers(EndFolderMove)
-    async def _end(self, _: Exchange, request: EndFolderMove) -> None:
+    async def _end(self, exchange: Exchange, request: EndFolderMove) -> None:
         source, target = request.source, request.target
         check_folders(source, target)
         await catch_up_or_fail(self._context.consensus)
-        await self._renames.end(source, target, give_up=request.give_up)
+        await self._renames.end(source, target, author_of(exchange), give_up=request.give_up)
         left = await asyncio.to_thread(self._catalog.names, f"{source}/", "", 1)
         if left and not request.give_up:
             raise Refused("unfinished", f"{left[0]!r} is still in the old folder")

@@ -339,7 +339,8 @@ class KeyListings:
                 return DeletedPage(entries, last_number, stale)
             last_number = row.number
             entry = self._describer.entry(last_version) if last_version else None
-            entries.append(DeletedEntry(row.key, row.deleted_ms, row.size, row.files, entry))
+            by, author = row.deleted_by.hex(), self._describer.author_name(row.deleted_by)
+            entries.append(DeletedEntry(row.key, row.deleted_ms, row.size, row.files, entry, by, author))
         more = len(rows) == request.limit
         return DeletedPage(entries, last_number if more else 0, stale)
 

@@ -39,6 +39,7 @@ from dfs_core.server.files.bucket_renames import BucketRenames
 from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.server.files.key_describer import KeyDescriber
 from dfs_core.server.files.key_lookup import Lookup
+from dfs_core.server.files.request_author import author_of
 from dfs_core.transport.exchange import Exchange
 
 RETRY_WINDOW_S = 600  # a client retries an unanswered request for a few minutes at most
@@ -82,7 +83,7 @@ class KeysApi(KeyListings):
             keys = await self._keys_to_remove(paths)
         keys = await self._buckets.removable(list(dict.fromkeys(keys)))
         if not request.purge:
-            removed, missing_keys = await self._remover.remove(keys)
+            removed, missing_keys = await self._remover.remove(keys, author=author_of(exchange, request.access_key))
             await exchange.respond(KeysRemoved(removed, missing_folders + missing_keys))
             return
 
@@ -205,12 +206,13 @@ class KeysApi(KeyListings):
         if request.move and target == request.source:
             raise InvalidInput("nothing to move: source and target are the same key")
         version_id = VersionId(request.id or self._token(VersionId.size))
+        author = author_of(exchange, request.access_key)
         opened = await self._lookup.find_for_change(request.source, request.version)
         # The lookup may have found the key's other Unicode form, which a retried move must not take away.
         if request.move and opened.version.key != await self._key_to_remove(request.source):
             raise KeyNotFound(request.source)
         if target == request.source:
-            await self._renames.before_restore(target, opened.version.number)
+            await self._renames.before_restore(target, opened.version.number, author)
         if request.version and has_public_acl(dict(opened.head.attributes)):
             await catch_up_or_fail(self._log)  # the target may just have been made private
         if request.move and opened.version.key == target:
@@ -223,12 +225,12 @@ class KeysApi(KeyListings):
             if not await self._buckets.removable([source]):
                 move = False  # the bucket still has keys, so only the end of the folder's move removes its entry
             if new_name := bucket_of_entry(target):
-                await self._renames.begin(bucket, new_name)
+                await self._renames.begin(bucket, new_name, author)
                 if await self._renames.is_rename(bucket, new_name):
                     expects = _NO_CONDITION  # the rename has created the target
         moving_copies_setting = self._moving_file(source, target) if move else contextlib.nullcontext()
         async with moving_copies_setting:
-            stored = await self._copier.copy(opened, target, version_id, move=move, expects=expects)
+            stored = await self._copier.copy(opened, target, version_id, move=move, expects=expects, author=author)
         await exchange.respond(stored)
 
 

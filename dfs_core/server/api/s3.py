@@ -30,6 +30,7 @@ from dfs_core.server.files.bucket_renames import BucketRenames
 from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.server.files.key_lookup import Lookup
 from dfs_core.server.files.object_lock import ObjectLockApi
+from dfs_core.server.files.request_author import author_of
 from dfs_core.transport.exchange import Exchange
 
 
@@ -61,9 +62,10 @@ class S3Api:
         key, version_id = check_key(request.key), VersionId(request.id)
         sources = await self._lookup.find_all([(part.key, part.version) for part in request.parts])
         first = sources[0]
+        author = author_of(exchange, request.access_key)
         is_restore = len(sources) == 1 and request.parts[0].key == key and first.head.attributes == attributes
         if is_restore:
-            await self._renames.before_restore(key, first.version.number)
+            await self._renames.before_restore(key, first.version.number, author)
         store = WriteRequest(
             key=key,
             version_id=version_id,
@@ -75,6 +77,7 @@ class S3Api:
             content_hash=request.hash,
             lock=request.lock,
             source=first.version if is_restore else None,
+            author=author,
         )
         cancelled = f"assembling {key!r} from its parts was cancelled; nothing was stored"
         is_copy = len(request.parts) == 1  # a plain copy moves no data, so it is not listed as a transfer
@@ -87,9 +90,10 @@ class S3Api:
 
     @answers(MarkKeyRemoved)
     async def _mark_removed(self, exchange: Exchange, request: MarkKeyRemoved) -> None:
+        by = self._writer.stored_by(author_of(exchange, request.access_key))
         for key in await self._buckets.removable([check_key(request.key)]):
             wall_ms = int(self._clock.wall() * 1000)
-            await self._writer.propose(MarkRemoved(self._writer.command_id(), key, wall_ms, request.expects))
+            await self._writer.propose(MarkRemoved(self._writer.command_id(), key, wall_ms, request.expects, by))
 
     @answers(FindLock)
     async def _find_lock(self, exchange: Exchange, request: FindLock) -> None:

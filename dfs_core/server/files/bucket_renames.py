@@ -41,28 +41,29 @@ class BucketRenames:
         self._reader, self._writer, self._copier = reader, writer, copier
         self._settings, self._deleting = settings, asyncio.Lock()
 
-    async def begin(self, source: str, target: str) -> None:
+    async def begin(self, source: str, target: str, author: bytes) -> None:
         """Give `target` the settings of `source`, if moving that folder there renames a bucket."""
         if settings := await asyncio.to_thread(self._settings.for_new_name, source, target):
-            await self._create(target, settings, await asyncio.to_thread(self._last_entry, source))
+            await self._create(target, settings, await asyncio.to_thread(self._last_entry, source), author)
 
-    async def before_restore(self, key: str, number: int) -> None:
+    async def before_restore(self, key: str, number: int, author: bytes) -> None:
         """Bring a removed bucket back with its settings, if version `number` of `key` is the first file to return."""
         await catch_up_or_fail(self._context.consensus)
         if settings := await asyncio.to_thread(self._settings.returning_with, key, number):
             bucket = key.partition("/")[0]
             with suppress(VersionChanged):  # the restore of another file was faster
-                await self._create(bucket, settings, await asyncio.to_thread(self._last_entry, bucket))
+                await self._create(bucket, settings, await asyncio.to_thread(self._last_entry, bucket), author)
 
     def _last_entry(self, bucket: str) -> Version | None:
         return next((row for row in self._catalog.history(f"{bucket}/{FOLDER_PART}", 2) if not row.removed), None)
 
-    async def _create(self, bucket: str, settings: Mapping[str, str], like: Version | None) -> None:
+    async def _create(self, bucket: str, settings: Mapping[str, str], like: Version | None, author: bytes) -> None:
         """Store the entry of `bucket`, with the time and mode of `like`. Raises VersionChanged if it exists."""
         attributes = attributes_of(settings)
         mtime_ns, mode = (like.mtime_ns, like.mode) if like else (0, S_IFDIR | 0o755)
+        key = f"{bucket}/{FOLDER_PART}"
         request = WriteRequest(
-            f"{bucket}/{FOLDER_PART}", self._new_id(), 0, mtime_ns, mode, expects=0, attributes=lambda: attributes
+            key, self._new_id(), 0, mtime_ns, mode, expects=0, attributes=lambda: attributes, author=author
         )
         await self._writer.store(request, BytesSource(b""), lambda *_: None)
 
@@ -72,7 +73,7 @@ class BucketRenames:
             return False
         return (await asyncio.to_thread(StoredBuckets(self._reader).settings, target)).was_renamed_from(source)
 
-    async def end(self, source: str, target: str, *, give_up: bool) -> None:
+    async def end(self, source: str, target: str, author: bytes, *, give_up: bool) -> None:
         """Remove the bucket `source` if all its files have moved, and bring the deleted keys of a renamed one along."""
         entry, is_rename = f"{source}/{FOLDER_PART}", await self.is_rename(source, target)
         left = await asyncio.to_thread(self._catalog.names, f"{source}/", "", 2)
@@ -80,9 +81,9 @@ class BucketRenames:
             return
         if is_rename:
             removed = await self._remover.keys_below(source, purge=True)
-            await self._mark_removed(await asyncio.to_thread(self._without_rows, removed, target))
+            await self._mark_removed(await asyncio.to_thread(self._without_rows, removed, target), author)
         if left and (await asyncio.to_thread(StoredBuckets(self._reader).settings, source)).entry:
-            await self._remover.remove(await self._settings.removable([entry]))
+            await self._remover.remove(await self._settings.removable([entry]), author=author)
 
     def _without_rows(self, old_keys: Sequence[str], bucket: str) -> list[str]:
         """Return the keys in `bucket` that correspond to `old_keys`, and have S3 versions only under former names."""
@@ -95,10 +96,11 @@ class BucketRenames:
                 found.append(key)
         return found
 
-    async def _mark_removed(self, keys: Sequence[str]) -> None:
+    async def _mark_removed(self, keys: Sequence[str], author: bytes) -> None:
+        by = self._writer.stored_by(author)
         for start in range(0, len(keys), ENTRY_COMMANDS_MAX):
             wall_ms, some = int(self._context.clock.wall() * 1000), keys[start : start + ENTRY_COMMANDS_MAX]
-            commands: list[AnyCommand] = [MarkRemoved(self._writer.command_id(), key, wall_ms, 0) for key in some]
+            commands: list[AnyCommand] = [MarkRemoved(self._writer.command_id(), key, wall_ms, 0, by) for key in some]
             await self._context.consensus.propose_all(commands)  # refused for a key that has been stored meanwhile
 
     async def delete_version(self, key: str, number: int, *, bypass: bool) -> None:
@@ -121,11 +123,11 @@ class BucketRenames:
             return
         newest = history.rows[0]
         if newest.removed:
-            await self._mark_removed([key])
+            await self._mark_removed([key], newest.stored_by)
             return
         opened = await self._reader.find(newest.key, newest.number, stale=False)
         try:
-            await self._copier.copy(opened, key, self._new_id(), move=False, expects=0)
+            await self._copier.copy(opened, key, self._new_id(), move=False, expects=0, author=newest.stored_by)
         except VersionChanged:
             return  # the key has been stored meanwhile
 

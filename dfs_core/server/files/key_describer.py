@@ -64,6 +64,7 @@ class KeyDescriber:
         chunks: Holders,
         members: MemberList,
         full_nodes_up: Callable[[], int],
+        author_name: Callable[[bytes], str],
     ) -> None:
         """`full_nodes_up()` returns the number of reachable full nodes.
 
@@ -71,6 +72,7 @@ class KeyDescriber:
         """
         self._catalog, self._chunks, self._members = catalog, chunks, members
         self._full_nodes_up = full_nodes_up
+        self.author_name = author_name
 
     def entry(self, version: Version, head: Head | ListedHead | None = None) -> KeyEntry:
         """Return the listing entry for a version.
@@ -93,6 +95,7 @@ class KeyDescriber:
             log_ms=version.log_ms,
             renamed_from=version.renamed_from,
             renamed_to=version.renamed_to,
+            author=self.author_name(version.stored_by),
         )
 
     async def with_copies(self, versions: Sequence[Version], entries: Sequence[KeyEntry]) -> list[KeyEntry]:

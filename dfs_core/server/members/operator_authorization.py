@@ -19,6 +19,7 @@ from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import require_permission
 from dfs_core.replication.log.member_list import MemberList
+from dfs_core.server.files.request_author import names_access_key
 from dfs_core.server.node_info import NodeInfo
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.saved_document import SavedDocument
@@ -117,7 +118,7 @@ async def _never(_: msgspec.Struct) -> bool:
 def needed_permission(request: msgspec.Struct) -> str:
     """Return the permission that an operator needs for `request`."""
     is_gateway = isinstance(request, Watch) and (request.gateway or request.drive.url)
-    if is_gateway or (isinstance(request, RemoveKeys) and request.purge):
+    if is_gateway or names_access_key(request) or (isinstance(request, RemoveKeys) and request.purge):
         return "manage"
     if isinstance(request, StoreFileWith | ComposeFile) and request.lock is not None:
         return "manage"

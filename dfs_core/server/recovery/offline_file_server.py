@@ -61,7 +61,9 @@ async def serve_snapshot(sheet: RecoverySheet, catalog: Path, chunks: ChunkSourc
     )
     lookup = Lookup(cluster, files)
     no_members = MemberList(MembersKnown(0, 1, []))
-    describer = KeyDescriber(catalog=reader, chunks=cluster, members=no_members, full_nodes_up=lambda: 0)
+    describer = KeyDescriber(
+        catalog=reader, chunks=cluster, members=no_members, full_nodes_up=lambda: 0, author_name=lambda _: ""
+    )
     dispatcher = Dispatcher(
         applied=lambda: 0,
         clock=clock,

@@ -19,6 +19,7 @@ from dfs_core.encoding.control_messages import Drilled
 from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from dfs_core.model.audit.health import LatestSnapshot
+from dfs_core.model.copies.layout import LEVEL_AUTHORS
 from dfs_core.model.ids import NodeId
 from dfs_core.model.settings import SETTINGS
 from dfs_core.model.space.quotas import Quotas
@@ -57,6 +58,7 @@ from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.remembered_folders import RememberedFolders
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.api.shared_address import SharedAddressApi
+from dfs_core.server.author_names import AuthorNames
 from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.server.files.key_describer import KeyDescriber
 from dfs_core.server.files.key_lookup import Lookup
@@ -377,7 +379,11 @@ def _build_file_parts(
     settings = _Settings(chunk_service.agreed)
     spool_directory = local.data_dir.path / "tmp"
     describer = KeyDescriber(
-        catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
+        catalog=context.catalog,
+        chunks=chunks,
+        members=context.members,
+        full_nodes_up=partial(_full_nodes_up, context),
+        author_name=AuthorNames(context, replica.applier, local.info.names).name_of,
     )
     apply_listener = ApplyListener(context, describer, settings.update, transfers.jobs.forget_purged)
     reader = FileReader(
@@ -402,6 +408,7 @@ def _build_file_parts(
         admit=lambda requests: later_space.get().version_admission.admit(requests),  # noqa: PLW0108 - built later
         members_applied=apply_listener.members_applied,
         spool_directory=spool_directory,
+        records_authors=lambda: replica.applier.level >= LEVEL_AUTHORS,
     )
     return _FileParts(
         settings=settings,
@@ -432,7 +439,8 @@ def _build_upkeep_parts(
     )
     drill = _build_drill(replica, local, chunk_service) if is_real else None
     returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
-    level_worker = FeatureLevelWorker(context, replica.applier, LinkReader(context, files.reader.secrets))
+    links, authors = LinkReader(context, files.reader.secrets), AuthorNames(context, replica.applier, local.info.names)
+    level_worker = FeatureLevelWorker(context, replica.applier, links, authors.next_change)
     audit = AuditService(
         context,
         chunk_service=chunk_service,
