@@ -56,8 +56,8 @@ async def test_a_node_that_compresses_is_upgraded_and_downgraded_next_to_another
             await client.change_setting("compress", 1)
         await change(new, "n1")
         await work("upgraded", __version__, LAST_RELEASE)
+        await change(last, "n1")  # first, because there is no way back once all nodes are upgraded
         await change(new, "n2")
-        await change(last, "n1")
         await work("downgraded", LAST_RELEASE, __version__)
     finally:
         await new.down()

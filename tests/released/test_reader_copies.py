@@ -1,4 +1,7 @@
-"""A sheet of today is read by the last release, and by each reader that may be kept with an earlier sheet."""
+"""A sheet of today is read by the last release, and by each reader that may be kept with an earlier sheet.
+
+The reader of the last release also reads the files of today's nodes.
+"""
 
 from pathlib import Path
 
@@ -6,6 +9,8 @@ import pytest
 
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.local.qr_pictures import qr_image
+from tests.reader.stored_cluster import files_in
+from tests.support.lost_cluster import LostCluster
 from tests.support.odd_vaults import ODD_VAULTS, SHEET
 
 from .old_programs import is_before, run_script
@@ -51,3 +56,22 @@ def test_a_release_reads_each_form_of_a_sheet_whatever_its_vaults_are_called(tmp
     files["text"] = sheet.text().encode()
     files["by hand"] = sheet.text().replace("  dfsr1-", "  dfs rl").encode()
     assert printed_by(release, script, files, tmp_path) == [expected] * len(files)
+
+
+async def test_the_last_reader_reads_a_full_node_and_a_vault_whose_changes_have_authors(tmp_path):
+    async with LostCluster(tmp_path) as cluster:
+        laptop = await cluster.world.operator("laptop")
+        for key in ("draft", "gone"):
+            await laptop.store(key, key.encode())
+        await laptop.move("draft", "final")
+        await laptop.remove("gone")
+        await cluster.take_snapshot()
+        cluster.write_vault_chunks()
+        await laptop.remove("file")  # its chunks are in memory
+        places = {cluster.place: {}, cluster.vault.data_dir: {"file": cluster.data}}
+    (sheet := tmp_path / "sheet").write_text(cluster.sheet.text())
+    script = "import sys; from dfs_core.reader import read_dfs; sys.exit(read_dfs.main(sys.argv[1:]))"
+    for place, others in places.items():
+        target = tmp_path / f"files of {place.name}"
+        run_script(LAST_RELEASE, script, place, "--sheet", sheet, "--to", target)
+        assert files_in(target) == {"final": b"draft", **others}
