@@ -32,6 +32,7 @@ from dfs_core.encoding.control_messages import (
     LevelPage,
     ListKeys,
     ListLevel,
+    ListNewest,
     StatKey,
     VersionPage,
 )
@@ -317,6 +318,19 @@ class KeyListings:
             entries = [msgspec.structs.replace(entry, key=key) for entry in entries]
         await exchange.respond(VersionPage(entries, versions[-1].number if more else 0, stale))
 
+    @answers(ListNewest)
+    async def _list_newest(self, exchange: Exchange, request: ListNewest) -> None:
+        _check_limit(request.limit)
+        if not 0 <= request.before <= VERSION_MAX:
+            raise InvalidInput("cannot continue the list of changes: `before` must be that of the previous page")
+        stale = not await self._log.catch_up()
+        query = partial(self._catalog.newest_changes, current=request.current)
+        found, before = await asyncio.to_thread(query, request.before, request.limit)
+        versions, _ = _fitting_versions(found, request.limit, {})
+        if len(versions) < len(found):
+            before = versions[-1].number
+        await exchange.respond(VersionPage([self._describer.entry(version) for version in versions], before, stale))
+
     @answers(ListDeleted)
     async def _list_deleted(self, exchange: Exchange, request: ListDeleted) -> None:
         _check_limit(request.limit)
@@ -330,6 +344,7 @@ class KeyListings:
         rows = self._catalog.deleted(
             prefix, request.before, request.limit, flat=request.flat, by_subfolder=request.by_subfolder
         )
+        authors = self._catalog.authors_of_tombstones(row.number for row, _ in rows)
         entries: list[DeletedEntry] = []
         last_number = 0
         page_bytes = 0
@@ -339,8 +354,9 @@ class KeyListings:
                 return DeletedPage(entries, last_number, stale)
             last_number = row.number
             entry = self._describer.entry(last_version) if last_version else None
-            by, author = row.deleted_by.hex(), self._describer.author_name(row.deleted_by)
-            entries.append(DeletedEntry(row.key, row.deleted_ms, row.size, row.files, entry, by, author))
+            by = authors.get(row.number, b"")  # the tombstone may just have been purged
+            name = self._describer.author_name(by)
+            entries.append(DeletedEntry(row.key, row.deleted_ms, row.size, row.files, entry, by.hex(), name))
         more = len(rows) == request.limit
         return DeletedPage(entries, last_number if more else 0, stale)
 
