@@ -60,7 +60,9 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "diff": CommandEntry("commands.du_diff", "diff", "List what changed in a folder."),
         "stat": CommandEntry("commands.keys_and_versions", "stat", "Show a file's details, or a folder's settings."),
         "find": CommandEntry("commands.list_keys", "find", "Find files that contain a string or match a pattern."),
-        "history": CommandEntry("commands.keys_and_versions", "history", "List the stored versions of a file."),
+        "history": CommandEntry(
+            "commands.keys_and_versions", "history", "List a file's versions, or the newest changes."
+        ),
         "restore": CommandEntry("commands.keys_and_versions", "restore", "Restore an older version or a removed file."),
         "rm": CommandEntry("commands.rm_mkdir", "rm", "Remove files."),
         "mkdir": CommandEntry("commands.rm_mkdir", "mkdir", "Create an empty folder."),

@@ -193,11 +193,14 @@ async def test_the_command_line_shows_a_name_that_has_outlasted_its_key_or_machi
 
     _, history = await world.run("history", "old/file")
     assert [line.split()[-1] for line in history.splitlines()] == ["BY", "anna", "laptop"]
+    _, newest = await world.run("history")
+    assert [line.split()[-2:] for line in newest.splitlines()[1:]] == [["anna", "old/file"], ["laptop", "old/file"]]
     assert " anna " in (await world.run("ls", "--deleted"))[1]
     removal, version = map(json.loads, (await world.run("history", "old/file", "--json"))[1].splitlines())
     deleted = json.loads((await world.run("ls", "--deleted", "old/", "--json"))[1])
     assert (deleted["author"], deleted["deleted_by"], deleted["last"]) == ("anna", removal["stored_by"], version)
     assert version["author"] == "laptop"
+    assert [*map(json.loads, (await world.run("history", "--json"))[1].splitlines())] == [removal, version]
 
 
 async def test_versions_name_the_node_until_all_nodes_are_upgraded(own_world, monkeypatch):

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from dfs_core.client import Client, KeyDetail, KeyEntry
 
 _VERSION_TITLES = ("VERSION", "SIZE", "STORED", "BY")
+_NEWEST_DEFAULT = 50
 
 
 @click.command()
@@ -139,18 +140,27 @@ def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tup
 
 
 @click.command()
-@click.argument("key", type=KEY)
+@click.argument("key", type=KEY, required=False)
+@click.option("--limit", type=WholeNumber(1), help=f"Without KEY: changes to list. Default: {_NEWEST_DEFAULT}.")
 @json_option
 @node_options
-def history(key: str, as_json: bool, where: NodeSelector) -> int:
+def history(key: str | None, limit: int | None, as_json: bool, where: NodeSelector) -> int:
     """List the stored versions of KEY, newest first, even if KEY was removed.
 
-    The list follows the file across renames, and for an old name it shows where the file went. BY is the author: an
-    operator, an access key, or the node on whose machine the program ran.
+    Without KEY, list the newest changes of all files: uploads, renames and removals.
+
+    The list of one file follows it across renames, and for an old name it shows where the file went. BY is the
+    author: an operator, an access key, or the node on whose machine the program ran.
 
     'dfs-core get KEY --version N' downloads a version, and 'dfs-core restore KEY --version N' makes it current
     again. 'dfs-core settings' shows how long versions are kept.
     """
+    if key is None:
+        from dfs_core.cli.commands.newest_changes import list_newest  # it loads the client, which --help does not need
+
+        return with_client(where, partial(list_newest, limit=limit or _NEWEST_DEFAULT, as_json=as_json))
+    if limit is not None:
+        raise click.UsageError("--limit cannot be combined with KEY")
     refuse_folders(key)
 
     async def show(client: Client) -> int:
