@@ -119,6 +119,7 @@ class Dispatcher:
         Raises NotAllowed if this node has no handler for it, for example if a vault receives a request about files.
         """
         if isinstance(exchange.request, AnswerForClient):
+            exchange.forwarded_for = exchange.request.operator
             exchange.request = unpacked(exchange.request)
         kind = type(exchange.request)
         handler = self._handlers.get(kind)

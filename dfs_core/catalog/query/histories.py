@@ -23,6 +23,7 @@ from dfs_core.catalog.query.version_rows import (
     read_version,
 )
 from dfs_core.catalog.query.versions import VersionQueries
+from dfs_core.db.connection import batched_in_clauses
 from dfs_core.encoding.trash_messages import PlannedRemoval
 from dfs_core.model.history.file_history import FileHistory
 from dfs_core.model.history.file_version import Version
@@ -160,6 +161,15 @@ class HistoryQueries(VersionQueries):
             closing(trash.deleted(connection, prefix, before, flat=flat, by_subfolder=by_subfolder)) as rows,
         ):
             return [(row, read_version(connection, row.key, row.version, heads=False)) for row in islice(rows, limit)]
+
+    def authors_of_tombstones(self, numbers: Iterable[int]) -> dict[int, bytes]:
+        """Return `stored_by` of the tombstones with these numbers."""
+        found: dict[int, bytes] = {}
+        with self._borrowed() as connection:
+            for among, batch in batched_in_clauses(numbers):
+                query = f"SELECT number, stored_by FROM version WHERE removed = 1 AND number {among}"
+                found.update(connection.execute(query, batch))
+        return found
 
     def has_deleted(self, path: str) -> bool:
         """Return whether `path` is a deleted file that can be restored, or a folder that contains one."""

@@ -346,6 +346,7 @@ class KeyListings:
         rows = self._catalog.deleted(
             prefix, request.before, request.limit, flat=request.flat, by_subfolder=request.by_subfolder
         )
+        authors = self._catalog.authors_of_tombstones(row.number for row, _ in rows)
         entries: list[DeletedEntry] = []
         last_number = 0
         page_bytes = 0
@@ -355,7 +356,9 @@ class KeyListings:
                 return DeletedPage(entries, last_number, stale)
             last_number = row.number
             entry = self._describer.entry(last_version) if last_version else None
-            entries.append(DeletedEntry(row.key, row.deleted_ms, row.size, row.files, entry))
+            by = authors.get(row.number, b"")  # the tombstone may just have been purged
+            name = self._describer.author_name(by)
+            entries.append(DeletedEntry(row.key, row.deleted_ms, row.size, row.files, entry, by.hex(), name))
         more = len(rows) == request.limit
         return DeletedPage(entries, last_number if more else 0, stale)
 
