@@ -116,8 +116,10 @@ class _Component(NamedTuple):
 
 @lru_cache(maxsize=4096)
 def _components(text: str) -> tuple[_Component, ...]:
-    components = []
+    components: list[_Component] = []
     for part in text.removeprefix("/").split("/"):
+        if part == "**" and components and components[-1].text == part:  # a repetition only multiplies the positions
+            continue
         regex = translate_wildcards(part, paths=False) or _NEVER
         components.append(_Component(part, re.compile(regex, re.DOTALL)))
     return tuple(components)
@@ -157,6 +159,7 @@ def translate_wildcards(text: str, *, paths: bool) -> str | None:
     prefix_end = literal.end() if literal else 0  # git strips this literal prefix first, so `**` may follow it
     pieces = [re.escape(text[:prefix_end])]
     last_star: int | None = None  # the index in `pieces` of the last `*`, unless a `**` has come since
+    last_double_star: int | None = None
     at = prefix_end
     while at < len(text):
         if text[at] != "*":
@@ -172,10 +175,12 @@ def translate_wildcards(text: str, *, paths: bool) -> str | None:
         starts_component = first_star == prefix_end or text[first_star - 1] == "/"
         ends_component = at == len(text) or text[at] == "/"
         if paths and at - first_star > 1 and starts_component and ends_component:
-            any_folders = "(?:.*/)?" if at < len(text) else ".*"
-            if pieces[-1] != any_folders:  # a repetition matches the same and is much slower
-                pieces.append(any_folders)
-            at += 1  # `any_folders` includes the slash
+            if last_double_star is not None:  # as between two stars below, the first occurrence is as good as any
+                pieces[last_double_star] = "(?>(?:[^/]*+/)*?"
+                pieces.append(")")
+            last_double_star = len(pieces)
+            pieces.append("(?:.*/)?" if at < len(text) else ".*")
+            at += 1  # that piece includes the slash
             last_star = None
         else:
             if last_star is not None:  # match the text between two stars at its first occurrence, to avoid backtracking

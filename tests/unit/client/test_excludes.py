@@ -106,10 +106,21 @@ def test_a_key_without_a_file_is_excluded_as_its_file_would_be(tmp_path):
     assert [outside.ignores(key) for key in keys] == [True, True, True, False, False]
 
 
-@pytest.mark.parametrize("pattern", ["*a" * 40 + "b", "?*" * 40 + "b", "**/" * 40 + "*a*a*a*ab", "x" + " " * 10**6])
+EXPENSIVE_PATTERNS = {
+    "stars": "*a" * 40 + "b",
+    "stars and question marks": "?*" * 40 + "b",
+    "double stars in a row": "**/" * 2000 + "*a*a*a*ab",
+    "double stars between names": "**/a*/" * 30 + "b",
+    "double stars between several names": "**/*a/?*/" * 20 + "b/**",
+    "spaces": "x" + " " * 10**6,
+}
+
+
+@pytest.mark.parametrize("pattern", EXPENSIVE_PATTERNS.values(), ids=EXPENSIVE_PATTERNS)
 def test_no_pattern_takes_long(pattern):
-    parsed = Pattern.parse(pattern)
-    assert not parsed.matches("/".join(["a" * 200] * 20), is_folder=False)
+    parsed, names = Pattern.parse(pattern), ["a" * 60] * 65
+    assert not parsed.matches("/".join(names), is_folder=False)
+    assert len(parsed.lines_below(names)) <= len(names)
 
 
 @pytest.mark.parametrize(
@@ -129,6 +140,7 @@ def test_a_pattern_is_restated_for_a_subdirectory(pattern, lines):
 PATTERN_PARTS = st.sampled_from(
     [
         *("a", "b", "*", "?b", "**", "***", "*.b", "a*", "a**", "#", "\\a", "\\"),
+        *("**/a/**", "**/*b/**/?", "**/a*/b/**"),
         *("[ab]", "[!a]*", "[a-", "[z-a]", "[]-a]", "[\\]a]"),
         *("[[:alpha:]]", "[^[:digit:].]b", "[[:no:]]", "[a-[:digit:]]"),
     ]
