@@ -422,8 +422,8 @@ def path_below(folder: Path | str, prefix: str, key: str, *, replaces_link: bool
     component may then be a symlink.
     """
     below = key.removeprefix(f"{prefix}/") if prefix else key
-    names = [file_name(part) for part in check_key(below).split("/")]
-    path = Path(folder, *names)
+    names = file_name(check_key(below)).split("/")
+    path = Path(folder, "/".join(names))
     if disk.is_confined():  # one call then examines all components
         try:
             if not stat.S_ISLNK(disk.lstat(path).st_mode) or replaces_link:

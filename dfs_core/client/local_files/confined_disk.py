@@ -30,6 +30,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from dfs_core.client.local_files.deep_directories import open_beneath
 from dfs_core.disk.presence import means_absent
 
 if TYPE_CHECKING:
@@ -39,6 +40,7 @@ Item = TypeVar("Item")
 # O_PATH and O_SEARCH need no read permission, like the resolution of a path by the system.
 _SEARCH = getattr(os, "O_PATH", getattr(os, "O_SEARCH", os.O_RDONLY)) | os.O_DIRECTORY | os.O_CLOEXEC
 READ = os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY  # without O_NONBLOCK, opening a fifo would wait for a writer
+_SINGLE_STEPS_MAX = 16  # a directory that lies deeper is worth loading `ctypes` for `open_beneath`
 
 
 class _RootDirectory(NamedTuple):
@@ -55,6 +57,12 @@ class _RouteFromRoot(NamedTuple):
     names: tuple[str, ...]
 
 
+def _absolute_names(path: str) -> tuple[str, ...]:
+    """Return the components of the absolute path, with any "..". `Path.parts` takes several times as long."""
+    absolute = path if path.startswith("/") else f"{Path.cwd()}/{path}"
+    return tuple([name for name in absolute.split("/") if name not in ("", ".")])
+
+
 class _ConfinedRoots:
     """The roots of one `confined_to` block."""
 
@@ -62,14 +70,14 @@ class _ConfinedRoots:
         self._roots: dict[tuple[str, ...], _RootDirectory] = {}  # by the components of either spelling
         for path in paths:
             root = _RootDirectory(Path(path).absolute(), Path(os.path.realpath(path)))
-            self._roots[root.path.parts] = root
-            self._roots[root.real.parts] = root
+            self._roots[_absolute_names(str(root.path))] = root
+            self._roots[_absolute_names(str(root.real))] = root
         self._depths = sorted({len(parts) for parts in self._roots}, reverse=True)
         self.find = lru_cache(maxsize=64)(self._find)
 
     def _find(self, path: str) -> _RouteFromRoot | None:
         """Return the route from the innermost root at or above `path`, or None if `path` may lie outside all roots."""
-        parts = Path(path).absolute().parts
+        parts = _absolute_names(path)
         for depth in self._depths:
             if (root := self._roots.get(parts[:depth])) is not None:
                 names = parts[depth:]
@@ -141,7 +149,10 @@ def _open_subdirectory(name: str, flags: int, dir_fd: int | None, *, follow: boo
 
 def _descend(descriptor: int, names: tuple[str, ...]) -> int:
     """Follow `names` from the directory `descriptor`, and return the last directory's descriptor. Closes the others."""
-    for name in names:
+    if len(names) > _SINGLE_STEPS_MAX and (last := open_beneath(descriptor, "/".join(names), _SEARCH)) is not None:
+        os.close(descriptor)
+        return last
+    for name in names:  # this also finds the reason for a failure
         try:
             inner = _open_subdirectory(name, _SEARCH, descriptor)
         finally:

@@ -15,7 +15,7 @@ from blake3 import blake3
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.download_destination import IfExists, Place
 from dfs_core.client.local_files.file_metadata import permissions
-from dfs_core.client.local_files.found_files import Found, has_mtime
+from dfs_core.client.local_files.found_files import is_same_mtime
 from dfs_core.client.local_files.partial_files import translate_write_errors
 from dfs_core.client.local_files.sqlite_files import has_database_size, is_database, live_journals, side_file
 from dfs_core.client.local_files.symlink_following import open_followed, stat_followed, target_of
@@ -119,7 +119,11 @@ def _open_to_read(path: Path, mode: int) -> FileIO:
 def has_metadata(path: Path, entry: KeyEntry) -> bool:
     """Return whether the file has the version's permissions and mtime."""
     with contextlib.suppress(OSError):
-        file_stat = stat_followed(path)
-        same_mode = not entry.mode or stat.S_IMODE(file_stat.st_mode) == permissions(entry.mode)
-        return same_mode and has_mtime(Found(str(path), entry.key, file_stat), entry)
+        return shows_metadata(stat_followed(path), entry)
     return False
+
+
+def shows_metadata(file_stat: os.stat_result, entry: KeyEntry) -> bool:
+    """Return whether this `stat` result has the version's permissions and mtime."""
+    same_mode = not entry.mode or stat.S_IMODE(file_stat.st_mode) == permissions(entry.mode)
+    return same_mode and is_same_mtime(file_stat.st_mtime_ns, entry.mtime_ns)

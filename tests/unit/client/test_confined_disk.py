@@ -41,6 +41,15 @@ def test_no_path_leads_out_of_the_root(top, operation):
             OPERATIONS[operation](path)
 
 
+@pytest.mark.parametrize("target", ["outside", "root"])
+def test_no_symlink_is_followed_on_the_way_to_a_deep_directory(top, target):
+    way = "d/" * 20
+    (top.parent / target / way).mkdir(parents=True)
+    (top / "link").symlink_to(os.path.relpath(top.parent / target, top.resolve()))
+    with pytest.raises(NotADirectoryError):
+        disk.listdir(top / "link" / way)
+
+
 def test_the_last_component_is_followed_only_on_request(top):
     before = (top / "diary").stat()
     disk.link(top / "diary", top / "a/copy")

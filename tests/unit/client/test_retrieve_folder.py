@@ -411,7 +411,7 @@ async def test_partial_files_of_interrupted_runs_are_removed(client, put, tmp_pa
     entries = disk.entries
     monkeypatch.setattr(disk, "entries", lambda path: (looked.append(str(path)), entries(path))[1])
     await bring(client, tmp_path)
-    assert looked == [str(tmp_path)] * 3  # is there anything to compare; which names are taken; the partial files
+    assert looked == [str(tmp_path)] * 4  # is it empty; which files it has; which names are taken; the partial files
     monkeypatch.undo()
     left = [path.name for path in tmp_path.iterdir() if path.name.endswith("partial")]
     assert left == [partial_name("not of this tree", "2" * 64)]

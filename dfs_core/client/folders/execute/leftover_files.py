@@ -90,9 +90,11 @@ class LeftoverFiles:
         if run.seen.is_backup:
             return
         self._renamed |= (renamed := self._renamed_folders(run, steps))
+        tree = LocalTree(run.seen)  # a tree for each directory would list all directories above it again
         for old, new in sorted(renamed.items()):
             with run.report.per_file_errors(run.seen.directory_path(new)):
-                if kept := await asyncio.to_thread(LocalTree(run.seen).lost_rules, old, new):
+                if kept := await asyncio.to_thread(tree.lost_rules, old, new):
+                    tree = LocalTree(run.seen)  # the copy changes the rules
                     copy = await asyncio.to_thread(write_kept_copy, kept.path, kept.content)
                     run.report.kept(copy, kept.notice)
                     run.report.retry()

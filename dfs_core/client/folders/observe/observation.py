@@ -196,8 +196,9 @@ class Observation:
 
     def disk_path(self, key: str) -> str:
         """Return the local path for `key`, or for the synced folder's own key, without looking at the disk."""
-        parts = self.key_on_disk(key).split("/")[self.root.key.count("/") + 1 :]
-        return os.path.join(self.root.path, *map(file_name, parts))  # spelled like the paths of a walk
+        depth = self.root.key.count("/") + 1
+        below = self.key_on_disk(key).split("/", depth)[depth:]
+        return os.path.join(self.root.path, *map(file_name, below))  # spelled like the paths of a walk
 
     def directory_path(self, key: str) -> str:
         """Return the local path for the key prefix `key`. A file with the same key may have a substitute name."""

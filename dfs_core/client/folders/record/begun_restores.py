@@ -17,7 +17,7 @@ from pathlib import Path
 from dfs_core.client.filename_key_mapping import file_name, parts_below
 from dfs_core.client.folders.name_mapping import name_on_disk
 from dfs_core.client.folders.record.enclosing_backups import enclosing_places
-from dfs_core.client.folders.state.sync_base import SyncBase, has_sync_base, sample_keys
+from dfs_core.client.folders.state.sync_base import SyncBase, common_prefixes, has_sync_base
 from dfs_core.client.folders.state.sync_base_rows import BegunChange, ChangeKind
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.tree import path_below
@@ -72,7 +72,7 @@ def _end(cluster: str, begun: Mapping[Place, Iterable[str]]) -> None:
 def _places(targets: Sequence[Place]) -> dict[Place, set[str]]:
     """Return the places that may have a sync base, each with the keys that `targets` restore there."""
     places = defaultdict(set)
-    samples = list(sample_keys())
+    samples = set(common_prefixes())
     for path, key in targets:
         own = Path(os.path.abspath(path)), key  # noqa: PTH100 - without following symlinks
         for place in (own, *enclosing_places(*own)):
@@ -83,7 +83,7 @@ def _places(targets: Sequence[Place]) -> dict[Place, set[str]]:
 
 
 def _inner_places(directory: Path, prefix: str, samples: Iterable[str]) -> Iterator[Place]:
-    """Yield the folders below `prefix` that contain one of the keys `samples`."""
+    """Yield the folders below `prefix` that are named in one of `samples`, the beginnings of keys."""
     below = f"{prefix}/" if prefix else ""
     for key in samples:
         while (key := key.rpartition("/")[0]) and key.startswith(below):

@@ -280,17 +280,29 @@ class SyncBase:
             (_ADD_AGREED, agreed), (_ADD_STORED, _stored_rows(entries)), (_ADD_INODES, _inode_rows(entries))
         )
 
+    def renew(self, entries: Mapping[str, SyncBaseEntry]) -> None:
+        """Save the local attributes of files that still have their recorded version, unless a sync has shared them."""
+        update = "UPDATE agreed SET (size, mtime_ns, ctime_ns, mode) = (?, ?, ?, ?) WHERE key = ? AND version = ?"
+        agreed = ((*row[1:5], key.encode(), -row.version) for key, row in entries.items())
+        self._state_file.write((update, agreed), (_ADD_INODES, _inode_rows(entries)))
+
     def versions(self, keys: Collection[str]) -> dict[str, int]:
-        """Return the recorded version numbers of `keys`, and of the keys that sort between them."""
-        query = "SELECT key, abs(version) FROM agreed WHERE key BETWEEN ? AND ?"
+        """Return the recorded version numbers of `keys`, and of the keys that sort between them.
+
+        An entry that only records a question about the removal of a file does not count.
+        """
+        query = f"SELECT key, abs(version) FROM agreed WHERE key BETWEEN ? AND ? AND ctime_ns != {NEVER_SHARED_NS}"
         rows = self._state_file.read(query, min(keys).encode(), max(keys).encode()) if keys else ()
         return {key.decode(): version for key, version in rows}
 
+    def entries(self, keys: Collection[str]) -> dict[str, SyncBaseEntry]:
+        """Return the entries of a few hundred `keys` at most."""
+        query = f"{_ROWS} WHERE key IN ({', '.join('?' * len(keys))})"
+        return SyncBaseCursor(self._state_file.read(query, *map(str.encode, keys)), self.lost).finish()
+
     def copied_keys(self, keys: Collection[str]) -> set[str]:
-        """Return those of `keys` that have an entry, unless that only records a question about their removal."""
-        query = f"SELECT key FROM agreed WHERE key BETWEEN ? AND ? AND ctime_ns != {NEVER_SHARED_NS}"
-        rows = self._state_file.read(query, min(keys).encode(), max(keys).encode()) if keys else ()
-        return {key.decode() for (key,) in rows}.intersection(keys)
+        """Return those of `keys` that have one of the `versions`."""
+        return self.versions(keys).keys() & keys
 
     def newest_version(self) -> int:
         """Return the highest recorded version number, or 0."""
@@ -585,17 +597,19 @@ def has_sync_base(cluster: str, folder: Path, key: str) -> bool:
     return (path := _sync_base_path(cluster, folder, key)) is not None and presence.exists(path)
 
 
-def sample_keys() -> Iterator[str]:
-    """Yield one key of each sync base that a sync has used. Does blocking I/O.
+def common_prefixes() -> Iterator[str]:
+    """Yield the text with which all keys of a sync base begin, for each base that a sync has used. Does blocking I/O.
 
-    A base is named only by a hash, so the folders above its key are the candidates for `has_sync_base`.
+    A base is named only by a hash, so the folders in that text are the candidates for `has_sync_base`.
     """
+    ends = "SELECT key, (SELECT max(key) FROM agreed) FROM agreed ORDER BY key LIMIT 1"
     bases = default_path(_FOLDER)
     with contextlib.suppress(OSError):  # a sync cannot read them either
         for path in presence.matching(bases, f"*/{SYNC_BASE_NAME}") if bases else ():
             if not presence.exists(path.with_name(_UNUSED_MARK)):
                 with contextlib.closing(StateFile(path, schema="")) as state_file:
-                    yield from [key.decode() for (key,) in state_file.read("SELECT key FROM agreed LIMIT 1")]
+                    rows = [(first.decode(), last.decode()) for first, last in state_file.read(ends)]
+                yield from map(os.path.commonprefix, rows)
 
 
 def _sync_base_path(cluster: str, folder: Path, key: str) -> Path | None:
