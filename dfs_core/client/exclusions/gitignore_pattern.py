@@ -72,7 +72,7 @@ class Pattern(NamedTuple):
             return [f"{prefix}{self.text}{suffix}"]
         components = _components(self.text)
         lines = []
-        for position in sorted(_positions_after(components, names)):
+        for position in sorted(_positions_after(self.text, names)):
             if position < len(components):
                 rest = "/".join(component.text for component in components[position:])
                 lines.append(f"{prefix}/{rest}{suffix}")
@@ -84,7 +84,7 @@ class Pattern(NamedTuple):
         For the path ["a", "b"], both "a/b" and "*/b/c" do, but "a/*" does not.
         """
         components = _components(self.text)
-        positions = {0} if self.name_only else _positions_after(components, path[:-1])
+        positions = {0} if self.name_only else _positions_after(self.text, path[:-1])
         for position in positions:
             for next_position in _next_positions(components, position, path[-1]):
                 if next_position == position:  # a "**" has matched the directory
@@ -125,14 +125,20 @@ def _components(text: str) -> tuple[_Component, ...]:
     return tuple(components)
 
 
-def _positions_after(components: Sequence[_Component], names: Sequence[str]) -> set[int]:
+def _positions_after(text: str, names: Sequence[str]) -> frozenset[int]:
     """Return the positions at which a match can be after the directories `names`. A "**" allows several."""
-    positions = {0}
+    positions = frozenset({0})
     for name in names:
-        positions = {after for before in positions for after in _next_positions(components, before, name)}
+        positions = _positions_inside(text, positions, name)
         if not positions:
             break
     return positions
+
+
+@lru_cache(maxsize=4096)  # all directories of a tree begin with the same steps
+def _positions_inside(text: str, positions: frozenset[int], name: str) -> frozenset[int]:
+    components = _components(text)
+    return frozenset(after for before in positions for after in _next_positions(components, before, name))
 
 
 def _next_positions(components: Sequence[_Component], position: int, name: str) -> list[int]:

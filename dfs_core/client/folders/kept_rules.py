@@ -10,7 +10,6 @@ import os
 import re
 import stat
 from collections.abc import Iterable, Mapping, Sequence
-from functools import lru_cache
 from typing import NamedTuple
 
 from dfs_core.client.exclusions.excludes import (
@@ -23,7 +22,7 @@ from dfs_core.client.exclusions.excludes import (
 )
 from dfs_core.client.exclusions.gitignore_pattern import Pattern
 from dfs_core.client.exclusions.ignore_file_syntax import parse_ignore_file
-from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.filename_key_mapping import is_below, is_folder_key
 from dfs_core.client.folders.excluded_paths import MOVED_MARK, RenamedDirectories, path_of, rules_for
 from dfs_core.client.folders.state.sync_base_rows import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import IgnoredKeys
@@ -128,7 +127,7 @@ class KeptRules:
             folder, _, name = key.rpartition("/")
             self._newer.setdefault(folder, {})[name] = content
         self._in_effect = IgnoredKeys(root, Walked(excluded=excluded))
-        self._rules_in = lru_cache(maxsize=256)(self._find_rules)
+        self._entered: list[tuple[str, Rules | None]] = []  # the directories down to that of the last file
         self.moved_rules: dict[str, LostRules] = {}  # by the new path of each renamed directory
         self.origins: dict[str, str] = {}  # by their keys: the key that a pattern names, or "" if none does any more
 
@@ -140,14 +139,27 @@ class KeptRules:
             return False
         return rules is _EVERYTHING or (not is_folder and rules.exclude(found.path, is_folder=False))
 
-    def _find_rules(self, key: str, path: str) -> Rules | None:
+    def _rules_in(self, key: str, path: str) -> Rules | None:
         """Return all rules inside a directory, or None if they are only those that its ignore files have now."""
-        above, rules, parent = None, None, key.rpartition("/")[0]
+        entered, missing = self._entered, []
+        while entered and key != entered[-1][0] and not is_below(key, entered[-1][0]):
+            entered.pop()
+        while not entered or key != entered[-1][0]:  # not recursive: nesting has no limit
+            missing.append((key, path))
+            if len(key) <= len(self._root.key):
+                break
+            key, path = key.rpartition("/")[0], path.rpartition("/")[0]
+        for one, its_path in reversed(missing):
+            entered.append((one, self._find_rules(one, its_path, entered[-1][1] if entered else None)))
+        return entered[-1][1]
+
+    def _find_rules(self, key: str, path: str, above: Rules | None) -> Rules | None:
+        """Return the result of `_rules_in`, given that of the parent directory."""
+        rules = None
         try:
             if len(key) <= len(self._root.key):
                 path = self._root.path
             else:
-                above = self._rules_in(parent, path.rpartition("/")[0])
                 if above is _EVERYTHING or (above is not None and above.exclude(path, is_folder=True)):
                     return _EVERYTHING
                 if above is not None:

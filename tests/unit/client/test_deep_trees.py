@@ -1,6 +1,7 @@
 """Work on a directory tree reaches the disk a fixed number of times for each level."""
 
 import shutil
+import subprocess
 
 import pytest
 
@@ -10,7 +11,7 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.local_files import confined_disk as disk
 
-from .conftest import Watcher, write
+from .conftest import Watcher, names, write
 
 pytestmark = pytest.mark.real_time
 
@@ -55,3 +56,19 @@ async def test_ten_times_the_depth_takes_at_most_fifteen_times_the_calls(client,
     shallow = await disk_calls(client, tmp_path / "shallow", 6, calls)
     deep = await disk_calls(client, tmp_path / "deep", 60, calls)
     assert {job: (shallow[job], count) for job, count in deep.items() if count > 15 * shallow[job]} == {}
+
+
+async def test_excluded_files_stay_so_after_a_rename_deeper_than_the_recursion_limit(client, tmp_path):
+    options, deep = SyncOptions(sync_policy(Direction.UP, delete=True)), tmp_path / "old"
+    write(tmp_path / ".dfsignore", b"old/private\n")
+    write(deep / "private/diary")
+    try:
+        for _ in range(510):
+            (deep := deep / "a").mkdir()
+        write(deep / "file")
+        await Synchroniser(client, tmp_path, "t", options, Watcher()).run()
+        (tmp_path / "old").rename(tmp_path / "new")
+        await Synchroniser(client, tmp_path, "t", options, Watcher()).run()
+        assert [name.replace("a/", "") for name in await names(client)] == ["t/.dfsignore", "t/new/file"]
+    finally:
+        subprocess.run(["rm", "-rf", tmp_path], check=True)  # noqa: ASYNC221 - Python's own way is too recursive

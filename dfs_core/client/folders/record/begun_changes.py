@@ -67,10 +67,13 @@ def _on_present_disks(sync_base: SyncBase, root: Root) -> Changes:
 @disk.batch()
 def _examine(root: Root, changes: Changes) -> tuple[list[str], list[Found]]:
     """Return the keys whose files are absent, and the files that have the size of their download. Blocks."""
+    top = Path(root.path)
     names_in = cache(lambda folder: frozenset(disk.listdir(folder)))
 
     def has_name(path: Path) -> bool:  # a disk that ignores case also finds a file under its former name
-        return path == Path(root.path) or (path.name in names_in(path.parent) and has_name(path.parent))
+        while path != top and path.name in names_in(path.parent):
+            path = path.parent
+        return path == top
 
     absent, written = [], []
     for key, change in changes.items():
