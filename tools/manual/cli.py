@@ -137,6 +137,9 @@ A retrieved file appears complete or not at all. `get` writes the file under a h
 run resumes it. `get` restores the modification time and the permissions, except for special bits such as
 set-user-id.
 
+A repeated `get -r` downloads only the files that differ. It reads each existing file to compare it, unless its change
+time and inode show that it is unchanged since dfs last read it. Equal size and modification time are never enough.
+
 ## Sources and destinations
 
 `put SRC… DEST` and `get KEY… DEST` work like `cp`. The sources go into `DEST` if it ends with `/`, is `.`, or is an
