@@ -304,10 +304,21 @@ class World:
         """Return a client of `node`. It is closed with this world."""
         return await self._stack.enter_async_context(Client.connect(str(node.ready_line["control"])))
 
-    async def operator(self, name: str, can: str = "store", *, node: Node | None = None, folder: str = "") -> Client:
-        """Admit an operator, and return its client. `node` invites and serves it, by default the first one."""
+    async def operator(
+        self,
+        name: str,
+        can: str = "store",
+        *,
+        node: Node | None = None,
+        folder: str = "",
+        limited_to: Sequence[str] = (),
+    ) -> Client:
+        """Admit an operator, and return its client. `node` invites and serves it, by default the first one.
+
+        Its directory is `folder`, or else `name`, below `place`. `limited_to` are the folders that it may use.
+        """
         place, node = self.place / (folder or name), node or self.node
-        invited = await (await self.client_of(node)).invite("operator", 600, can=can)
+        invited = await (await self.client_of(node)).invite("operator", 600, can=can, folders=limited_to)
         await asyncio.to_thread(join, invited.line, place, name=name)
         address = str(node.ready_line["listen"])
         return await self._stack.enter_async_context(Client.connect_tls(place, address))

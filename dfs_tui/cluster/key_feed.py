@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from dfs_core.client import Client, KeyPage
 from dfs_core.client.connections.paged_listing import pages_after
-from dfs_core.client.connections.read_scope import track_reads
+from dfs_core.client.connections.read_scope import own_folders_only, track_reads
 from dfs_tui.cluster import events
 from dfs_tui.cluster.node_link import NodeLink
 from dfs_tui.cluster.shared_value_types import Level
@@ -64,7 +64,7 @@ class KeyFeed:
                 continue
             self._name, self._client, self._missed = link.name, link.client, False
             try:
-                with track_reads() as reads:
+                with track_reads() as reads, own_folders_only():
                     await self._list(link.name)
                 self._stale = reads.stale
             except SourceError as error:

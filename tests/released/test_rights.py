@@ -6,11 +6,12 @@ from urllib.error import HTTPError
 
 import pytest
 
+from dfs_core.model.members.member import encode_permission
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
 from ..process.gateways.conftest import start_endpoint, stop_endpoint
-from .old_programs import cli_of, local_cluster, upgrade_at_once
+from .old_programs import cli_of, local_cluster, run_script, upgrade_at_once
 from .program import LAST_RELEASE
 
 pytestmark = pytest.mark.needs("history")
@@ -62,3 +63,15 @@ def test_rights_beside_the_last_release_and_after_its_upgrade(tmp_path):
             refused.value.close()
         finally:
             stop_endpoint(gateway)
+
+
+def test_the_last_release_rejects_a_member_list_with_a_limited_operator():
+    """A vault has no catalog that would keep it from starting after a downgrade, and would serve that operator."""
+    script = (
+        "import sys; from dfs_core.encoding.peer_messages import MemberRecord\n"
+        "from dfs_core.errors import InvalidInput; from dfs_core.replication.log.member_list import member_of\n"
+        "try: print(member_of(MemberRecord(bytes(32), b'', 'operator', '', 0, 'joined', [], can=sys.argv[1])).can)\n"
+        "except InvalidInput: print('rejected')"
+    )
+    records = [encode_permission("store", is_limited=is_limited) for is_limited in (False, True)]
+    assert [run_script(LAST_RELEASE, script, can).strip() for can in records] == ["store", "rejected"]

@@ -29,7 +29,6 @@ from dfs_core.server.creation.cluster_join import join
 from dfs_core.transport.delta_stream import DeltaDecoder
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.link import Link
-from tests.support.limited_operators import address_of
 from tests.sync_model import laws
 from tests.sync_model.__main__ import main, month_results
 from tests.sync_model.computer import Computer
@@ -89,7 +88,7 @@ class LimitedMonth(Month):
         return self._place / f"laptop {name}"
 
     def _computer_options(self, name: str) -> dict[str, Any]:
-        return {"reach": NodeTarget(connect=address_of(self._world), operator_dir=str(self._directory(name)))}
+        return {"reach": NodeTarget(operator_dir=str(self._directory(name)))}
 
     def _private_folder(self, shared: Computer, ledger: Ledger, random: Random) -> PrivateFolder:
         options = {"key": f"secrets of {shared.name}", "links": "keep", **self._computer_options(shared.name)}
@@ -129,7 +128,7 @@ class LimitedMonth(Month):
         await super()._work(users, also_in_private)
 
     def _client_of(self, computer: Computer) -> contextlib.AbstractAsyncContextManager[Client]:
-        return Client.connect_tls(self._directory(computer.name), address_of(self._world))
+        return Client.connect_tls(self._directory(computer.name))
 
     def _last_used_link(self) -> Link:
         assert self._last_link is not None

@@ -39,7 +39,6 @@ from dfs_core.encoding.messages import ALL_MESSAGES, senders_of, tag_of
 from dfs_core.errors import DfsError, NotAllowed
 from dfs_core.model.ids import FOLDER_PART, UPLOADS
 from dfs_core.model.s3.s3_versioning import CREATED, DOCUMENT
-from tests.support.limited_operators import address_of, admit_operator
 from tests.support.virtual_time import advance, settle
 from tests.vectors.make_messages import PLACE, revived
 from tests.world import World
@@ -154,7 +153,7 @@ class Scene:
         await owner.create_access(MARK, bucket="private")
         await owner.prepare_folder_copy(f"private/{MARK} arriving", "family/arrived", move=True, record=True)
         await owner.prepare_folder_copy("family/leaving", f"private/{MARK} left", move=True, record=True)
-        await admit_operator(self.world, self.world.place / "other", [folder])
+        await self.world.operator("other", limited_to=[folder])
         await self.world.ask(synced_folder_messages.ReportFolder("id", f"/{MARK}", folder, result="failing"))
         synced = asyncio.create_task(owner.announce_folder(WatchedFolder(f"/{MARK}", folder)))
         stack.callback(synced.cancel)
@@ -259,9 +258,8 @@ def _outcome(reply: Any, content: bytes) -> object:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def scene(world_of_file: World):
-    directory = world_of_file.place / "laptop"
-    await admit_operator(world_of_file, directory, ["family", "home/one"])
-    link = await Operator.load(directory).dial(address_of(world_of_file))
+    await world_of_file.operator("laptop", limited_to=["family", "home/one"])
+    link = await Operator.load(world_of_file.place / "laptop").dial()
     async with AsyncExitStack() as stack:
         stack.push_async_callback(link.close)
         made = Scene(world_of_file, link)
