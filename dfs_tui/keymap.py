@@ -59,7 +59,7 @@ PERMISSION_NEEDED = dict.fromkeys(
 ) | dict.fromkeys(
     (
         *("copies", "drain", "remove_node", "rename_node", "disconnect", "ban", "free_space", "free_selected"),
-        *("share_folders", "add_access", "resume_link", "stolen", "new_secrets", "give_up_lost"),
+        *("share_folders", "add_access", "add_folders", "resume_link", "stolen", "new_secrets", "give_up_lost"),
     ),
     "manage",
 )
@@ -247,6 +247,7 @@ ACTIONS: tuple[Action, ...] = (
         Action("add_access", "A", "Add key", "create a new access key for an S3 client", _GATEWAYS),
         Action("revoke", "delete", "Delete", "end the link, revoke the key or stop the drive", _GATEWAYS),
         Action("resume_link", "", "Resume", "let a paused link show what has its name now", _GATEWAYS),
+        Action("add_folders", "", "Add folders", "let the selected operator use more folders", _GATEWAYS),
         Action("s3", "B", "S3 on/off", "turn the S3 gateway on or off", _GATEWAYS),
         Action("shared_address", "", "Shared address", "give the drive and S3 one common address", _GATEWAYS),
         Action("install_address", "", "Set up failover", "let this machine take the shared address", _GATEWAYS),

@@ -99,6 +99,7 @@ class NodeLink:
         self._retries_stopped = asyncio.Event()
         self._has_history = False  # the first watch also fetches the events from before the dashboard started
         self._dropped_noted_at = float("-inf")
+        self._limited_to: list[str] = []
         self._dial = dial or (lambda: Client.connect(self.control, timeout_s=DIAL_S))
 
     async def run(self) -> None:
@@ -227,6 +228,9 @@ class NodeLink:
             case StatusReported(status=status):
                 self._emit(NodeReported(self.name, with_names(status, self._resolve_names), event.traffic))
                 self.has_catalog, self.leads = status.role != "vault", status.leader == status.node
+                if self._limited_to and self._limited_to != status.limited_to:
+                    self._events_dropped()  # no event has announced the files of an added folder
+                self._limited_to = status.limited_to
                 if self.has_leader != bool(status.leader):
                     self.has_leader = bool(status.leader)
                     self._nodes_changed()

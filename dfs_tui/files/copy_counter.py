@@ -22,6 +22,7 @@ from operator import methodcaller
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import KeyEntry, NodeStatus
+from dfs_core.client.connections.read_scope import own_folders_only
 from dfs_tui.cluster.events import CopiesCounted, CopiesReset
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING
 from dfs_tui.cluster.source import SourceError
@@ -224,7 +225,9 @@ class CopyCounter:
             after = span.after
             limit = span.keys
             while after < span.last:  # a page may end early: it also holds folder entries, and only so many chunks
-                page = await bridge.source.call(methodcaller("page_keys", after=after, limit=limit, copies=True), link)
+                fetch = methodcaller("page_keys", after=after, limit=limit, copies=True)
+                with own_folders_only():
+                    page = await bridge.source.call(fetch, link)
                 counted += page.entries
                 if not page.after:  # the end of all keys
                     break

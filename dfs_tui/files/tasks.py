@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage, VersionPage
 from dfs_core.client.connections.paged_listing import pages_after, pages_before
+from dfs_core.client.connections.read_scope import own_folders_only
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
@@ -451,11 +452,13 @@ async def _plan_restore(
 
 
 async def _keys_after(client: Client, after: str, at_s: float) -> KeyPage:
-    return await client.page_keys(after=after, at=datetime.fromtimestamp(at_s, UTC))
+    with own_folders_only():
+        return await client.page_keys(after=after, at=datetime.fromtimestamp(at_s, UTC))
 
 
 async def _deleted_before(client: Client, before: int) -> DeletedPage:
-    return await client.page_deleted(before=before, flat=True)  # the Files view groups the files into folders
+    with own_folders_only():
+        return await client.page_deleted(before=before, flat=True)  # the Files view groups the files into folders
 
 
 def _remove_command(keys: Sequence[str], folders: Sequence[str]) -> str:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from dfs_core.client import DfsError, KeyEntry, KeyNotFound, NotFound, Refused, VersionChanged
 from dfs_core.client.connections.connection import is_node_unreachable
-from dfs_core.client.connections.read_scope import confirmed_reads
+from dfs_core.client.connections.read_scope import confirmed_reads, own_folders_only
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.folder_transfer import transfer_folder
 from dfs_tui.cluster.shared_value_types import Level
@@ -251,7 +251,7 @@ async def _changed_keys(client: Client, groups: Sequence[Group]) -> set[str]:
     expected = {key: change.now for group in groups for key, change in group.items() if change.now}
     keys, changed, after = sorted(expected), set(expected), ""
     while (at := bisect_right(keys, after)) < len(keys):
-        with confirmed_reads():
+        with confirmed_reads(), own_folders_only():
             page = await client.page_keys(after=max(after, keys[at][:-1]), folders=True)
         changed -= {entry.key for entry in page.entries if entry.version == expected.get(entry.key)}
         if not (after := page.after):

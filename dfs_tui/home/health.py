@@ -240,6 +240,8 @@ def _state_of_files(view_model: ViewModel, report: NodeStatus) -> Cell:
     glyphs = view_model.glyphs
     if report.role == "vault":
         return cell(f"{glyphs.up} The files have no known problem. This node is a vault, and cannot list them.")
+    if report.limited_to and report.health != "HEALTHY":  # a limited operator gets no problems
+        return cell(f"{glyphs.suspect} The cluster is {report.health.lower()}. Its owner can see why.", "accent")
     if not report.keys:
         return ((f"{glyphs.up} ", "good"), ("Ready. Nothing is stored yet.", "strong"))
     if report.under_chunks:

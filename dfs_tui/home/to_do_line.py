@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from textual.binding import Binding, BindingType
 
+from dfs_core.model.members.folder_limit import folder_list
 from dfs_core.problems.problem import SUGGESTION
 from dfs_core.problems.suggestion_kinds import NO_CLUSTER_LOCK
 from dfs_tui.cluster.state import ConnectionState
@@ -52,6 +53,9 @@ def to_do_text(view_model: ViewModel, *, has_enter: bool = False) -> Cell:
         return (*start, (fmt.plural(problems, "problem"), "warn"), (more, "dim"))
     if view_model.view.connection is not ConnectionState.LIVE:
         return (*start, ("unknown until a node answers", "dim"))
+    if (report := view_model.view.reference) is not None and report.limited_to:
+        folders = fmt.printable(folder_list(report.limited_to))
+        return (*start, (f"only the cluster's owner sees its problems; you may use {folders}", "dim"))
     if is_for_practice(view_model.view):
         return (*start, ("this cluster is for practice; create, join or restore a real one", "dim"))
     if suggestions:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dfs_core.client import Invited, NotAllowed
+from dfs_core.model.members.folder_limit import folder_list
 from dfs_core.problems.advice import invitation_role
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand
@@ -17,10 +19,11 @@ from dfs_tui.cluster.shared_value_types import Level, NewNode
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.nodes.actions import list_operators
 from dfs_tui.nodes.removal_actions import remove_command
-from dfs_tui.nodes.render import operator_history
+from dfs_tui.nodes.render import operator_history, operator_rights
 from dfs_tui.nodes.state import NodeRow, full_node_besides, node_rows
 from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
+from dfs_tui.widgets.format import printable
 
 if TYPE_CHECKING:
     from dfs_core.client import OperatorStatus
@@ -68,9 +71,19 @@ class MachineActions(Controller):
         if self.app.read_only:
             open_invitation(chosen)
         elif not self.refuse_unless_manager("adding a machine"):
-            self.ask(RoleDialog(chosen, self.glyphs, uses_sudo=self.app.terminal.is_system_node), open_invitation)
+            dialog = RoleDialog(chosen, self.glyphs, uses_sudo=self.app.terminal.is_system_node)
+            self.ask(
+                dialog, lambda choice: self._ask_for_folders() if choice == "operator" else open_invitation(choice)
+            )
 
-    def _open_invitation(self, choice: str, replaced: str) -> None:
+    def _ask_for_folders(self) -> None:
+        from dfs_tui.nodes.folders_dialog import ask_folders
+
+        text = "Which folders may this operator use? It sees nothing of the others. You can add folders later."
+        dialog = ask_folders("Add a machine: operator", text, self.glyphs, verb="Make the invitation", offers_all=True)
+        self.ask(dialog, lambda folders: self._open_invitation("operator", "", folders))
+
+    def _open_invitation(self, choice: str, replaced: str, folders: Sequence[str] = ()) -> None:
         from dfs_tui.nodes.invitation_dialog import InvitationDialog
         from dfs_tui.nodes.role_dialog import ROLES
 
@@ -78,7 +91,7 @@ class MachineActions(Controller):
         bridge = self.bridge
         terminal = self.app.terminal
         command = CoreCommand(
-            ("invite", "--role", role, *(("--can", can) if can else ())),
+            ("invite", "--role", role, *(("--can", can) if can else ()), *(f"--folder={each}" for each in folders)),
             sudo=role == "full" and terminal.is_system_node,
         )
         report = bridge.view.reference
@@ -95,13 +108,15 @@ class MachineActions(Controller):
             return
         dialog = InvitationDialog(
             role,
-            lambda: bridge.result_or_error(self._invite(bridge, role, can, command, replaced)),
+            lambda: bridge.result_or_error(self._invite(bridge, role, can, folders, command, replaced)),
             bridge,
             self.glyphs,
         )
         self.ask(dialog, lambda nodes: self._remove_replaced(nodes) if nodes else self.app.locking.do_lock())
 
-    async def _invite(self, bridge: Bridge, role: str, can: str, command: CoreCommand, replaced: str) -> Invitation:
+    async def _invite(
+        self, bridge: Bridge, role: str, can: str, folders: Sequence[str], command: CoreCommand, replaced: str
+    ) -> Invitation:
         """Make the invitation that `command` stands for. Raises SourceError if that fails."""
         from dfs_core.client.texts.invitation_text import join_command, who_can_join
         from dfs_tui.nodes.invitation import Invitation
@@ -115,7 +130,7 @@ class MachineActions(Controller):
         if command.sudo:
             invited = await self._invite_as_root(command)
         else:
-            invited = await _invite_as_client(bridge, role, can)
+            invited = await _invite_as_client(bridge, role, can, folders)
         return Invitation(
             line=invited.line,
             command=await asyncio.to_thread(join_command, role, Path(status.data_dir), "-", away_s),
@@ -159,10 +174,30 @@ class MachineActions(Controller):
         elif not operators:
             self.show_message("This cluster has no operators.")
         else:
-            items = [MenuItem(one.node, one.name, f"can {one.can}, {operator_history(one)}") for one in operators]
+            items = [
+                MenuItem(one.node, one.name, f"can {operator_rights(one)}, {operator_history(one)}")
+                for one in operators
+            ]
             by_id = {one.node: one for one in operators}
             menu = MenuDialog("Operators: choose one to remove it", items, self.glyphs)
             self.ask(menu, lambda node: self.remove_operator(by_id[node]))
+
+    def add_folders(self, operator: OperatorStatus) -> None:
+        """Ask for more folders for an operator that is limited to folders."""
+        from dfs_tui.nodes.folders_dialog import ask_folders
+
+        name = printable(operator.name)
+        text = f"{name} may use {printable(folder_list(operator.folders))}. To take a folder away, remove the operator."
+        dialog = ask_folders(f"Add folders for {name}", text, self.glyphs, verb="Add them", offers_all=False)
+        self.ask(dialog, lambda folders: self.run(self._add_folders(self.bridge, operator, folders), "add folders"))
+
+    async def _add_folders(self, bridge: Bridge, operator: OperatorStatus, folders: Sequence[str]) -> None:
+        adding = bridge.source.call(lambda client: client.add_operator_folders(operator.node, folders))
+        if error := await bridge.result_or_error(adding):
+            self.show_message(f"No folder was added: {error}", Level.ERROR)
+        else:
+            self.show_message(printable(f"{operator.name} may now use {folder_list(folders)} too."))
+            await list_operators(bridge)
 
     def remove_operator(self, operator: OperatorStatus, stolen: bool | None = None) -> None:
         """Offer to remove `operator`. If `stolen` is None, first ask whether somebody else may have its machine."""
@@ -175,9 +210,9 @@ class MachineActions(Controller):
         self.app.terminal.offer(f"Remove {operator.name}?", [text], remove_command(operator.node, stolen=stolen))
 
 
-async def _invite_as_client(bridge: Bridge, role: str, can: str) -> Invited:
+async def _invite_as_client(bridge: Bridge, role: str, can: str, folders: Sequence[str]) -> Invited:
     try:
-        return await bridge.source.call(lambda client: client.invite(role, can=can))
+        return await bridge.source.call(lambda client: client.invite(role, can=can, folders=folders))
     except SourceError as error:
         if not isinstance(error.__cause__, NotAllowed):
             raise

@@ -12,6 +12,7 @@ from dfs_core.client import DiskReport, LayoutPreviewed, NodeStatus, OperatorSta
 from dfs_core.client.texts.change_preview_text import Effect, changed_shares, effects_of
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.client.texts.theft_exposure import what_a_thief_gets
+from dfs_core.model.members.folder_limit import folder_list
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.state import ClusterView, ConnectionState
 from dfs_tui.key_names import KEY_OF
@@ -446,10 +447,15 @@ def operator_lines(operators: Sequence[OperatorStatus], max_lines: int) -> list[
         shown = operators[: free_lines - 1]  # the last line counts the rest
     for operator in shown:
         name = fmt.pad(fmt.printable(operator.name), width + 2)
-        lines.append(((name, ""), (f"{operator.can:<8}", "accent"), (operator_history(operator), "dim")))
+        lines.append(((name, ""), (f"{operator_rights(operator):<6}  ", "accent"), (operator_history(operator), "dim")))
     if omitted := len(operators) - len(shown):
         lines.append(cell(f"and {omitted} more; the menu ({KEY_OF['actions']}) lists them", "dim"))
     return lines
+
+
+def operator_rights(operator: OperatorStatus) -> str:
+    """Return an operator's permission, with the folders to which it is limited."""
+    return fmt.printable(f"{operator.can} in {folder_list(operator.folders)}" if operator.folders else operator.can)
 
 
 def operator_history(operator: OperatorStatus) -> str:

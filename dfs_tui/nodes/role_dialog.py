@@ -32,7 +32,7 @@ ROLES = {
     "operator": Role(
         "operator",
         "uses the cluster, and stores nothing",
-        "It may read, change and share all files, but destroy no history.",
+        "It may read, change and share the folders that you choose next, but destroy no history.",
         "operator",
     ),
     "manage": Role(
@@ -81,7 +81,8 @@ class RoleDialog(Dialog[str]):
         if self._uses_sudo and self._role == "full":
             lines.append("Only root may invite it: sudo may ask for your password.")
         lines.append(cell("To replace a machine, add the new one, then remove the old one.", "dim"))
-        buttons = self.buttons([("enter", "Make the invitation"), ("up down", "Choose"), ("esc", "Cancel")])
+        step = "Choose its folders" if self._role == "operator" else "Make the invitation"
+        buttons = self.buttons([("enter", step), ("up down", "Choose"), ("esc", "Cancel")])
         self._below.set_lines([*lines, "", buttons])
 
     def _choice_line(self, name: str) -> Cell:

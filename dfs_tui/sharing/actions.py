@@ -70,6 +70,17 @@ class AccessActions(Controller):
             self.app.access.poll_now()
         return created
 
+    def can_add_folders(self) -> bool:
+        row = self.app.main_widget(GatewaysPane, "#gateways").selected()
+        return isinstance(row, OperatorStatus) and bool(row.folders)
+
+    def do_add_folders(self) -> None:
+        row = self.app.main_widget(GatewaysPane, "#gateways").selected()
+        if isinstance(row, OperatorStatus) and row.folders:
+            self.app.machines.add_folders(row)
+        else:
+            self.show_message("Select an operator that is limited to folders.", Level.WARNING)
+
     def can_resume_link(self) -> bool:
         row = self.app.main_widget(GatewaysPane, "#gateways").selected()
         return isinstance(row, LinkEntry) and row.resumable
@@ -273,5 +284,7 @@ async def list_access(bridge: Bridge) -> None:
 
 
 async def _keys_and_links(client: Client) -> AccessListed:
+    if client.is_limited:  # it may not know the access keys, and has links only if it may store
+        return AccessListed((), tuple(await client.list_links()) if client.permission == "store" else ())
     keys = tuple(await client.list_access())
     return AccessListed(keys, tuple(await client.list_links()))

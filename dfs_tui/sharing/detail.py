@@ -8,6 +8,7 @@ from contextlib import suppress
 from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus, PeerStatus, SharedAddress
 from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.client.texts.shared_address_text import gateway_warnings
+from dfs_core.model.members.folder_limit import folder_list
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.sharing.state import Gateway, Grant
 from dfs_tui.widgets import format as fmt
@@ -27,7 +28,8 @@ def selected_section(row: Gateway | Grant | None, width: int) -> Section:
         case LinkEntry():
             return _section("Selected Link", _link_fields(row), width)
         case OperatorStatus():
-            fields = [("name", row.name), ("may", row.can), ("invited", f"by {row.invited_by}"), ("id", row.node)]
+            may = f"{row.can} in {folder_list(row.folders)}" if row.folders else row.can
+            fields = [("name", row.name), ("may", may), ("invited", f"by {row.invited_by}"), ("id", row.node)]
             return _section("Selected Operator", fields, width)
     return _section("Selected Access key", _key_fields(row), width)
 

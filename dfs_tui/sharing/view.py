@@ -13,6 +13,7 @@ from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus
 from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.client.texts.link_issuers import is_issuer, link_name
 from dfs_core.client.texts.shared_address_text import holder_text
+from dfs_core.model.members.folder_limit import folder_list
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.key_names import KEY_OF
@@ -91,7 +92,7 @@ def _operator_cells(operator: OperatorStatus) -> Row:
         "name": cell(fmt.printable(operator.name), "strong"),
         "kind": cell("operator"),
         "rights": cell(fmt.printable(operator.can), "" if operator.can == "read" else "accent"),
-        "bucket": cell("all", "dim"),
+        "bucket": cell(fmt.printable(folder_list(operator.folders))) if operator.folders else cell("all", "dim"),
         "id": cell(fmt.short_id(operator.node)),
     }
 

@@ -22,6 +22,7 @@ from textual.worker import Worker
 
 from dfs_core.client import FileUnusable, IfExists, KeyEntry
 from dfs_core.client.exclusions.excludes import Excluded
+from dfs_core.model.members.folder_limit import FolderLimit
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller, TaskOrigin
 from dfs_tui.cluster.events import FinishedCleared
@@ -95,8 +96,13 @@ class TransferActions(Controller):
         if why_not := self.why_not_store():
             self.show_message(why_not, Level.WARNING)
             return
-        folder = folder or self.app.folders.current
+        folder = folder or self._permitted_folder(self.app.folders.current)
         self.ask(self._store_dialog(paths, folder, excluded, self.bridge.keys.entries), self._store)
+
+    def _permitted_folder(self, folder: str) -> str:
+        """Return `folder`, or if it is above the folders of a limited operator, the first of them below it."""
+        report = self.bridge.view.reference
+        return next(iter(FolderLimit(report.limited_to if report else ()).beginning_with(folder)), folder)
 
     def _store_dialog(
         self, paths: Sequence[str], folder: str, excluded: Excluded, existing: Mapping[str, KeyRow], warning: str = ""

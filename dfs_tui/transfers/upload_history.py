@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dfs_core.client.connections.paged_listing import pages
+from dfs_core.client.connections.read_scope import own_folders_only
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, KeyEntry, StoreSettled
@@ -65,7 +66,8 @@ class UploadHistory(msgspec.Struct):
 
     async def begin(self, client: Client) -> None:
         """Note the cluster's newest version number."""
-        await client.page_keys(limit=1)  # makes the node catch up
+        with own_folders_only():
+            await client.page_keys(limit=1)  # makes the node catch up
         self.begun_version = await client.sync_checkpoint(_CHECKPOINT_ID, advance=True)
 
     async def settle(self, client: Client, settled: Callable[[str, StoreSettled], None]) -> None:

@@ -152,6 +152,8 @@ async def test_a_removal_that_would_be_refused_offers_the_remedy_or_force(own_wo
 async def test_the_other_roles_join(own_world, steps, role):
     async with dashboard_of(own_world.node) as drive:
         await drive.press("A", *["down"] * steps, "enter")
+        if steps == 3:
+            await drive.press("enter", "*", "enter")  # the empty field makes no invitation
         assert f"Add a machine: {role}" in drive.text
         await use(own_world, await copied_invitation(drive), "attic")
         if role != "operator":

@@ -22,17 +22,18 @@ _LOG = ("leader", "term", "commit_index", "applied_index", "voters", "versions_l
 _HEALTH = ("health", "health_age_s", "copies", "wanted_copies", "durable_copies", "most_copies")
 _COUNTS = ("copies_found", "under_chunks", "under_bytes", "absent_chunks", "lost_chunks")
 _TOTALS = ("keys", "versions", "logical_bytes", "chunks", "bytes", "capacity", "free", "room", "data")
+_TRAFFIC = ("stored_bytes", "served_bytes")
 # A client fails over to other nodes, and makes links to their drives.
 _PEER = ("node", "name", "role", "version", "addresses", "gateways", "drives", "address_state", "voter", "leader")
-_PEER_STATE = ("member_state", "liveness", "seen_s", "rtt_ms", "up_s", "applied", "joining", "too_old")
-_PEER_TOTALS = ("chunks", "bytes", "capacity", "free", "full")
+_PEER_STATE = ("member_state", "liveness", "seen_s", "rtt_ms", "up_s", "applied", "joining", "too_old", "storage")
+_PEER_TOTALS = ("chunks", "bytes", "capacity", "free", "full", "load")
 _REPORT = ("state", "term", "number", "chunks", "bytes", "uncounted_buckets", "most_copies")
 
 
 def narrowed_status(status: NodeStatus, limit: FolderLimit) -> NodeStatus:
     moves = (move for move in status.unfinished_moves if limit.overlaps(move.source) or limit.overlaps(move.target))
     return replace(
-        _with_only(status, (*_NODE, *_LOG, *_HEALTH, *_COUNTS, *_TOTALS)),
+        _with_only(status, (*_NODE, *_LOG, *_HEALTH, *_COUNTS, *_TOTALS, *_TRAFFIC)),
         peers=[narrowed_peer(peer) for peer in status.peers],
         unfinished_moves=[_narrowed_move(move, limit) for move in moves],
         limited_to=limit.folders,
