@@ -159,6 +159,8 @@ class ToDoDialog(ListDialog[Item]):
         for step in self._next_steps():
             self._rows[step.problem.kind] = ToDoRow(step.problem, ())
         empty = "There is nothing to do." if is_live else "The problems are unknown until a node answers."
+        if (report := view_model.view.reference) is not None and report.limited_to:
+            empty = "Only the cluster's owner sees its problems."
         cells = partial(self._cells, wall_s=view_model.wall_s)
         self.table.set_rows(list(self._rows), cells, empty=[cell(empty, "dim")])
         note = view_model.age_note

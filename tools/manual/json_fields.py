@@ -221,6 +221,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "lock_obstacles": "why the cluster lock is not offered (fields in a separate table); null on a vault",
         "shared_address": "as printed by `shared-address --json`; empty on a vault",
         "cluster_lock": "the state of the cluster lock; `none` on a vault",
+        "limited_to": "for an operator that is limited to folders, these folders; it gets most other fields empty",
         "node": "id of the responding node",
         "cluster": "id of the node's cluster",
         "name": "name of the node",
@@ -496,6 +497,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "can": "the operator's permission: `read`, `store` or `manage`",
         "seen_s": "seconds since the operator's last request to any node; -1 if none is known",
         "too_old": "whether the operator's release was too old when it last tried to connect",
+        "folders": "the folders to which the operator is limited; empty if it may use all, and on a vault",
     },
     Invited: {
         "line": "the invitation; keep it secret until it is used",

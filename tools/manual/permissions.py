@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections import defaultdict
 from pathlib import Path
 from typing import Any, cast
@@ -13,6 +14,7 @@ from dfs_core.gateway.s3.operation_table import ACTIONS, OBJECT
 from dfs_core.gateway.s3.policy import ACTION_NAMES, VERSIONED
 from dfs_core.gateway.s3.request import GrantedAccess, S3Request
 from dfs_core.model.members.member import PERMISSIONS
+from dfs_core.server.folder_limits.request_table import REQUESTS
 
 PLACE = Path(__file__).parents[2] / "docs/reference/permissions.md"
 INTRODUCTION = """# Permissions
@@ -91,6 +93,14 @@ a mail receiver could run a command.
 | sender | messages |
 |---|---|
 """
+LIMITED = """
+### Limited operators
+
+An operator that is [limited to folders](../setting-up.md#limiting-an-operator-to-folders) may send only these requests,
+as far as its permission allows, and only with paths in its folders:
+
+{}.
+"""
 LIMITS = ({"can": "objects"}, {"read_only": True}, {"prefix": "a/"}, {"can": "add"}, {"can": "write-only"})
 
 
@@ -134,4 +144,5 @@ def document() -> str:
     first = [f"`local`, operator with `{permission}`" for permission in PERMISSIONS]
     groups = [*first, *sorted(senders.keys() - set(first))]
     rows = [f"| {who} | {', '.join(f'`{tag}`' for tag in sorted(senders[who]))} |\n" for who in groups]
-    return INTRODUCTION + "".join(rows_of(*each) for each in ACTIONS) + MESSAGES + "".join(rows)
+    limited = LIMITED.format(textwrap.fill(", ".join(sorted(f"`{tag_of(each)}`" for each in REQUESTS)), 120))
+    return INTRODUCTION + "".join(rows_of(*each) for each in ACTIONS) + MESSAGES + "".join(rows) + limited

@@ -107,11 +107,13 @@ class RenameSearch:
     async def has_left_for_other_folder(self, history: Sequence[KeyEntry], *, may_search: bool) -> bool:
         """Return whether the removed file with this `history` has the same path in another folder now.
 
-        Without `may_search`, only a move counts, and no copy.
+        Without `may_search`, only a move counts, and no copy. For a limited operator, a doubt counts too.
         """
         removal = history[0]
         if removal.renamed_to:
             return removal.renamed_to == ELSEWHERE or bool(self._folder_of(removal.renamed_to, removal.key))
+        if self._client.is_limited:  # it cannot search the other folders, so a copy may be there
+            return True
         if not may_search:
             return False
         found = await self._client.page_found(removal.key[len(self._key) :])

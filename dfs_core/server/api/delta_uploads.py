@@ -7,9 +7,9 @@ A rebuilt file goes through the same writer as any other, even if all of it come
 reservations and the write quorum therefore apply as usual, and storing a file again restores its missing copies. If a
 base cannot be read, the upload is refused with BASE_UNUSABLE, and the client sends the whole file.
 
-Bases are looked up in the whole cluster. That reveals nothing, because every client that may store may also read all
-keys. If clients ever get narrower rights, these handlers must apply them. S3 access keys, which can be write-only, do
-not get here: they are not clients of a node, and a gateway is a local client, which sends whole files.
+Bases are looked up in the whole cluster. For an operator that is limited to folders, `server/folder_limits/` takes out
+those that it may not read. S3 access keys, which can be write-only, do not get here: they are not clients of a node,
+and a gateway is a local client, which sends whole files.
 """
 
 from __future__ import annotations

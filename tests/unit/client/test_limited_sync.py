@@ -12,7 +12,18 @@ from tests.support.virtual_time import advance, advance_until
 from .conftest import on_disk, write
 from .test_folder_sync import BOTH, synchronise_key
 from .test_given_up_files import content, remove_and_give_up
-from .test_renamed_folder import NEW, OLD, by_command, file_by_file, follow, is_same, stored, synced, waits
+from .test_renamed_folder import (
+    NEW,
+    OLD,
+    by_command,
+    by_copy_and_deletion,
+    file_by_file,
+    follow,
+    is_same,
+    stored,
+    synced,
+    waits,
+)
 
 
 @pytest_asyncio.fixture(loop_scope="module")
@@ -54,6 +65,14 @@ async def test_a_folder_that_is_renamed_waits_until_it_may_follow(world, machine
         await follow(machine)
         await advance_until(machine.state, is_same)
     assert on_disk(folder) == await stored(world, NEW) == files and not await stored(world, OLD)
+
+
+async def test_a_folder_that_an_s3_client_renames_file_by_file_asks_too(world, machine, reach, folder):
+    files = await synced(machine, folder, ["a", "b", "c"], reach=reach)
+    async with machine.running(is_same):
+        await by_copy_and_deletion(world, None)
+        await advance_until(machine.state, waits)
+    assert on_disk(folder) == files
 
 
 async def test_a_file_that_is_taken_out_does_not_come_back(world, laptop, folder):
