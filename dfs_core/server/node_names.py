@@ -225,6 +225,7 @@ class NamesApi:
         """`broadcast(record)` sends a name record to all peers."""
         self._peers = context.peers
         self._events = context.events
+        self._changes = context.changes
         self._identity = identity
         self._names = names
         self._state = state
@@ -265,6 +266,7 @@ class NamesApi:
         await asyncio.to_thread(choose_name, self._state, name, self._configured)
         self._names.sign_own(self._identity, name, self._boot)
         self._broadcast(self._names.own)
+        self._changes.notify()  # a leader then records the name in the catalog
         self._events.record("info", f"{before} was renamed to {name}")
 
 

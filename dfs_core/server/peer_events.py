@@ -142,7 +142,6 @@ class PeerEvents:
     def broadcast_name(self, record: bytes) -> None:
         """Save the signed name of a new member, or a new name of this node, and send it to all peers."""
         self.records.on_name_records([record])
-        self.context.changes.notify()
         for node in self.context.peers.alive():
             self.context.peers.notify(node, ShareAddresses([], [record]))
 
