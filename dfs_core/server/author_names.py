@@ -11,6 +11,7 @@ from dfs_core.encoding.commands import NameAuthor
 from dfs_core.model.copies.layout import LEVEL_AUTHORS
 from dfs_core.model.history.authors import access_key_author
 from dfs_core.model.ids import NodeId
+from dfs_core.model.members.member import Member
 from dfs_core.model.members.node_names import ID_SUFFIX_HEX
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.node_names import NameRegistry
@@ -28,20 +29,25 @@ class AuthorNames:
             return name
         return self._members.label(NodeId(author)) if author else ""  # the table is missing, or a moment behind
 
-    def next_change(self) -> NameAuthor | None:
-        """Return the command for a member whose name the table lacks, or None if the table is current."""
+    def unrecorded(self) -> list[NameAuthor]:
+        """Return a command for each member whose present name the table lacks."""
         if self._applier.level < LEVEL_AUTHORS:
-            return None
+            return []
         recorded = self._applier.author_names
+        commands = []
         for member in self._context.members.layout.members:
-            node = member.node
-            if member.role == "vault" or (node.digest in recorded and not member.listed):
-                continue
-            name = self._members.label(node) if member.listed else self._members.labels_among([node])[str(node)]
-            if name == node.short:  # this node has not learned its name
-                continue
-            if access_key_author(name) in recorded:  # a machine chooses its own name, and must not pass for the key
-                name = f"{name}-{str(node)[:ID_SUFFIX_HEX]}"
-            if name != recorded.get(node.digest):
-                return NameAuthor(self._context.token(16), node.digest, name)
-        return None
+            author = member.node.digest
+            is_final = author in recorded and not member.listed
+            name = "" if is_final or member.role == "vault" else self._name_to_record(member)
+            if name and name != recorded.get(author):
+                commands.append(NameAuthor(self._context.token(16), author, name))
+        return commands
+
+    def _name_to_record(self, member: Member) -> str:
+        """Return the member's name as an author, or "" if this node has not learned its name."""
+        node = member.node
+        name = self._members.label(node) if member.listed else self._members.labels_among([node])[str(node)]
+        if name == node.short:
+            return ""
+        is_of_key = access_key_author(name) in self._applier.author_names  # a machine must not pass for that key
+        return f"{name}-{str(node)[:ID_SUFFIX_HEX]}" if is_of_key else name

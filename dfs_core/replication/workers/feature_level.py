@@ -38,12 +38,12 @@ class FeatureLevelWorker:
     name = "level"
 
     def __init__(
-        self, context: FullContext, applier: Applier, links: LinkReader, next_name: Callable[[], NameAuthor | None]
+        self, context: FullContext, applier: Applier, links: LinkReader, names: Callable[[], list[NameAuthor]]
     ) -> None:
-        """`next_name()` returns the command for a member whose name the catalog lacks."""
+        """`names()` returns the commands for the members whose names the catalog lacks."""
         self._context, self._consensus, self._applier = context, context.consensus, applier
         self._links = links
-        self._next_name = next_name
+        self._names = names
         self._watch = context.watch(CHECK_INTERVAL_S)
         self.stats = WorkerStats()
 
@@ -56,10 +56,11 @@ class FeatureLevelWorker:
         if not self._consensus.leads:
             return False
         await reach_base_level(self._context, self._applier)
+        if names := self._names():
+            await self._consensus.propose_all(names)
         layout = await asyncio.to_thread(self._context.catalog.layout)
         proposed = (
             self._raise(layout)
-            or self._next_name()
             or await self._place_groups(layout)
             or await self._place_on_vaults(layout)
             or await self._track_link()

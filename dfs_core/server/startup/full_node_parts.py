@@ -440,7 +440,7 @@ def _build_upkeep_parts(
     drill = _build_drill(replica, local, chunk_service) if is_real else None
     returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
     links, authors = LinkReader(context, files.reader.secrets), AuthorNames(context, replica.applier, local.info.names)
-    level_worker = FeatureLevelWorker(context, replica.applier, links, authors.next_change)
+    level_worker = FeatureLevelWorker(context, replica.applier, links, authors.unrecorded)
     audit = AuditService(
         context,
         chunk_service=chunk_service,
