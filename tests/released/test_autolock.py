@@ -41,11 +41,15 @@ def test_snapshots_pass_between_nodes_with_and_without_autolock(tmp_path, releas
         return "installed a catalog snapshot" in "".join(cluster.log_tail(name, 1000))
 
     try:
-        asyncio.run(cluster.up(1, base_port=draw_base_port()))
+        asyncio.run(LocalCluster(cluster.root, environment=of_n2).up(1, base_port=draw_base_port()))
         on("n1", "put", "-", "--key", "file", given=b"content")
         on("n1", "put", "-", "--key", "purged", given=b"erasing it shortens the log")
         on("n1", "rm", "--purge", "--yes", "purged")
         on("n1", "free", "--yes")
+        if release == LAST_RELEASE:  # n2 can join only as long as another node is not upgraded
+            line = on("n1", "invite", "--role", "vault").decode().strip()
+            Cli(tmp_path, of_n2).ok("join", line, "--data-dir", tmp_path / "vault", "--listen", "127.0.0.1:0")
+            asyncio.run(cluster.restart("n1"))
         sheet = on("n1", "recovery", "show")
         on("n1", "autolock", "on", "--yes", given=sheet)
         join(Cli(tmp_path, of_n2), "n2", "n1", "--no-autolock")

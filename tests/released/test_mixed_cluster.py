@@ -72,16 +72,19 @@ async def test_copies_are_made_and_deleted_under_a_leader_of_the_other_release(t
         async with clients_of(last, "n1") as (client,):
             await client.change_setting("chunk_bytes", CHUNK_BYTES_MIN)
             await client.store("file", Random(1).randbytes(20 * CHUNK_BYTES_MIN))
+        await (last if leader_is_new else new).add()  # an upgraded cluster would not admit the last release
         if leader_is_new:
-            await new.restart("n1")
-        await (last if leader_is_new else new).add()
+            for program, name in ((new, "n1"), (last, "n2")):  # a node that stops hands the leadership over
+                await program.restart(name)
+                await program.wait_ready()
         async with clients_of(new, "n1", "n2") as (leader, other):
-            await leader.change_setting("copies", 2)
             stored = (await leader.status()).chunks
-            status = await eventually(other.status, lambda status: status.chunks >= stored)
-            assert status.leader != status.node
+            await eventually(other.status, lambda status: status.chunks >= stored)
             await leader.change_setting("copies", 1)
             await eventually(other.status, lambda status: status.chunks < stored)
+            await leader.change_setting("copies", 2)
+            status = await eventually(other.status, lambda status: status.chunks >= stored)
+            assert status.leader != status.node
     finally:
         await new.down()
 

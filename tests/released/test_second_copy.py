@@ -21,7 +21,7 @@ def copies(nas):
     return json.loads(nas.ok("layout", "--json"))["copies"]
 
 
-def test_an_old_joiner_and_local_add_are_refused_without_a_trace_and_then_get_the_second_copy(tmp_path):
+def test_an_old_joiner_and_local_add_are_refused_without_a_trace_and_an_upgraded_joiner_gets_the_second_copy(tmp_path):
     nas, old, vault = Cli(tmp_path), cli_of("0.17.0", tmp_path), tmp_path / "vault"
     with local_cluster(nas, 1) as cluster:
         joining = ("join", invitation_with_one_copy(nas), "--data-dir", vault, "--listen", "127.0.0.1:0")
@@ -29,7 +29,8 @@ def test_an_old_joiner_and_local_add_are_refused_without_a_trace_and_then_get_th
         for refused in (old.run(*joining, "--capacity", "9M"), nas.run("local", "add", "--capacity", "9M")):
             assert refused.returncode and b"give the node --capacity" in refused.stderr, refused.stderr
         assert not vault.exists() and not (cluster.root / "n2").exists()
-        old.ok(*joining)
+        assert b"upgrade it first" in old.run(*joining).stderr
+        nas.ok(*joining)
         assert copies(nas) == 2
 
 
