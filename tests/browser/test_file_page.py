@@ -109,7 +109,9 @@ async def test_on_a_phone_a_file_is_uploaded_renamed_deleted_and_restored(world,
     await page.shows("This folder is empty")
     assert await contents(world) == {}
 
-    await page.click("Deleted files", "Restore renamed.txt")
+    await page.click("Deleted files")
+    await page.shows(f" by {key.name}")
+    await page.click("Restore renamed.txt")
     await page.shows("No deleted files")
     await page.click("Back to the files", "Actions for renamed.txt", "Download")
     assert await downloaded(tmp_path / "downloads/renamed.txt") == b"hello"
@@ -429,7 +431,9 @@ async def test_previews_follow_the_order_and_an_earlier_version_can_be_seen_and_
     await page.value("history.back()")
     await page.lists("1.png", "2.jpg", "10.wav", "11.pdf")
 
-    await page.click("Actions for 1.png", "Versions", "Preview", "Next")
+    await page.click("Actions for 1.png", "Versions")
+    await page.shows(f" by {(await world.client.status()).name}")
+    await page.click("Preview", "Next")
     await page.expect(PICTURE_WIDTH, 10)
     await page.click("Restore")
     await page.shows("Restored “1.png”")

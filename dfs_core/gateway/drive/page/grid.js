@@ -5,7 +5,7 @@ import { byId, icon, make } from "./elements.js";
 import { kindOf } from "./kinds.js";
 import { isFolder, parentOf, splitExtension } from "./paths.js";
 import { loadThumbnails, retryThumbnails } from "./thumbnails.js";
-import { counted, exactTimeText, printable, sizeText, timeText } from "./wording.js";
+import { byText, counted, exactTimeText, printable, sizeText, timeText } from "./wording.js";
 
 const SPARE_ROWS = 12; // before and after those on the screen
 const TILE_PIXELS = 170;
@@ -231,7 +231,7 @@ function makeRow(entry, index) {
     cell("name", make("a", { href: entry.link, title: label, "aria-label": spoken, draggable: "false" },
       above && make("span", { class: "above" }, above), make("span", { class: "stem" }, stem), extension && make("span", {}, extension))),
     cell("size", entry.files ? counted(entry.files, "file") : entry.size !== undefined && sizeText(entry.size)),
-    cell("time", entry.time && make("span", { title: exactTimeText(entry.time) }, timeText(entry.time))),
+    cell("time", entry.time && make("span", { title: exactTimeText(entry.time) + byText(entry) }, timeText(entry.time) + byText(entry))),
     cell("more", entry.isDeleted
       ? make("button", { class: "plain", "aria-label": `Restore ${label}` }, make("span", {}, "Restore"))
       : make("button", { class: "plain", "aria-label": `Actions for ${label}`, "aria-haspopup": "dialog" }, icon("more"))));

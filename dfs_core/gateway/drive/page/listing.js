@@ -14,7 +14,7 @@ import * as server from "./server.js";
 import { showRoom } from "./space.js";
 import { loadDeleted, loadFound } from "./subfolders.js";
 import { visit } from "./visit.js";
-import { counted, printable, quoted, sizeText, timeText, titleOf } from "./wording.js";
+import { byText, counted, printable, quoted, sizeText, timeText, titleOf } from "./wording.js";
 
 const TYPING_MS = 250;
 const BACK_PATIENCE_MS = 10_000; // only for a browser that does not go back at all; a busy one must not run into it
@@ -242,7 +242,7 @@ function showFile(entry, firstPath = entry.path) {
     detail: (file) => [
       printable(parentOf(file.label)),
       sizeText(file.size),
-      `${place.deleted ? "Deleted: " : ""}${timeText(file.time)}`,
+      `${place.deleted ? "Deleted: " : ""}${timeText(file.time)}${byText(file)}`,
     ].filter(Boolean).join(" · "),
     commands: (file) => commandsFor([file], place),
     onShow: (file) => {

@@ -124,7 +124,7 @@ export async function search(folder, text, signal) {
 /** Return a page of what was deleted below a folder, and the cursor of the `next`. With `text`, the single files that match. */
 export async function deleted(folder, text, cursor, signal) {
   const page = await send("GET", urlOf(folder, `trash=${cursor}&name=${encodeURIComponent(text)}`), { signal, read: "json" });
-  const entries = page.entries.map(({ path, version, files, size, deleted_ms: time }) => ({ path, version, files, size, time }));
+  const entries = page.entries.map(({ path, version, files, size, deleted_ms: time, author }) => ({ path, version, files, size, time, author }));
   return { entries: usable(entries, page), next: page.next };
 }
 
@@ -145,7 +145,7 @@ export const room = (folder) => json(urlOf(folder, "room"));
 
 export async function versions(path) {
   const found = await json(urlOf(path, "versions"));
-  return found.map(({ version, size, stored_ms: time, current }) => ({ path, version, size, time, current }));
+  return found.map(({ version, size, stored_ms: time, author, current }) => ({ path, version, size, time, author, current }));
 }
 
 /** Make a version the current one, in place of the file with `etag`. Without `etag`, the name must be free. */

@@ -4,7 +4,7 @@ import { buttonRow, notify, openDialog, report } from "./dialogs.js";
 import { button, iconButton, make } from "./elements.js";
 import { openPreview } from "./preview.js";
 import * as server from "./server.js";
-import { exactTimeText, quoted, sizeText } from "./wording.js";
+import { byText, exactTimeText, quoted, sizeText } from "./wording.js";
 
 /** Show the versions of a file. Return whether the user has restored one. */
 export async function showVersions(file, mayRestore) {
@@ -33,7 +33,7 @@ export async function showVersions(file, mayRestore) {
   const downloadOf = (version) => ({ label: "Download this version", icon: "download", run: () => server.download(version) });
   const restoreOf = (version) => mayRestore && !version.current &&
     { label: "Restore", icon: "restore", run: () => (restoring ??= restore(version)) };
-  const detail = (version) => `${version.current ? "Current version" : "Version"} of ${exactTimeText(version.time)}`;
+  const detail = (version) => `${version.current ? "Current version" : "Version"} of ${exactTimeText(version.time)}${byText(version)}`;
   const commands = (version) => [{ ...downloadOf(version), label: "Download" }, restoreOf(version)].filter(Boolean);
 
   function row(version, index, versions) {
@@ -41,7 +41,7 @@ export async function showVersions(file, mayRestore) {
     const restoration = restoreOf(version);
     return make("li", {},
       make("button", { class: "plain lines", title: "Preview", onclick },
-        make("span", {}, exactTimeText(version.time)), make("small", {}, sizeText(version.size))),
+        make("span", {}, exactTimeText(version.time)), make("small", {}, sizeText(version.size) + byText(version))),
       iconButton(downloadOf(version)),
       restoration ? button({ ...restoration, icon: undefined }) : version.current && make("span", { class: "badge" }, "Current"));
   }

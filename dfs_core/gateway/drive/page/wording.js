@@ -28,6 +28,9 @@ export function sizeText(bytes) {
   return `${bytes.toLocaleString(undefined, { minimumFractionDigits: digits, maximumFractionDigits: digits })} ${UNITS[unit]}`;
 }
 
+/** Return the words that name the author of a version or a deletion after its time, or "" if it has none. */
+export const byText = ({ author }) => (author ? ` by ${printable(author)}` : "");
+
 export function timeText(ms) {
   const time = new Date(ms);
   const day = new Date();
