@@ -68,6 +68,23 @@ async def test_ten_contents_outlast_fifteen_saves_a_rename_and_expiry(own_world,
             assert await client.retrieve(path) == b"content 6"
 
 
+@pytest.mark.slow
+async def test_each_content_names_who_saved_or_restored_it_and_not_who_changed_its_date(world, visitor, box):
+    anna, ben = [visitor(await world.client.create_access(name, bucket=box)) for name in ("anna", "ben")]
+
+    async def versions(folder):
+        return (await anna("GET", f"{folder}/doc", query="versions")).json
+
+    for style, steps in STYLES.items():
+        folder = f"{box}/{style}"
+        await anna("MKCOL", folder)
+        await save(anna, folder, STYLES["in place"], 1)
+        await save(ben, folder, steps, 2)
+        assert [each["author"] for each in await versions(folder)] == ["ben", "anna"], style
+    await ben("POST", f"{folder}/doc", query=f"restore={(await versions(folder))[1]['version']}")
+    assert [each["author"] for each in await versions(folder)] == ["ben", "ben"]
+
+
 @pytest.mark.parametrize("case", ["late", "other folder", "no successor"])
 async def test_an_ordinary_deletion_after_a_rename_goes_to_the_trash(world, dav, box, case):
     old = f"{box}/d/e/old" if case == "other folder" else f"{box}/old"
