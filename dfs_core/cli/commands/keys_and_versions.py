@@ -74,8 +74,6 @@ async def _show_folder(client: Client, folder: str, *, as_json: bool) -> int:
     if not await is_folder(client, check_key(folder)):
         raise KeyNotFound(folder)
     settings, (target,) = await summarize_settings(client, folder), (await client.copies(folder, sizes=False)).folders
-    if client.is_limited:  # the node hides the settings of buckets, so "none" could be false
-        settings = {}
     if as_json:
         out_json(settings, folder=f"{folder}/", copies=target.copies)
         return 0
@@ -84,6 +82,8 @@ async def _show_folder(client: Client, folder: str, *, as_json: bool) -> int:
         for name, phrases in settings.items()
         for number, phrase in enumerate(phrases or ["none"])
     ]
+    if client.is_limited:  # the node hides the settings of buckets, so "none" could be false
+        lines = []
     out_fields([("folder", f"{folder}/"), *lines, ("copies", str(target.copies))])
     return 0
 

@@ -116,8 +116,15 @@ class SyncClient:
     def peers(self) -> list[PeerStatus]: ...
     def operators(self) -> list[OperatorStatus]: ...
     def invite(
-        self, role: str = "full", expires_s: float = INVITATION_EXPIRES_S_DEFAULT, addresses: bool = True, can: str = ""
+        self,
+        role: str = "full",
+        expires_s: float = INVITATION_EXPIRES_S_DEFAULT,
+        addresses: bool = True,
+        can: str = "",
+        *,
+        folders: str | Iterable[str] = (),
     ) -> Invited: ...
+    def add_operator_folders(self, operator: str, folders: str | Iterable[str]) -> None: ...
     def remove_member(
         self, node: str, force: bool = False, *, on_progress: Callable[[str], None] | None = None
     ) -> None: ...

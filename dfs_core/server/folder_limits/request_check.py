@@ -33,7 +33,7 @@ class RequestCheck:
         return self._checked(self._request, row)
 
     def _checked(self, struct: Struct, row: Row) -> Struct:
-        changes = {}
+        changes: dict[str, object] = {}
         for name, use in row.items():
             value = getattr(struct, name)
             if use is Use.UNSET:
