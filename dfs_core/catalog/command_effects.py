@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.apply_files import PAGES_MAX
+from dfs_core.catalog.running_sum import RunningSum
 from dfs_core.catalog.schema import open_catalog
 from dfs_core.catalog.snapshot import read_state
 from dfs_core.db.connection import translate_errors
@@ -70,7 +71,7 @@ class EffectRecorder:
     the catalog cannot be read.
     """
 
-    def __init__(self, catalog: Path, applier: Applier, after: int) -> None:
+    def __init__(self, catalog: Path, applier: Applier, after: int, folder_entries: RunningSum) -> None:
         self._path, self._after = catalog, after
         self._reading = threading.Lock()  # a cancelled caller closes the recorder while its thread still runs
         self._effects = bytearray()
@@ -80,7 +81,7 @@ class EffectRecorder:
         try:
             with translate_errors(catalog):
                 self._connection.execute("BEGIN")
-                self.state = read_state(self._connection, catalog)
+                self.state = read_state(self._connection, catalog, folder_entries)
         except BaseException:
             self._connection.close()
             raise

@@ -25,8 +25,10 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.apply_cluster import keep_snapshot
 from dfs_core.catalog.apply_context import ApplyContext, Outcomes
 from dfs_core.catalog.apply_rollback import first_version_after_gap, skip_versions
+from dfs_core.catalog.folder_queries import count_upload_parts
 from dfs_core.catalog.log import LogStore, open_log_for_writing
 from dfs_core.catalog.query import count_deleted_versions, counter
+from dfs_core.catalog.running_sum import RunningSum
 from dfs_core.catalog.schema import References, Rows, check_rows, open_catalog, open_catalog_for_writing
 from dfs_core.catalog.untrusted_snapshot import add_checksums
 from dfs_core.db import portable
@@ -61,20 +63,26 @@ class CatalogState(SnapshotInfo):
 
     log_ms: int
     deleted: int  # `CatalogReader.deleted_versions`
+    files: int
 
 
-def catalog_state(path: Path) -> CatalogState:
-    """Read the state of a catalog, which may be in use. Raises StoreError if it cannot be read."""
+def catalog_state(path: Path, folder_entries: RunningSum) -> CatalogState:
+    """Read the state of a catalog, which may be in use. Raises StoreError if it cannot be read.
+
+    `folder_entries` is the running count of a `CatalogReader`, which saves reading them all for each snapshot.
+    """
     with closing(open_catalog(path)) as connection, translate_errors(path), snapshot(connection):
-        return read_state(connection, path)
+        return read_state(connection, path, folder_entries)
 
 
-def read_state(connection: SqliteConnection, path: Path) -> CatalogState:
+def read_state(connection: SqliteConnection, path: Path, folder_entries: RunningSum) -> CatalogState:
     """Return the state of the catalog at `path` within the caller's transaction."""
     info = _read_info(connection, path)
     size_bytes = page_usage(connection, path).used_bytes
     log_ms, deleted = counter(connection, "log_ms"), count_deleted_versions(connection)
-    return CatalogState(info.index, info.term, info.digest, size_bytes, log_ms, deleted)
+    upload_parts, _ = count_upload_parts(connection)
+    files = counter(connection, "keys") - folder_entries.of(connection, deleted) - upload_parts
+    return CatalogState(info.index, info.term, info.digest, size_bytes, log_ms, deleted, files)
 
 
 def write_snapshot(catalog: Path, target: Path) -> SnapshotInfo:

@@ -8,7 +8,7 @@ the recovery sheet are enough to restore the catalog.
     root, before sealing    msgpack map: format 1, taken_at, term, size, chunk_bytes, hash (BLAKE3 of the file),
                             epoch, pages: [addresses, page as in `model.content.manifest`] each,
                             spares: [address, secret, length] of each parity chunk, group: chunks per parity chunk,
-                            taken_ms: the creation time, by the creating node's clock
+                            taken_ms: the creation time, by the creating node's clock, files: their current number
 
 From feature level 10 on, a root may have format 3. Its chunks then hold a segment of the log (`snapshot_segments.py`).
 The further field `base` has the root of a whole snapshot, and `segments` has those of the segments in between. `hash`
@@ -85,6 +85,7 @@ class RootChunk(msgspec.Struct, frozen=True, omit_defaults=True):
     segments: list[RootChunk] = []  # between the base and its own segment, oldest first
     effects: bytes = b""  # of the commands in its own segment
     reverted: list[RecordedVersion] = []
+    files: int = 0  # the number of current files; releases before 0.18.0 do not state it
 
     def chunks(self) -> list[tuple[Page, ChunkRef]]:
         """Return the snapshot's chunks in order, each with its manifest page. Raises InvalidInput if a page is

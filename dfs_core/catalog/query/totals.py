@@ -47,7 +47,7 @@ class TotalQueries(ConnectionPool):
     """The queries of `CatalogReader` that count and measure."""
 
     def __init__(self, path: Path | str) -> None:
-        self._folder_entries = folder_entry_count()
+        self.folder_entries = folder_entry_count()
         self._repeated = physical_size.repeated_by_renames()
         super().__init__(path)
 
@@ -55,7 +55,7 @@ class TotalQueries(ConnectionPool):
         """Return the catalog's totals. They come from counters; only the parts of uploads have to be scanned."""
         with self._borrowed() as connection:
             counters: dict[str, int] = dict(connection.execute("SELECT name, value FROM counter"))
-            folder_entries = self._folder_entries.of(connection, count_deleted_versions(connection))
+            folder_entries = self.folder_entries.of(connection, count_deleted_versions(connection))
             parts, hidden_bytes = count_upload_parts(connection)
         return Counts(
             keys=counters.get("keys", 0),

@@ -17,6 +17,7 @@ import msgspec
 
 from dfs_core.autolock.encrypted_file import BinaryFile, open_private
 from dfs_core.catalog.query import ClusterInfo, KeptSnapshot
+from dfs_core.catalog.running_sum import RunningSum
 from dfs_core.catalog.snapshot import CatalogState, catalog_state, write_snapshot
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import ROOT_BYTES_MAX, ROOT_OVERHEAD_BYTES, SnapshotPointer, seal_root
@@ -99,7 +100,7 @@ class _SnapshotFileSource:
         return await asyncio.to_thread(self._file.readinto, buffer)
 
 
-def _write_copy(catalog: Path, size_bytes: int, target: Path) -> CatalogState:
+def _write_copy(catalog: Path, size_bytes: int, target: Path, folder_entries: RunningSum) -> CatalogState:
     """Write a snapshot of `catalog` to `target`. Raises StoreFull if it would use the space for deletions."""
     with translate_os_errors(catalog):
         free_bytes = shutil.disk_usage(catalog.parent).free
@@ -107,7 +108,7 @@ def _write_copy(catalog: Path, size_bytes: int, target: Path) -> CatalogState:
         problem = f"the disk of {catalog.parent} has no room for a copy of the catalog ({format_size(size_bytes)})"
         raise StoreFull(explained(problem, MAKE_SPACE()))
     written = write_snapshot(catalog, target)
-    return replace(catalog_state(target), size_bytes=written.size_bytes)
+    return replace(catalog_state(target, folder_entries), size_bytes=written.size_bytes)
 
 
 class SnapshotMaker:
@@ -138,13 +139,14 @@ class SnapshotMaker:
         """
         async with self._one_at_a_time:
             catalog, temp_path = self._data_dir / "catalog.sqlite", self._data_dir / "tmp" / _TEMP_NAME
+            folder_entries = self._catalog.folder_entries
             try:
-                state = await asyncio.to_thread(catalog_state, catalog)
+                state = await asyncio.to_thread(catalog_state, catalog, folder_entries)
                 request = WriteRequest(SNAPSHOT_KEY, VersionId(self._token(VersionId.size)), state.size_bytes, 0, 0)
                 epoch, needed = self._writer.epoch, self._writer.write_quorum(request)
                 segment = await self._segments.write(catalog, state, temp_path, self._secrets(), epoch, needed)
                 if segment is None:
-                    state = await asyncio.to_thread(_write_copy, catalog, state.size_bytes, temp_path)
+                    state = await asyncio.to_thread(_write_copy, catalog, state.size_bytes, temp_path, folder_entries)
                 else:
                     state = segment.state
                 with await asyncio.to_thread(open_private, temp_path, "rb") as file:
@@ -194,6 +196,7 @@ class SnapshotMaker:
                 segments=segment.earlier if segment else [],
                 effects=segment.effects if segment else b"",
                 reverted=segment.reverted if segment else [],
+                files=info.files,
             )
             sealed = seal_root(
                 _encoded(root), secrets=self._secrets(), epoch=epoch, cluster=self._cluster, number=number

@@ -125,7 +125,9 @@ class SegmentMaker:
             allowed -= sum(each.stored_bytes() for each in earlier)
             after = [base, *earlier][-1].taken_at
             repeated = await self._stored_entries(root, after) if after < root.taken_at else []
-            recorder = await asyncio.to_thread(EffectRecorder, catalog, self._applier, after)
+            recorder = await asyncio.to_thread(
+                EffectRecorder, catalog, self._applier, after, self._catalog.folder_entries
+            )
             try:
                 with await asyncio.to_thread(open_private, target, "wb") as file:
                     if not await self._fill(file, recorder, repeated, root.taken_at, allowed):

@@ -72,6 +72,7 @@ class VaultSnapshot:
     is_dated: bool = True  # otherwise its own time is missing or impossible, and `taken_ms` is that of its arrival
     claimed_ms: int = 0  # its own time, even if that is impossible
     arrived_by_ms: int = 0  # the latest time at which it can have arrived, by the vault's running time; 0 if unknown
+    claimed_files: int = 0  # the number of files that its root states, which can be forged; 0 if unknown
 
     def had_arrived(self, at_ms: int) -> bool:
         """Return whether it was on a vault at `at_ms`, even if that vault's clock is wrong.
@@ -504,6 +505,7 @@ def _snapshot_of(arrival: Arrival, number: int, epoch: int, content: RootChunk, 
         is_dated=is_dated,
         claimed_ms=content.taken_ms,
         arrived_by_ms=arrived_by_ms,
+        claimed_files=content.files,
     )
 
 

@@ -9,6 +9,7 @@ from msgspec.structs import asdict, replace
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.command_effects import Effect, EffectRecorder, RecordedVersion
+from dfs_core.catalog.folder_queries import folder_entry_count
 from dfs_core.catalog.snapshot import write_snapshot
 from dfs_core.encoding.commands import CommitLocked, EndVersion, Expire, LockVersion, MarkRemoved, PurgePlanned
 from dfs_core.util.zstd import zstd
@@ -22,7 +23,7 @@ CURRENT = (
 
 def recorded(ledger, after, applier=None):
     """Return the effects and the reverted versions of the entries after the log index `after`."""
-    with closing(EffectRecorder(ledger.path, applier or ledger.applier, after)) as recorder:
+    with closing(EffectRecorder(ledger.path, applier or ledger.applier, after, folder_entry_count())) as recorder:
         assert recorder.add(ledger.entries[after:])
     effects, reverted = recorder.record()
     return zstd.decompress(effects), reverted

@@ -13,10 +13,13 @@ from msgspec.structs import replace
 from dfs_core.autolock.disk_key import using_key
 from dfs_core.catalog.untrusted_snapshot import totals
 from dfs_core.client import Client
+from dfs_core.client.filename_key_mapping import folder_key
+from dfs_core.client.tree import FOLDER_MODE
+from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address
 from dfs_core.replication.snapshot_content import open_snapshot_root
-from dfs_core.replication.workers import snapshot_base
+from dfs_core.replication.workers import catalog_snapshots, snapshot_base
 from dfs_core.server.recovery import snapshot_unpacker
 from dfs_core.server.recovery.restore import drill, rescue_catalog, restore
 from dfs_core.server.recovery.snapshot_unpacker import SPARE_BYTES, SnapshotUnpacker
@@ -111,6 +114,41 @@ async def test_an_ordinary_fire_fetches_one_of_several_bases_and_shows_progress(
     assert {fetched[address] for root in earlier for address in set(addresses(root)) - set(addresses(base))} == {0}
     total = sum(part.stored_bytes() for part in (base, *newest.segments, newest))
     assert shown[0] < shown[-1] == (total, total)
+
+
+async def test_an_ordinary_fire_fetches_one_catalog_although_several_were_stored_after_the_last_file(cluster, fetched):
+    await next_root(cluster, "last letter")
+    async with Client.connect(str(cluster.full.ready_line["control"])) as client:
+        await client.remove("notes/1", purge=True)
+        await next_root(cluster, whole=True)
+        await client.rotate_secret()
+    cluster.sheet = RecoverySheet(cluster.sheet.cluster, cluster.full.full.recovery.keyring.secrets)
+    await next_root(cluster, whole=True)
+    newest = await next_root(cluster, whole=True)
+    found = await restored(cluster)
+    assert (newest.files, found.keys, found.removed_later, found.removal_unchecked) == (71, 71, 0, "")
+    fetched_bytes = sum(times * len(cluster.vault_chunks[address]) for address, times in fetched.items())
+    assert 0.9 < fetched_bytes / newest.size < 1.2
+
+
+@pytest.mark.parametrize(
+    ("stated", "removed", "undone"),
+    [("true", 7, 0), ("true", 8, 8), ("missing", 8, 8), ("too high", 7, 0)],
+)
+async def test_only_the_removal_of_over_a_tenth_is_undone_whatever_number_of_files_a_root_states(
+    cluster, monkeypatch, stated, removed, undone
+):
+    files, encoded = {"true": 72, "missing": 0, "too high": 1000}[stated], catalog_snapshots._encoded
+    if stated != "true":
+        monkeypatch.setattr(catalog_snapshots, "_encoded", lambda root: encoded(replace(root, files=files)))
+    async with Client.connect(str(cluster.full.ready_line["control"])) as client:
+        await client.store(folder_key("empty"), b"", mode=FOLDER_MODE)
+        before = await next_root(cluster, "last letter")
+        for number in range(removed):
+            await client.remove(f"notes/{number}")
+    await next_root(cluster, whole=True)
+    assert (await restored(cluster)).removed_later == undone
+    assert before.files == files
 
 
 async def test_a_mass_removal_between_two_sampled_snapshots_is_undone(cluster, fetched):
