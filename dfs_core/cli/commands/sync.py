@@ -47,6 +47,7 @@ from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.texts.change_preview_text import SYNC_ACTION_WORDS
 from dfs_core.errors import NoMajority, NotEnoughCopies, Unconfirmed
 from dfs_core.util.format import counted, escaped, format_size
+from dfs_core.util.malloc import use_one_heap
 
 _REPEAT_PROBLEM_S = 3600.0  # with --watch, the same problem is reported at most this often
 
@@ -139,6 +140,7 @@ def sync(
     options = options._replace(returned="delete" if delete_returned else "upload" if yes else "ask")
     report = SyncReport(key.rstrip("/"), options, as_json=as_json, watch=watch)
     path = str(folder.absolute())
+    use_one_heap()  # or each thread would keep the memory of its largest batch
 
     async def run(client: Client, options: SyncOptions) -> int:
         await refuse_marked_folder(client, key)

@@ -81,6 +81,11 @@ class _FullTransferWatcher(FullWatcher[_TransferWatcher]):
     def moved(self, count: int) -> None:
         self._watcher.moved(count)
 
+    async def catch_up(self) -> None:
+        """Wait while a watcher in the chain has too many reports to work off, because a report itself cannot wait."""
+        if isinstance(self._watcher, _FullTransferWatcher):
+            await self._watcher.catch_up()
+
 
 class FullStoreWatcher(_FullTransferWatcher[StoreWatcher]):
     """Passes on all reports of an upload."""

@@ -287,13 +287,14 @@ class SyncBase:
         self._state_file.write((update, agreed), (_ADD_INODES, _inode_rows(entries)))
 
     def versions(self, keys: Collection[str]) -> dict[str, int]:
-        """Return the recorded version numbers of `keys`, and of the keys that sort between them.
+        """Return the recorded version numbers of `keys`.
 
         An entry that only records a question about the removal of a file does not count.
         """
         query = f"SELECT key, abs(version) FROM agreed WHERE key BETWEEN ? AND ? AND ctime_ns != {NEVER_SHARED_NS}"
         rows = self._state_file.read(query, min(keys).encode(), max(keys).encode()) if keys else ()
-        return {key.decode(): version for key, version in rows}
+        wanted = {key.encode(): key for key in keys}  # most of the folder may lie between two of them
+        return {wanted[key]: version for key, version in rows if key in wanted}
 
     def entries(self, keys: Collection[str]) -> dict[str, SyncBaseEntry]:
         """Return the entries of a few hundred `keys` at most."""
@@ -302,7 +303,7 @@ class SyncBase:
 
     def copied_keys(self, keys: Collection[str]) -> set[str]:
         """Return those of `keys` that have one of the `versions`."""
-        return self.versions(keys).keys() & keys
+        return set(self.versions(keys))
 
     def newest_version(self) -> int:
         """Return the highest recorded version number, or 0."""
