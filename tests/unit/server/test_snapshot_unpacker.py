@@ -18,7 +18,7 @@ from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address
-from dfs_core.replication.snapshot_content import open_snapshot_root
+from dfs_core.replication.snapshot_content import RootChunk, open_snapshot_root
 from dfs_core.replication.workers import catalog_snapshots, snapshot_base
 from dfs_core.server.recovery import snapshot_unpacker
 from dfs_core.server.recovery.restore import drill, rescue_catalog, restore
@@ -138,9 +138,9 @@ async def test_an_ordinary_fire_fetches_one_catalog_although_several_were_stored
 async def test_only_the_removal_of_over_a_tenth_is_undone_whatever_number_of_files_a_root_states(
     cluster, monkeypatch, stated, removed, undone
 ):
-    files, encoded = {"true": 72, "missing": 0, "too high": 1000}[stated], catalog_snapshots._encoded
+    files = {"true": 72, "missing": 0, "too high": 1000}[stated]
     if stated != "true":
-        monkeypatch.setattr(catalog_snapshots, "_encoded", lambda root: encoded(replace(root, files=files)))
+        monkeypatch.setattr(catalog_snapshots, "RootChunk", lambda **fields: RootChunk(**fields | {"files": files}))
     async with Client.connect(str(cluster.full.ready_line["control"])) as client:
         await client.store(folder_key("empty"), b"", mode=FOLDER_MODE)
         before = await next_root(cluster, "last letter")
