@@ -7,13 +7,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.doctor.finding import Finding, Result, noted, passed
-from dfs_core.model.members.folder_limit import folder_list
 from dfs_core.problems.advice import SEE_HEALTH_ITEMS, with_labels
 from dfs_core.problems.cluster_kinds import SNAPSHOT_STUCK
 from dfs_core.problems.kinds import kind_of
 from dfs_core.problems.problem import Problem, condensed
 from dfs_core.problems.wordings import snapshot_lag, stuck_snapshot
-from dfs_core.util.format import format_duration, format_size, short_id
+from dfs_core.util.format import folder_list, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
     from dfs_core.client import NodeStatus

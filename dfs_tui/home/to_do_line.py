@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, ClassVar
 
 from textual.binding import Binding, BindingType
 
-from dfs_core.model.members.folder_limit import folder_list
 from dfs_core.problems.problem import SUGGESTION
 from dfs_core.problems.suggestion_kinds import NO_CLUSTER_LOCK
+from dfs_core.util.format import folder_list
 from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.home.health import current_problems
 from dfs_tui.home.problem_list import is_for_practice

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from dfs_core.client import InvalidInput
-from dfs_core.model.members.folder_limit import checked_folders, folder_list
+from dfs_core.client.connections.own_folders import checked_folders
+from dfs_core.util.format import folder_list
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.confirm_dialogs import AskDialog

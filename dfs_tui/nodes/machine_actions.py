@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dfs_core.client import Invited, NotAllowed
-from dfs_core.model.members.folder_limit import folder_list
 from dfs_core.problems.advice import invitation_role
+from dfs_core.util.format import folder_list
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.shared_value_types import Level, NewNode

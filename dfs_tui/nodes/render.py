@@ -12,7 +12,7 @@ from dfs_core.client import DiskReport, LayoutPreviewed, NodeStatus, OperatorSta
 from dfs_core.client.texts.change_preview_text import Effect, changed_shares, effects_of
 from dfs_core.client.texts.practice_cluster import is_practice_cluster
 from dfs_core.client.texts.theft_exposure import what_a_thief_gets
-from dfs_core.model.members.folder_limit import folder_list
+from dfs_core.util.format import folder_list
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.state import ClusterView, ConnectionState
 from dfs_tui.key_names import KEY_OF

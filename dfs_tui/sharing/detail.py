@@ -8,7 +8,7 @@ from contextlib import suppress
 from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus, PeerStatus, SharedAddress
 from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.client.texts.shared_address_text import gateway_warnings
-from dfs_core.model.members.folder_limit import folder_list
+from dfs_core.util.format import folder_list
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.sharing.state import Gateway, Grant
 from dfs_tui.widgets import format as fmt

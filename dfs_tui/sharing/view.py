@@ -13,7 +13,7 @@ from dfs_core.client import AccessEntry, LinkEntry, OperatorStatus
 from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.client.texts.link_issuers import is_issuer, link_name
 from dfs_core.client.texts.shared_address_text import holder_text
-from dfs_core.model.members.folder_limit import folder_list
+from dfs_core.util.format import folder_list
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.key_names import KEY_OF

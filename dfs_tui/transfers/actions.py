@@ -21,8 +21,8 @@ from msgspec.structs import replace
 from textual.worker import Worker
 
 from dfs_core.client import FileUnusable, IfExists, KeyEntry
+from dfs_core.client.connections.own_folders import FolderLimit
 from dfs_core.client.exclusions.excludes import Excluded
-from dfs_core.model.members.folder_limit import FolderLimit
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller, TaskOrigin
 from dfs_tui.cluster.events import FinishedCleared

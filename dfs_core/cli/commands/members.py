@@ -102,8 +102,9 @@ def invite(
     starting, this command waits for it.
     """
     from dfs_core.client.texts.invitation_text import join_command, who_can_join  # only this command needs it
-    from dfs_core.model.members.folder_limit import checked_folders, folder_list
+    from dfs_core.model.members.folder_limit import checked_folders
     from dfs_core.model.members.member import invited_permission
+    from dfs_core.util.format import folder_list
 
     if (can or folders) and role != "operator":
         raise click.UsageError(f"{'--can' if can else '--folder'} only applies to operators: add --role operator")

@@ -20,11 +20,10 @@ from dfs_core.cli.output import names_of, out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import line_width, printable
 from dfs_core.limits import BAN_S_DEFAULT
-from dfs_core.model.members.folder_limit import folder_list
 from dfs_core.natural_order import natural_key
 from dfs_core.problems.name_lists import some_names
 from dfs_core.problems.too_old import too_old
-from dfs_core.util.format import format_duration, format_size, short_id
+from dfs_core.util.format import folder_list, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
     from dfs_core.client import (

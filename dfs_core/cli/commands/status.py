@@ -22,9 +22,8 @@ from dfs_core.client.texts.shared_address_text import holder_text
 from dfs_core.client.texts.space_text import data_size_text
 from dfs_core.client.texts.unfinished_move_text import describe_move
 from dfs_core.encoding.space_messages import Room
-from dfs_core.model.members.folder_limit import folder_list
 from dfs_core.problems.problem import SUGGESTION
-from dfs_core.util.format import counted, format_duration, format_size, short_id
+from dfs_core.util.format import counted, folder_list, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
     from dfs_core.client import (

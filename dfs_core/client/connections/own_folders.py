@@ -20,7 +20,8 @@ from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import FoldersMeasured, MeasureFolders
 from dfs_core.encoding.trash_messages import DeletedPage, ListDeleted
 from dfs_core.model.ids import FOLDER_PART, to_nfc
-from dfs_core.model.members.folder_limit import FolderLimit
+from dfs_core.model.members.folder_limit import FolderLimit as FolderLimit
+from dfs_core.model.members.folder_limit import checked_folders as checked_folders
 
 Send = Callable[[Any], Awaitable[Any]]
 

@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client.texts.change_preview_text import describe_access
 from dfs_core.client.texts.link_issuers import is_issuer
-from dfs_core.model.members.folder_limit import folder_list
-from dfs_core.util.format import format_wall
+from dfs_core.util.format import folder_list, format_wall
 
 if TYPE_CHECKING:
     from dfs_core.client import Client

@@ -12,7 +12,6 @@ from dfs_core.errors import InvalidInput, NotAllowed
 from dfs_core.model.ids import check_key, is_hidden, normal_forms, to_nfc
 from dfs_core.problems.advice import Explanation
 from dfs_core.problems.name_lists import some_names
-from dfs_core.util.format import escaped
 
 FOLDERS_MAX = 100
 # Replies to a limited operator have this in place of a path outside its folders. It is no valid key.
@@ -68,11 +67,6 @@ class FolderLimit:
         """Return the error for a request that names `path`, which is outside the folders."""
         problem = self.refusal(f"use {path!r}" if path else "use the whole cluster").problem
         return NotAllowed(Explanation(problem, "name a path there, or ask the cluster's owner to add a folder", ": "))
-
-
-def folder_list(folders: Iterable[str]) -> str:
-    """Return `folders` for display, such as "family/, home/one/"."""
-    return ", ".join(f"{escaped(folder)}/" for folder in folders)
 
 
 def _as_prefix(folder: str) -> str:
