@@ -10,6 +10,7 @@ import argparse
 import signal
 import sys
 import tempfile
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -18,7 +19,7 @@ import msgspec
 from bench.figure import table
 from bench.household import report
 from bench.household.household import Cost, Household
-from bench.household.jobs import JOBS, Job
+from bench.household.jobs import FIRST_UPLOAD, JOBS, Job
 from bench.household.report import Results
 
 RESULTS_NAME = "results.json"
@@ -57,17 +58,18 @@ def run_job(home: Household, job: Job, results: Results) -> None:
     save(home.folder, results)
 
 
-def run(home: Household, results: Results) -> None:
+def run(home: Household, jobs: Sequence[Job], results: Results) -> None:
     """Run the jobs that `results` lacks, and print the costs of all."""
     print(f"{results.files:,} files\n\n{table(report.COLUMNS, {})}", flush=True)
     with ExitStack() as running:
         for machine in home.machines:
             running.callback(machine.stop)
             machine.resume()
-        for job in JOBS:
+        for job in jobs:
             if job.title not in results.costs:
                 run_job(home, job, results)
             print(report.row(job.title, results.costs[job.title]), flush=True)
+    print(f"\n{report.pace_table(results.costs[FIRST_UPLOAD.title].tenths)}")
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -76,6 +78,8 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--folder", type=Path, help="keep the run here; the same command resumes it")
     parser.add_argument("--beside", type=Path, metavar="FOLDER", help="compare with a finished run with fewer files")
     parser.add_argument("--port", type=int, default=21_000, help="the first of six ports")
+    parser.add_argument("--python", type=Path, default=sys.executable, help="measure the dfs of this interpreter")
+    parser.add_argument("--upload-only", action="store_true", help="stop after the first upload")
     return parser.parse_args()
 
 
@@ -89,7 +93,8 @@ def main() -> int:
         results = load(folder) if (folder / RESULTS_NAME).exists() else Results(given.files)
         if results.files != given.files:
             sys.exit(f"{folder} has a run with {results.files} files")
-        run(Household(folder, given.files, given.port), results)
+        home = Household(folder, given.files, given.port, given.python.absolute())
+        run(home, [FIRST_UPLOAD] if given.upload_only else JOBS, results)
     failures = list(report.missed_budgets(results))
     if smaller is not None:
         print(f"\n{report.growth_table(smaller, results)}")

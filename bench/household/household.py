@@ -12,6 +12,7 @@ import psutil
 from bench.figure import peak_mib
 from bench.household.files import HouseholdFiles
 from bench.household.machines import CommandRun, Machine, read_bytes, wait_until
+from bench.household.pace import Progress, Tenth, tenths
 
 NAMES = ("desk", "nas", "old", "spare", "vault", "new")
 QUIET_S = 3
@@ -30,6 +31,7 @@ class Cost(msgspec.Struct):
     full_nodes_read: int
     vault_read: int
     note: str = ""
+    tenths: list[Tenth] = []  # only of the first upload
 
     @property
     def cpu_s(self) -> float:
@@ -43,15 +45,17 @@ class Cost(msgspec.Struct):
 class Household:
     """Three full nodes and a vault. `spare` replaces the full node `old`, and `new` is restored after the fire."""
 
-    def __init__(self, folder: Path, files: int, base_port: int) -> None:
+    def __init__(self, folder: Path, files: int, base_port: int, python: Path) -> None:
         self.folder = folder
         self.files = HouseholdFiles(files)
         self.source = folder / "source"
         self.output = folder / "output"  # each download replaces it with a new folder
         self.sheet = folder / "sheet.txt"
+        self.progress: list[Progress] = []  # the samples of the job that is being measured
         self._commands: list[CommandRun] = []
         self.machines = [
-            Machine(folder / name, base_port + number, self._commands.append) for number, name in enumerate(NAMES)
+            Machine(folder / name, base_port + number, python, self._commands.append)
+            for number, name in enumerate(NAMES)
         ]
         self.desk, self.nas, self.old, self.spare, self.vault, self.new = self.machines
 
@@ -60,6 +64,7 @@ class Household:
         for process in self._processes().values():
             Path(f"/proc/{process}/clear_refs").write_text("5")  # resets the peak of memory
         self._commands.clear()
+        self.progress.clear()
         cpu_before, read_before, began = self._nodes_cpu_s(), self._reads(), time.monotonic()
         note = work(self)
         reads = {machine: read - read_before.get(machine, 0) for machine, read in self._reads().items()}
@@ -74,6 +79,15 @@ class Household:
             full_nodes_read=sum(reads.values()),
             vault_read=vault_read,
             note=note or "",
+            tenths=tenths(self.progress) if self.progress else [],
+        )
+
+    def sample_progress(self) -> None:
+        """Note how many files are stored, and what the nodes have used so far."""
+        status = self.desk.status()
+        written = sum(psutil.Process(process).io_counters().write_bytes for process in self._processes().values())
+        self.progress.append(
+            Progress(status.keys, status.logical_bytes, time.monotonic(), self._nodes_cpu_s(), written)
         )
 
     def print_sheet(self) -> None:

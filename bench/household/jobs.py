@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-import sys
 import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -53,12 +53,16 @@ def write_originals(home: Household) -> None:
 
 def upload(home: Household) -> str:
     polls = unhealthy = 0
+    home.sample_progress()
     with ThreadPoolExecutor(1) as pool:
         put = pool.submit(home.desk.dfs, "put", "-r", "-q", home.source / "home")
         while wait([put], HEALTH_POLL_S).not_done:
             polls += 1
             unhealthy += not _is_healthy(home)
+            with suppress(DfsError):
+                home.sample_progress()
         put.result()
+    home.sample_progress()
     return f"not HEALTHY in {unhealthy} of {polls} polls"
 
 
@@ -244,15 +248,16 @@ def lose_all_nodes(home: Household) -> None:
 
 def read_without_dfs(home: Household) -> None:
     disk = home.vault.data_dir
-    home.vault.run(sys.executable, disk / "read_dfs.py", disk, "--sheet", home.sheet, "--to", home.output)
+    home.vault.run(home.vault.python, disk / "read_dfs.py", disk, "--sheet", home.sheet, "--to", home.output)
 
 
 SETTLED = (Household.back_up, Household.wait_until_quiet)
 
+FIRST_UPLOAD = Job("first upload", upload, before=(write_originals, create_cluster))
 SAVE_WITH_SNAPSHOT = Job("one save and its snapshot", save_and_back_up, before=SETTLED)
 
 JOBS = (
-    Job("first upload", upload, before=(write_originals, create_cluster)),
+    FIRST_UPLOAD,
     Job("until the vault can restore it", first_restore_point),
     Job("first sync of the same files", sync, before=SETTLED),
     Job("`put -r` of the same files", upload_again),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -16,7 +15,6 @@ from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import DfsError
 
-DFS_CORE = (sys.executable, "-m", "dfs_core")
 CAPACITY = "100G"
 WAIT_S = 3600.0
 POLL_S = 0.5
@@ -53,9 +51,13 @@ def read_bytes(process: int) -> int:
 
 
 class Machine:
-    """A machine that can run one node. `on_command` gets each command that has succeeded on it."""
+    """A machine that can run one node, with the dfs that is installed for `python`.
 
-    def __init__(self, home: Path, port: int, on_command: Callable[[CommandRun], None]) -> None:
+    `on_command` gets each command that has succeeded on it.
+    """
+
+    def __init__(self, home: Path, port: int, python: Path, on_command: Callable[[CommandRun], None]) -> None:
+        self.python = python
         self.home = home
         self.name = home.name
         self.data_dir = home / "node"
@@ -73,7 +75,7 @@ class Machine:
 
     def dfs(self, *arguments: str | Path) -> CommandRun:
         """Run `dfs-core`. Raises RuntimeError if it fails."""
-        return self.run(*DFS_CORE, *arguments)
+        return self.run(self.python, "-m", "dfs_core", *arguments)
 
     def run(self, *command: str | Path) -> CommandRun:
         """Run a program. Raises RuntimeError if it fails."""
@@ -110,7 +112,7 @@ class Machine:
         if self.node is not None:
             return
         ready, log = self.home / "ready", self.home / f"node-{time.time_ns()}.log"
-        node = self.node = self._spawn((*DFS_CORE, "node"), ready, log)
+        node = self.node = self._spawn((self.python, "-m", "dfs_core", "node"), ready, log)
         self._started.touch()
         wait_until(lambda: node.poll() is not None or bool(ready.read_text()), f"the start of {self.name}")
         if node.returncode is not None:

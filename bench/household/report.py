@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
@@ -10,6 +10,7 @@ from bench.figure import table
 from bench.household.files import HouseholdFiles
 from bench.household.household import Cost
 from bench.household.jobs import JOBS, SAVE_WITH_SNAPSHOT
+from bench.household.pace import Tenth
 
 NODE_MIB_MAX = 400
 COMMAND_MIB_MAX = 300
@@ -47,13 +48,28 @@ def row(title: str, cost: Cost) -> str:
     return f"| {' | '.join([title, *times, *memory, *reads, cost.note])} |"
 
 
+def pace_table(tenths: Sequence[Tenth]) -> str:
+    rows = {
+        f"tenth {number}": [
+            f"{tenth.photo_share:.0%}",
+            f"{tenth.files_per_s:,.0f}",
+            f"{tenth.nodes_cpu_s_per_file * 1e3:.2f}",
+            f"{tenth.written_per_file / 1e3:.1f}",
+        ]
+        for number, tenth in enumerate(tenths, 1)
+    }
+    return table(("photos", "files a second", "for each file: CPU ms of the nodes", "KB that they wrote"), rows)
+
+
 def missed_budgets(results: Results) -> Iterator[str]:
     for title, cost in results.costs.items():
         if cost.node_mib > NODE_MIB_MAX:
             yield f"{title}: a node needed {cost.node_mib:.0f} MiB, and may have {NODE_MIB_MAX}"
         if cost.command_mib > COMMAND_MIB_MAX:
             yield f"{title}: a command needed {cost.command_mib:.0f} MiB, and may have {COMMAND_MIB_MAX}"
-    save = results.costs[SAVE_WITH_SNAPSHOT.title]
+    save = results.costs.get(SAVE_WITH_SNAPSHOT.title)
+    if save is None:
+        return
     read = save.full_nodes_read + save.vault_read
     read_max = SAVE_READ_MAX + SCAN_READ_MAX * HouseholdFiles(results.files).photo_count
     if read > read_max:
@@ -63,8 +79,8 @@ def missed_budgets(results: Results) -> Iterator[str]:
 def growth_table(smaller: Results, larger: Results) -> str:
     rows = {}
     for title, cost in larger.costs.items():
-        before = smaller.costs[title]
-        rows[title] = [f"{cost.cpu_s / max(before.cpu_s, 0.01):.1f}", f"{cost.read / max(before.read, 1):.1f}"]
+        if (before := smaller.costs.get(title)) is not None:
+            rows[title] = [f"{cost.cpu_s / max(before.cpu_s, 0.01):.1f}", f"{cost.read / max(before.read, 1):.1f}"]
     return table((f"{larger.files:,} to {smaller.files:,} files: CPU time", "bytes read"), rows)
 
 
@@ -74,6 +90,8 @@ def excessive_growth(smaller: Results, larger: Results) -> Iterator[str]:
     Bytes read are not judged: they leap once the catalog no longer fits into SQLite's cache.
     """
     for job in JOBS:
+        if job.title not in smaller.costs or job.title not in larger.costs:
+            continue
         factor_max = SMALL_GROWTH_MAX if job.small else GROWTH_MAX * larger.files / smaller.files
         before, after = smaller.costs[job.title].cpu_s, larger.costs[job.title].cpu_s
         if after > before * factor_max + NOISE_CPU_S:
