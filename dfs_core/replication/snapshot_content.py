@@ -47,6 +47,7 @@ from dfs_core.model.content.manifest import ChunkRef, Page, decode_page
 from dfs_core.model.ids import Address, ClusterId, split_addresses
 from dfs_core.replication.snapshot_delta import decode_delta
 from dfs_core.replication.snapshot_segments import decode_entries
+from dfs_core.store.blocking_io import opened_in_thread
 from dfs_core.util.shield import finish_future
 
 FORMAT_WHOLE, FORMAT_DELTA, FORMAT_SEGMENT = 1, 2, 3
@@ -143,7 +144,7 @@ async def unpack_file(root: RootChunk, fetch: Fetch, path: Path, *, cluster: Clu
     """Download a snapshot that is whole or a delta into the catalog file `path`. Raises like `unpack_snapshot`."""
     await asyncio.to_thread(delete_catalog, path)
     try:
-        with await asyncio.to_thread(open_private, portable_path(path), "wb") as file:
+        async with opened_in_thread(open_private, portable_path(path), "wb") as file:
             await _fetch_file(root, fetch, file, cluster)
         await asyncio.to_thread(adopt_snapshot, path)
     finally:

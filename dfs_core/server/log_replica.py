@@ -160,9 +160,8 @@ class LogReplica:
 
     async def delete_snapshot_files(self) -> None:
         """Delete the copies of the catalog that were made for other nodes, or partly received from them."""
-        await self._source.close()
-        self._source.delete()
-        self.fetcher.delete_unneeded_part()
+        await self._source.delete()
+        await self.fetcher.delete_unneeded_part()
 
     @answers(FetchSnapshot)
     async def _fetch_snapshot(self, exchange: Exchange, request: FetchSnapshot) -> None:

@@ -12,9 +12,11 @@ import logging
 import signal
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from logging.handlers import QueueHandler, QueueListener
 from pathlib import Path
+from queue import SimpleQueue
 
 from dfs_core import __version__
 from dfs_core.disk import presence
@@ -40,6 +42,7 @@ LOG_FORMAT = "%(asctime)s %(levelname)s %(message)s"
 THREADS_MAX = 32
 REPEAT_S = 600.0
 REPEATS_MAX = 1000  # how many distinct warnings are remembered
+WAITING_LINES_MAX = 10_000  # further lines are dropped while the log cannot be written
 
 
 _formatter = stderr_formatter(LOG_FORMAT)
@@ -76,18 +79,32 @@ def run_node(config: NodeConfig) -> int:
     it.
     """
     use_one_heap()
-    handler = logging.StreamHandler(sys.stderr)
+    with _logging_in_thread():
+        if is_journal(sys.stderr):
+            _log.info("dfs %s is starting the node in %s", __version__, config.data_dir)
+        notify_status("opening the data directory")
+        try:
+            import uvloop
+        except ImportError:
+            return asyncio.run(_run(config))
+        return uvloop.run(_run(config))
+
+
+@contextlib.contextmanager
+def _logging_in_thread() -> Iterator[None]:
+    """Write the log to standard error in a thread, because a slow disk or a full pipe would block the event loop."""
+    lines: SimpleQueue[logging.LogRecord] = SimpleQueue()
+    handler = QueueHandler(lines)
     handler.setFormatter(_formatter)
+    handler.addFilter(lambda _: lines.qsize() < WAITING_LINES_MAX)
     handler.addFilter(RepeatedWarningFilter())
     logging.basicConfig(level=logging.INFO, handlers=[handler])
-    if is_journal(sys.stderr):
-        _log.info("dfs %s is starting the node in %s", __version__, config.data_dir)
-    notify_status("opening the data directory")
+    writer = QueueListener(lines, logging.StreamHandler(sys.stderr))
+    writer.start()
     try:
-        import uvloop
-    except ImportError:
-        return asyncio.run(_run(config))
-    return uvloop.run(_run(config))
+        yield
+    finally:
+        writer.stop()
 
 
 async def _run(config: NodeConfig) -> int:

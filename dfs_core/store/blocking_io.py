@@ -1,4 +1,6 @@
-"""Run blocking calls in threads (or short ones on the event loop), and lock chunk addresses between threads.
+"""Run blocking calls in threads, and lock chunk addresses between threads.
+
+A running node makes no disk call on the event loop, however short, because a slow disk would silence it.
 
 A thread cannot be cancelled, so a cancelled caller must wait for it. Otherwise the caller could reuse its buffer while
 the thread is still writing it to disk, and a chunk would be stored with the wrong content.
@@ -10,20 +12,22 @@ import asyncio
 import contextlib
 import threading
 import time
-from collections.abc import Callable, Iterator, Set
-from concurrent.futures import Executor
+from collections.abc import AsyncIterator, Callable, Iterator, Set
+from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial
-from typing import ParamSpec, TypeVar
+from typing import BinaryIO, ParamSpec, TypeVar
 
 from dfs_core.model.ids import Address
 from dfs_core.util.shield import finish_future
 
 P = ParamSpec("P")
 T = TypeVar("T")
+File = TypeVar("File", bound=BinaryIO)
 
-SLOW_S = 0.02
-COOLDOWN_FACTOR = 25  # after a slow call, use threads for this multiple of its duration …
-COOLDOWN_MAX_S = 60.0  # … but for no longer than this
+SLOW_S = 0.02  # the event loop waits this long for one short call …
+STANDSTILL_S_MAX = 0.1  # … and this long for many in a row
+COOLDOWN_S = 0.5
+begin_call = ThreadPoolExecutor.submit  # tests in virtual time replace it
 measured = time.monotonic  # the clock that times calls; simulations replace it
 
 
@@ -72,35 +76,42 @@ async def finish_in(threads: Executor | None, call: Callable[P, T], /, *args: P.
     return await finish_future(asyncio.get_running_loop().run_in_executor(threads, partial(call, *args, **kwargs)))
 
 
-class InlineRunner:
-    """Runs short blocking calls, such as the lookup of a key, directly on the event loop while they stay fast.
+@contextlib.asynccontextmanager
+async def opened_in_thread(open_file: Callable[P, File], /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[File]:
+    """Open a file in a thread, and close it in a thread after the block, because closing may write."""
+    file = await asyncio.to_thread(open_file, *args, **kwargs)
+    try:
+        yield file
+    finally:
+        await finish_in_thread(file.close)
 
-    A thread would cost more than the call itself, and after each SQL statement it would have to wait for the event
-    loop's thread. But on a slow disk, calls on the event loop would delay heartbeats again and again. After a slow
-    call, the following calls therefore run in threads for a cooldown period. The cooldown is proportional to the delay,
-    because on a busy machine many calls are slightly slow.
+
+class InlineRunner:
+    """Runs short blocking calls, such as the lookup of a key, in a thread while the event loop stands still.
+
+    If the event loop went on, the thread would have to wait for Python's global lock after each SQL statement, which
+    costs more than the call itself. But on a slow disk any call may take seconds, and the node must still answer its
+    peers. The event loop therefore waits only briefly, and after a slow call not at all for a cooldown period.
     """
 
     def __init__(self) -> None:
+        self._threads = ThreadPoolExecutor(thread_name_prefix="short call")
         self._cooldown_until = 0.0
-
-    @property
-    def may_run_inline(self) -> bool:
-        """Whether calls may run on the event loop, which is the case unless a recent call was slow."""
-        return measured() >= self._cooldown_until
-
-    def run_inline(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Run `call` on the event loop, and start a cooldown if it is slow."""
-        began = measured()
-        try:
-            return call(*args, **kwargs)
-        finally:
-            ended = measured()
-            if ended - began > SLOW_S:
-                self._cooldown_until = ended + min(COOLDOWN_FACTOR * (ended - began), COOLDOWN_MAX_S)
+        self._stood_s = 0.0  # how long the event loop has waited since it was last known to have run
 
     async def run(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Run `call` on the event loop, or in a thread during a cooldown, and return its result."""
-        if self.may_run_inline:
-            return self.run_inline(call, *args, **kwargs)
-        return await asyncio.to_thread(call, *args, **kwargs)
+        """Run `call` and return its result. Other tasks may run meanwhile, but usually do not."""
+        if measured() < self._cooldown_until or self._stood_s >= STANDSTILL_S_MAX:
+            try:
+                return await asyncio.to_thread(call, *args, **kwargs)
+            finally:
+                self._stood_s = 0.0
+        began = measured()
+        running = begin_call(self._threads, partial(call, *args, **kwargs))
+        with contextlib.suppress(TimeoutError):
+            running.exception(timeout=SLOW_S)  # only waits
+        ended = measured()
+        self._stood_s += ended - began
+        if ended - began >= SLOW_S:
+            self._cooldown_until = ended + COOLDOWN_S
+        return running.result() if running.done() else await asyncio.wrap_future(running)

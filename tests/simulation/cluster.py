@@ -50,6 +50,7 @@ from tests.simulation.packed_chunks import PackedChunks
 from tests.support.memory_folder import memory_folder
 from tests.support.memory_network import MemoryDoor, MemoryNetwork
 from tests.support.real_disks import RealDisks, add_two_disks
+from tests.support.virtual_time import call_in_place
 
 
 class Newcomer:
@@ -639,7 +640,7 @@ def _jumping_clock(random: Random) -> Callable[[], float]:
 
     A jump during a call sends the following calls to threads, until the next jump.
     """
-    times = accumulate(2 * blocking_io.COOLDOWN_MAX_S * (random.random() < 0.005) for _ in count())
+    times = accumulate(2 * blocking_io.COOLDOWN_S * (random.random() < 0.005) for _ in count())
     return lambda: next(times)
 
 
@@ -654,6 +655,7 @@ def run_simulated(seed: int, work, *, shuffled: bool = True):
     with (
         _infrequent_python_gc(),
         patch.object(blocking_io, "measured", _jumping_clock(Random(f"short {seed}"))),
+        patch.object(blocking_io, "begin_call", call_in_place),
         asyncio.Runner(
             loop_factory=lambda: VirtualLoop(
                 order_rng if shuffled else None, disk_s=lambda: disk_rng.random() ** 4 * 10 * 0.004

@@ -42,7 +42,7 @@ ROOT = Path(__file__).parents[2]
 # The programs that are forked when they are run with `python -m`.
 MODULES = ("dfs_core", "tests.thrash.skewed", "tests.released.client_workload", "tests.process.space.impatient_node")
 PRELOADED: list[str] = []  # further modules for the servers to import, if most commands of a test run need them
-_READ_AT_START = ("PYTHONHASHSEED", "PYTHONUTF8", "PYTHONIOENCODING", "LANG", "LC_ALL", "LC_CTYPE")  # by Python
+_READ_AT_START = ("PYTHONHASHSEED", "PYTHONUTF8", "PYTHONIOENCODING", "LANG", "LC_ALL", "LC_CTYPE", "LD_PRELOAD")
 _REQUEST_BYTES_MAX = 1 << 17
 _SUBREAPER = 36  # PR_SET_CHILD_SUBREAPER
 

@@ -232,6 +232,20 @@ def _is_called_by_test() -> bool:
     return caller.f_globals["__name__"].startswith("tests.")
 
 
+def call_in_place(_threads: ThreadPoolExecutor, call: Callable[[], Any]) -> Future[Any]:
+    """Replace `blocking_io.begin_call`, whose thread a busy machine could delay."""
+    finished: Future[Any] = Future()
+    loop = asyncio.get_running_loop()
+    asyncio._set_running_loop(None)  # as in a thread
+    try:
+        finished.set_result(call())
+    except Exception as error:  # noqa: BLE001 - raised in the caller
+        finished.set_exception(error)
+    finally:
+        asyncio._set_running_loop(loop)
+    return finished
+
+
 @contextmanager
 def virtual_time() -> Iterator[None]:
     """Within the block, make `time` and all new event loops follow the virtual clock."""
@@ -243,6 +257,7 @@ def virtual_time() -> Iterator[None]:
         patch.object(uvloop, "new_event_loop", VirtualTimeLoop),
         patch("dfs_core.transport.data_lanes.LanePool._may_dial", lambda *_: False),
         patch("dfs_core.store.local.local_backend.own_threads", lambda _: None),
+        patch.multiple("dfs_core.store.blocking_io", begin_call=call_in_place, measured=_timeline.monotonic),
     ):
         yield
 

@@ -171,7 +171,7 @@ class FileReader:
         self._windows = windows or WindowSizes()  # limit the read-ahead: `download` of one download, `downloads` of all
         self.memory = ClientMemory(DOWNLOADS_HELD_BYTES, DOWNLOADS_WORKING_BYTES, spool_directory)
         self.recent = RecentContent()  # a cache of the chunks that were read only in part
-        self.runner = InlineRunner()  # runs short catalog queries on the event loop, or in a thread if they are slow
+        self.runner = InlineRunner()  # for short catalog queries
         self._heads: dict[bytes, Head] = {}  # a cache of small heads by version id; heads are immutable
 
     async def find(self, key: str, number: int, *, stale: bool) -> OpenVersion:

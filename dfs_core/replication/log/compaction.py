@@ -48,8 +48,8 @@ class LogCompactor:
         """Compact the log whenever it has grown too large. Runs until cancelled."""
         while True:
             await self._watch.wait(self._source.idle_at)
-            self._source.delete_if_idle()
             with self._task.attempt(StoreError):  # most likely a full disk, so keep trying: compaction frees space
+                await self._source.delete_if_idle()
                 await self.step()
             if self._task.error:
                 self.check_soon()

@@ -894,11 +894,11 @@ class Consensus:
             self._progress.notify_all()
 
     async def _apply_now(self, entries: Sequence[LogEntry]) -> list[ApplyResult]:
-        """Apply `entries`, in the event loop if that is quick, and otherwise in a thread."""
+        """Apply `entries`, and wait for free space if necessary."""
         work = partial(self._applier.apply, entries)
-        if self._inline.may_run_inline and self._applier.is_short(entries):
-            with suppress(StoreFull):  # fall through to the thread, which waits for free space
-                return self._inline.run_inline(work)
+        if self._applier.is_short(entries):
+            with suppress(StoreFull):
+                return await self._inline.run(work)
         return await self._retry_while_disk_full(work)
 
     def append(self, commands: list[bytes]) -> Proposed:

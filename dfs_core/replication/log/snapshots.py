@@ -65,6 +65,7 @@ class SnapshotSource:
         self._catalog, self._tmp_dir, self._clock = catalog, tmp_dir, clock
         self._file: _SnapshotFile | None = None
         self._making: asyncio.Task[_SnapshotFile] | None = None
+        self._changing = asyncio.Lock()  # a new file may get the name of the one that is being deleted
         self._requested_at = clock.now()
 
     async def page(self, request: FetchSnapshot) -> tuple[SnapshotPage, bytes]:
@@ -88,16 +89,22 @@ class SnapshotSource:
     async def _create(self) -> _SnapshotFile:
         """Create a new snapshot file. Concurrent callers share one."""
         if self._making is None:
-            self._making = asyncio.create_task(asyncio.to_thread(self._make), name="snapshot")
+            self._making = asyncio.create_task(self._replace_file(), name="snapshot")
             self._making.add_done_callback(self._on_created)
         return await shield(self._making)
 
     def _on_created(self, made: asyncio.Task[_SnapshotFile]) -> None:
         self._making = None
-        if not made.cancelled() and made.exception() is None:
-            old, self._file = self._file, made.result()
-            if old is not None and old.path != self._file.path:
-                old.path.unlink(missing_ok=True)
+        if not made.cancelled():
+            made.exception()  # a retrieved error is not logged if all callers were cancelled
+
+    async def _replace_file(self) -> _SnapshotFile:
+        async with self._changing:
+            new = await asyncio.to_thread(self._make)
+            old, self._file = self._file, new
+            if old is not None and old.path != new.path:
+                await _delete(old.path)
+            return new
 
     def _make(self) -> _SnapshotFile:
         new = portable_path(self._tmp_dir / "snapshot")
@@ -112,21 +119,27 @@ class SnapshotSource:
         """The time from which `delete_if_idle` deletes the snapshot file. It is infinite if there is none."""
         return math.inf if self._file is None else self._requested_at + KEPT_S
 
-    def delete_if_idle(self) -> None:
+    async def delete_if_idle(self) -> None:
         """Delete the snapshot file if no node has requested it for `KEPT_S` seconds."""
         if self._clock.now() >= self.idle_at:
-            self.delete()
+            await self.delete()
 
-    def delete(self) -> None:
+    async def delete(self) -> None:
         """Delete the snapshot file. A node that is downloading it starts again with a new one."""
-        if self._file is not None:
-            self._file.path.unlink(missing_ok=True)
-            self._file = None
+        async with self._changing:
+            file, self._file = self._file, None
+            if file is not None:
+                await _delete(file.path)
 
     async def close(self) -> None:
         """Wait until any snapshot that is being written is finished."""
         if self._making is not None:
             await asyncio.gather(self._making, return_exceptions=True)
+
+
+async def _delete(path: Path) -> None:
+    with translate_os_errors(path):
+        await asyncio.to_thread(path.unlink, missing_ok=True)
 
 
 def _read(path: Path, offset: int) -> bytes:
@@ -176,7 +189,7 @@ class SnapshotTransfer:
         """
         part = self._data_dir / PART_NAME
         name, offset = await asyncio.to_thread(_resume, part)
-        self._check_free_space(offset)
+        await asyncio.to_thread(self._check_free_space, offset)
         total = -1
         while offset != total:
             source = self._source if self._source in self._peers.alive() else NodeId(wanted.source)
@@ -195,7 +208,7 @@ class SnapshotTransfer:
                 raise RemoteProtocolError("malformed response: a piece of the catalog snapshot arrived out of order")
             if total != reply.total:
                 self._total = reply.total
-                self._check_free_space(offset)
+                await asyncio.to_thread(self._check_free_space, offset)
             if not offset:
                 _log.info("downloading a catalog snapshot of %d bytes from %s", reply.total, source.short)
             self._source = source
@@ -254,15 +267,16 @@ class SnapshotFetcher:
 
         `offer` is called with the log position of each complete snapshot, and returns whether Raft accepts it.
         """
+        incoming = self._data_dir / INCOMING_NAME
         while True:
             await self._wake.wait()
             self._wake.clear()
             wanted, self._wanted = self._wanted, None
-            if wanted is None or presence.exists(self._data_dir / INCOMING_NAME):  # one is being installed
+            if wanted is None or await asyncio.to_thread(presence.exists, incoming):  # one is being installed
                 continue
             try:
                 if not offer(await self._transfer.fetch(wanted)):
-                    (self._data_dir / INCOMING_NAME).unlink()
+                    await _delete(incoming)
                 self._error, self._does_not_fit = "", False
             except DfsError as error:
                 self._does_not_fit = isinstance(error, StoreFull)
@@ -270,11 +284,10 @@ class SnapshotFetcher:
                 _log.warning("cannot download the catalog snapshot, will retry: %s", error)
                 await self._clock.sleep(RETRY_S)
 
-    def delete_unneeded_part(self) -> None:
+    async def delete_unneeded_part(self) -> None:
         """Delete what an interrupted download has left, if this node has caught up without it."""
         if self._clock.now() - self._wanted_at >= NEEDED_FOR_S:
-            with translate_os_errors(self._data_dir / PART_NAME):
-                (self._data_dir / PART_NAME).unlink(missing_ok=True)
+            await _delete(self._data_dir / PART_NAME)
 
     @property
     def waits_for_space(self) -> bool:

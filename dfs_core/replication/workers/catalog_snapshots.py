@@ -54,6 +54,7 @@ from dfs_core.replication.workers.snapshot_base import (
     pages_of,
 )
 from dfs_core.replication.workers.worker import WorkerStats
+from dfs_core.store.blocking_io import opened_in_thread
 from dfs_core.util.format import format_size
 
 GROUP = 8
@@ -149,7 +150,7 @@ class SnapshotMaker:
                     state = await asyncio.to_thread(_write_copy, catalog, state.size_bytes, temp_path, folder_entries)
                 else:
                     state = segment.state
-                with await asyncio.to_thread(open_private, temp_path, "rb") as file:
+                async with opened_in_thread(open_private, temp_path, "rb") as file:
                     number = await self._store(state, segment, epoch, request.version_id, file, used)
             finally:
                 self._writer.chunks.pins.unpin(self)

@@ -38,6 +38,7 @@ from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.snapshot_content import FORMAT_DELTA, RootChunk, StoredContent, open_snapshot_root
 from dfs_core.replication.snapshot_segments import decode_entries, encode_entries
+from dfs_core.store.blocking_io import opened_in_thread
 from dfs_core.util.format import format_size
 
 _log = logging.getLogger(__name__)
@@ -129,7 +130,7 @@ class SegmentMaker:
                 EffectRecorder, catalog, self._applier, after, self._catalog.folder_entries
             )
             try:
-                with await asyncio.to_thread(open_private, target, "wb") as file:
+                async with opened_in_thread(open_private, target, "wb") as file:
                     if not await self._fill(file, recorder, repeated, root.taken_at, allowed):
                         return None
                     size = file.tell()

@@ -161,7 +161,7 @@ class KeysApi(KeyListings):
         As in `_key_to_remove`, the folder's other Unicode normal form is tried if the given one is unknown. A purge
         cannot be undone, so with `purge` the other form is not tried if the given one has any history at all.
         """
-        cutoff_ms = 0 if purge else self._retry_cutoff_ms()
+        cutoff_ms = 0 if purge else await asyncio.to_thread(self._retry_cutoff_ms)
 
         def is_known(spelling: str) -> bool:
             prefix = f"{spelling}/"

@@ -33,7 +33,7 @@ _OLD_LOGS = ("log.given-up-*.sqlite", "former-*/log*.sqlite")  # of this node, a
 async def repeat_lost_revocations(context: FullContext, state: NodeState, data_dir: Path) -> None:
     """Repeat the lost revocations in each old log that was not searched yet. Waits for a majority if necessary."""
     document = SavedDocument(state, DOCUMENT, list[str])
-    searched = document.load() or []
+    searched = await asyncio.to_thread(document.load) or []
     task = context.tasks.add(TaskRecord("revocations", "repeat the revocations that a recovery has undone"))
     for name in await asyncio.to_thread(_old_logs, data_dir):
         if name in searched:

@@ -75,10 +75,10 @@ async def test_concurrent_requests_get_the_same_snapshot_which_is_deleted_after_
     pages = await asyncio.gather(*(source.page(FetchSnapshot(1)) for _ in range(5)))
     assert len({page.snapshot for page, _ in pages}) == 1
     clock.advance(KEPT_S - 1)
-    source.delete_if_idle()
+    await source.delete_if_idle()
     assert len(list(kept.iterdir())) == 1
     clock.advance(2)
-    source.delete_if_idle()
+    await source.delete_if_idle()
     assert not list(kept.iterdir())
     await source.page(FetchSnapshot(1))
 

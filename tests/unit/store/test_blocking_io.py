@@ -1,22 +1,41 @@
-"""Short calls run in the event loop, unless the disk is slow."""
+"""The event loop stands still for short calls, but never for long."""
 
+import asyncio
 import threading
-from itertools import chain, repeat
+import time
+from itertools import count
 
 import pytest
 
 from dfs_core.store import blocking_io
-from dfs_core.store.blocking_io import COOLDOWN_FACTOR, COOLDOWN_MAX_S, SLOW_S, InlineRunner
+from dfs_core.store.blocking_io import COOLDOWN_S, SLOW_S, STANDSTILL_S_MAX, InlineRunner
 
 
-@pytest.mark.parametrize(
-    ("took_s", "rest_s"), [(2 * SLOW_S, 2 * SLOW_S * COOLDOWN_FACTOR), (COOLDOWN_MAX_S, COOLDOWN_MAX_S)]
-)
-@pytest.mark.real_time  # tells threads apart
-async def test_after_a_slow_call_threads_run_the_next_ones_for_a_while(monkeypatch, took_s, rest_s):
-    later = took_s + rest_s
-    # Each call looks before, at its beginning and at its end; one that goes to a thread only before.
-    times = chain([0.0, 0.0, 0.0], [0.0, 0.0, took_s], [later - 0.001], repeat(later))
-    monkeypatch.setattr(blocking_io, "measured", lambda: next(times))
-    short, here = InlineRunner(), threading.get_ident()
-    assert [await short.run(threading.get_ident) == here for _ in range(4)] == [True, True, False, True]
+async def lets_others_run(runner: InlineRunner) -> bool:
+    others = []
+    asyncio.get_running_loop().call_soon(others.append, "ran")
+    await runner.run(int)
+    return bool(others)
+
+
+@pytest.mark.real_time  # needs a thread that blocks
+async def test_a_call_that_hangs_does_not_stop_the_event_loop():
+    released = threading.Event()
+    asyncio.get_running_loop().call_soon(released.set)
+    assert await InlineRunner().run(released.wait, timeout=30)
+
+
+async def test_after_a_slow_call_the_event_loop_waits_for_none_for_a_while():
+    runner = InlineRunner()
+    assert not await lets_others_run(runner)
+    await runner.run(time.sleep, 2 * SLOW_S)
+    assert await lets_others_run(runner)
+    await asyncio.sleep(COOLDOWN_S)
+    assert not await lets_others_run(runner)
+
+
+async def test_many_calls_in_a_row_do_not_add_up_to_a_long_standstill(monkeypatch):
+    call_s = SLOW_S * 0.9
+    monkeypatch.setattr(blocking_io, "measured", count(0, call_s).__next__)
+    runner, in_a_row = InlineRunner(), int(STANDSTILL_S_MAX / call_s) + 1
+    assert [await lets_others_run(runner) for _ in range(in_a_row + 2)] == [*[False] * in_a_row, True, False]
