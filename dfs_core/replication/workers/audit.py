@@ -15,6 +15,8 @@ A partition that a reachable node is still counting is unknown, and has no resul
 The audit is only advisory. Nodes fetch missing chunks themselves, and delete a misplaced copy only after all holders
 have confirmed theirs. It is therefore safe for the audit to be wrong or late, or to run on two nodes. A changed
 partition is checked only after `SETTLE_S`, so that the last copies of an ordinary upload do not count as missing.
+During a long upload it may have changed again by then, and differ only because the catalog and the reports are of
+different moments. It then settles again, since comparing its lists would cost more with every chunk that is stored.
 
 The copies of a node count only while its storage works and it responds. A node that cannot list its chunks would
 otherwise keep old results in force. The results are as old as the partition that has waited longest (`behind_s`).
@@ -83,6 +85,8 @@ PULL_S = 1.0
 IDLE_PULL_S = 15.0  # while nothing is left to audit, and the nodes' reports show no change in their chunks
 
 SETTLE_S = 2.0  # the delay before a changed partition is checked: an upload's last copies may follow its commit
+
+SETTLE_S_MAX = 6.0  # how long an overdue partition may go on settling
 
 LATE_S = OUTDATED_S / 3  # an audit that is so far behind stops throttling itself, before its counts are outdated
 
@@ -215,6 +219,7 @@ class Audit:
         self._advised_under: dict[int, _Circumstances] = {}  # by partition, for those with work in the backlog
         self._touched: set[int] = set()  # partitions whose references have changed, and that are not scheduled yet
         self._due: dict[int, float] = {}
+        self._settled_at: dict[int, float] = {}  # `SETTLE_S` after the last change of each partition
         self._postponed: dict[int, float] = {}  # when each postponed partition was first due
         self._failing_since: dict[NodeId, float] = {}  # the nodes whose last listing failed
         self._unlisted: dict[NodeId, tuple[int, float]] = {}  # those given up: a partition to ask for again, and when
@@ -355,7 +360,7 @@ class Audit:
 
     def _schedule_touched(self, now: float) -> None:
         for partition in self._touched | self._summaries.take_touched():
-            self._schedule(partition, now + SETTLE_S)
+            self._schedule_changed(partition, now)
         self._touched.clear()
 
     def _schedule_unadvised(self, node: NodeId, changed: Sequence[int], now: float) -> None:
@@ -364,7 +369,11 @@ class Audit:
         for partition in changed:
             reported = report.sum_of(partition) if report and report.knows(partition) else None
             if reported is None or not self._advised.explains(node, partition, reported, now):
-                self._schedule(partition, now + SETTLE_S)
+                self._schedule_changed(partition, now)
+
+    def _schedule_changed(self, partition: int, now: float) -> None:
+        self._settled_at[partition] = now + SETTLE_S
+        self._schedule(partition, now + SETTLE_S)
 
     def _add_basis(self, basis: CountBasis, now: float) -> None:
         """Remember the basis of a pull, and have all partitions checked again if it asks for more copies."""
@@ -418,10 +427,10 @@ class Audit:
         if not due:
             return False
         start = next((position for position, partition in enumerate(due) if partition >= self._cursor), 0)
-        await self._check(due[start:] + due[:start])
+        await self._check(due[start:] + due[:start], may_settle=True)
         return True
 
-    async def _check(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
+    async def _check(self, due: Sequence[int], *, may_settle: bool = False) -> dict[int, RepairAdvice]:
         """Check the first few partitions in `due`. Return the repair work in each one that could be checked."""
         self._schedule_touched(self._clock.now())  # this check includes these changes
         due, uncounted = self._without_uncounted(due)
@@ -430,7 +439,7 @@ class Audit:
         if differing := list(takewhile(self._differing.__contains__, due)):
             advice |= await self._check_lists(differing)
         elif due:
-            advice |= await self._check_summaries(due)
+            advice |= await self._check_summaries(due, may_settle)
         return advice
 
     def _still_counting(self) -> list[NodeId]:
@@ -477,7 +486,7 @@ class Audit:
             self._backlog.has_folder_copies(),
         )
 
-    async def _check_summaries(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
+    async def _check_summaries(self, due: Sequence[int], may_settle: bool) -> dict[int, RepairAdvice]:
         """Compare the checksums of the first few partitions in `due`, and then the lists of some that differ."""
         passed, findings, differing = await asyncio.to_thread(self._compare_summaries, due, self._circumstances())
         done = [partition for partition in passed if partition not in differing]
@@ -490,10 +499,22 @@ class Audit:
             self._store_finding(partition, findings.get(partition) or Finding())
             if partition in findings and findings[partition].under_chunks:
                 self._summarized.add(partition)
+        if may_settle:
+            self._schedule_touched(self._clock.now())  # the summaries may have included these changes
+            differing = {each: summary for each, summary in differing.items() if not self._postpone_if_unsettled(each)}
         self._differing |= differing
         advice = dict.fromkeys(done, RepairAdvice())
         self._backlog.record(advice)
         return advice | (await self._check_lists([*differing]) if differing else {})
+
+    def _postpone_if_unsettled(self, partition: int) -> bool:
+        """Postpone a due partition that has just changed again, unless it has waited long. Return whether it was."""
+        settled_at = self._settled_at.get(partition, -math.inf)
+        first_due = self._postponed.get(partition, self._due[partition])
+        if partition in self._unchecked or not self._clock.now() < settled_at <= first_due + SETTLE_S_MAX:
+            return False
+        self._postponed[partition], self._due[partition] = first_due, settled_at
+        return True
 
     def _compare_summaries(
         self, due: Sequence[int], under: _Circumstances

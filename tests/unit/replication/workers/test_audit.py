@@ -8,7 +8,7 @@ from dfs_core.errors import PeerUnreachable, Refused
 from dfs_core.model.audit.health import OUTDATED_S
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.replication.workers import audit
-from dfs_core.replication.workers.audit import AWAIT_S, COUNTING_S, SETTLE_S, RepairProgress
+from dfs_core.replication.workers.audit import AWAIT_S, COUNTING_S, SETTLE_S, SETTLE_S_MAX, RepairProgress
 from dfs_core.replication.workers.repair_backlog import AGAIN_S
 
 from ..audit_world import ME, AuditWorld
@@ -69,6 +69,32 @@ async def test_the_last_copy_of_an_upload_does_not_count_as_missing_if_it_follow
         assert world.audit.totals().under_chunks == 0
         await world.rest(1)
     assert world.audit.totals().by_copies == {3: 51}
+
+
+async def upload_into_one_partition(world, seconds):
+    """Store a chunk each second, whose copies arrive a second before its commit."""
+    start = world.address(77).digest[:2]
+    world.address = lambda number: Address(start + number.to_bytes(30))
+    for number in range(seconds):
+        for node in world.placed(number):
+            await world.put(node, world.address(number))
+        await world.rest(1)
+        await world.store(number)
+
+
+async def test_the_lists_of_a_partition_are_not_compared_while_an_upload_changes_it(world):
+    await world.rest(5)
+    await upload_into_one_partition(world, 4)
+    await world.rest(SETTLE_S + 2)
+    assert world.audit.totals().by_copies == {3: 54}
+    assert not [request for request in world.asked if isinstance(request, AskBucket)]
+
+
+async def test_an_endless_upload_does_not_hide_a_missing_copy(world):
+    await world.rest(5)
+    await world.store(77, lacking=world.placed(77)[:1])
+    await upload_into_one_partition(world, int(SETTLE_S + SETTLE_S_MAX) + 2)
+    assert world.audit.totals().under_chunks == 1
 
 
 async def test_copies_that_a_higher_number_adds_count_as_missing_immediately(world):
