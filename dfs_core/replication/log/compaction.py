@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
@@ -20,6 +21,7 @@ PERIOD_S = 1.0
 STEP_ENTRIES = 512  # deleted per transaction, so that new entries wait no longer than for an ordinary write
 
 UNUSED_BYTES_MIN = 4 * MIB  # empty pages that a log keeps ready if its file must not grow
+LARGE_CATALOG_BYTES = 512 * MIB  # beyond this size, the part of the log that is kept grows with the catalog
 KEPT_BYTES_MIN = 2 * MIB  # entries that such a log keeps in any case, for nodes that lag briefly
 
 
@@ -29,6 +31,9 @@ class LogCompactor:
     Compaction starts when the log has grown to twice that size. A node that lags by less than the retained part catches
     up from the log; any other needs a snapshot. Entries are deleted in small transactions, so that new entries can be
     written in between.
+
+    A large catalog keeps more. Storing it whole takes longer, and if the entries that arrive meanwhile were deleted,
+    the next snapshot would have to be whole again, and so would all others until an upload ends.
 
     While `may_grow` is false, it also deletes as many entries as new ones need, so that the file keeps its size.
     `bytes_kept_max` lowers `bytes_kept`.
@@ -41,7 +46,8 @@ class LogCompactor:
         self._watch = context.watch(PERIOD_S)
         self.check_soon = self._watch.check_soon  # call it after lowering a limit
         self._log, self._applier, self._source, self._bytes_kept = log, applier, source, bytes_kept
-        self.may_grow, self.bytes_kept_max = True, bytes_kept
+        self.may_grow, self.bytes_kept_max = True, sys.maxsize
+        self.catalog_bytes = 0
         self._task = context.tasks.add(TaskRecord("log_compaction", "compact the Raft log"))
 
     async def run(self) -> None:
@@ -75,7 +81,8 @@ class LogCompactor:
 
     async def _bytes_to_keep(self) -> int:
         size_bytes: int = self._log.size_bytes
-        if size_bytes > 2 * (bytes_kept := min(self._bytes_kept, self.bytes_kept_max)):
+        wanted_bytes = self._bytes_kept * max(self.catalog_bytes, LARGE_CATALOG_BYTES) // LARGE_CATALOG_BYTES
+        if size_bytes > 2 * (bytes_kept := min(wanted_bytes, self.bytes_kept_max)):
             return bytes_kept
         if self.may_grow or size_bytes <= 2 * KEPT_BYTES_MIN:
             return size_bytes

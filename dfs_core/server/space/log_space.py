@@ -1,8 +1,8 @@
 """Keep a full node's log and catalog able to commit deletions, and measure how much they may still grow.
 
 Both databases normally trade disk space for speed: the catalog's write-ahead log grows to 64 MiB, and the log to 128
-MiB. That is more than the reserve. On a nearly full disk the write-ahead log is therefore checkpointed early, and the
-log reuses the pages of its oldest entries.
+MiB or more. That exceeds the reserve. On a nearly full disk the write-ahead log is therefore checkpointed early, and
+the log reuses the pages of its oldest entries.
 
 A checkpoint needs disk space for the pages that exist only in the write-ahead log. They are copied within a second, so
 that the reserve file is enough if another program fills the disk. Such a program may also take every byte that
@@ -111,7 +111,7 @@ class LogSpace:
         if UNCOPIED_BYTES_MAX < pages.uncopied_bytes < free_bytes:
             self._applier.checkpoint()
             pages = self._applier.page_usage()
-        self.catalog_bytes = pages.used_bytes
+        self.catalog_bytes = self._compactor.catalog_bytes = pages.used_bytes
         return log_room(self._disk()[0] - pages.uncopied_bytes, reserve, pages.used_bytes, pages.unused_bytes)
 
     def _log_bytes_max(self, free_bytes: int, catalog_bytes: int) -> int:

@@ -20,7 +20,7 @@ from dfs_core.encoding.peer_messages import FetchSnapshot
 from dfs_core.errors import InvalidInput, PeerUnreachable, StoreError
 from dfs_core.model.consensus.raft_types import COMMAND, NOOP, LogEntry, SnapshotWanted
 from dfs_core.replication.log import snapshots
-from dfs_core.replication.log.compaction import LogCompactor
+from dfs_core.replication.log.compaction import LARGE_CATALOG_BYTES, LogCompactor
 from dfs_core.replication.log.snapshots import INCOMING_NAME, KEPT_S, PART_NAME, SnapshotSource, finish_incoming
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -238,6 +238,15 @@ async def test_a_log_grows_to_at_most_twice_its_kept_size(seats):
     assert largest < 4 * KEPT_BYTES
     tail = seat.log.read(seat.log.first_index, seat.consensus.last_index, 10**9)
     assert sum(entry.size_bytes for entry in tail) > KEPT_BYTES // 2, "a tail stays"
+
+
+async def test_a_large_catalog_keeps_more_of_the_log(seats):
+    seat = await leader_of(seats)
+    upkeep = upkeep_of(seat)
+    upkeep.catalog_bytes = 3 * LARGE_CATALOG_BYTES
+    await store(seat, 1, 50)
+    assert await upkeep.step()
+    assert 2 * KEPT_BYTES < seat.log.size_bytes <= 3 * KEPT_BYTES
 
 
 async def test_a_node_that_lacks_only_kept_entries_needs_no_snapshot(seats):
