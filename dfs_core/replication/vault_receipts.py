@@ -7,6 +7,7 @@ vaults' responses. docs/internals/restore-points.md describes the design.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -30,6 +31,10 @@ RETRY_S_MIN = 2.0  # doubles with each failure, because an offer reads the whole
 RETRY_S_MAX = 600.0
 _DOUBLINGS_MAX = 16  # enough to reach RETRY_S_MAX
 CONFIRM_S = 3600.0  # how often a vault hears that its restore point is still current
+# An offer reads the list of all chunks, however few are new. A large upload causes a snapshot every minute, so it
+# would slow down with the length of that list. Such snapshots are therefore offered at a limited rate of reading.
+LARGE_UPLOAD_CHUNKS = 10_000  # since the last offer
+LISTED_CHUNKS_PER_S = 4096
 
 
 @dataclass
@@ -53,6 +58,14 @@ class _JointOffer(NamedTuple):
     full: tuple[NodeId, ...] = ()
 
 
+class _LastOffer(NamedTuple):
+    """The snapshot that this leader has offered last, and the number of chunks at that time."""
+
+    root: bytes = b""
+    chunks: int = 0
+    pause_ends_at: float = 0.0
+
+
 def _new_vault(node: NodeId) -> _Vault:
     return _Vault(TaskRecord(f"receipts {node.short}", f"update the restore point of vault {node.short}"))
 
@@ -68,6 +81,8 @@ class VaultReceipts:
         self._changes = changes
         self._vaults: dict[NodeId, _Vault] = {}
         self._joint = _JointOffer()
+        self._last_offer = _LastOffer()
+        self._postponed_until = math.inf
         self.outdated = b""  # the root of a snapshot that can no longer be offered
         context.tasks.add_source(self._tasks)
 
@@ -80,7 +95,8 @@ class VaultReceipts:
         watch = self._context.watch(STEP_S)
         while True:
             next_confirmation_at = (self._context.clock.now() // CONFIRM_S + 1) * CONFIRM_S
-            await watch.wait(next_confirmation_at)
+            await watch.wait(min(next_confirmation_at, self._postponed_until))
+            self._postponed_until = math.inf
             layout = self._context.members.layout
             self._vaults = {node: self._vaults.get(node) or _new_vault(node) for node in self._vaults_to_serve(layout)}
             self._joint = self._joint_offer(layout)
@@ -135,6 +151,9 @@ class VaultReceipts:
     async def _offer(self, node: NodeId, vault: _Vault, newest: KeptSnapshot, layout: Layout) -> None:
         if newest.root == self.outdated:
             return
+        if await self._is_too_early(newest):
+            self._postponed_until = self._last_offer.pause_ends_at
+            return
         if node in self._joint.vaults:
             if node == min(self._joint.full):
                 await self._offer_jointly(vault, newest, layout)
@@ -143,6 +162,18 @@ class VaultReceipts:
         last_offer = vault.response.last_offer
         if not last_offer or last_offer.offer != (newest.root, layout.revision):
             await self._send([node], newest, layout)
+
+    async def _is_too_early(self, newest: KeptSnapshot) -> bool:
+        """Return whether `newest` was taken during a large upload that has gone on, soon after the last offer.
+
+        A snapshot that one vault was offered is never too early for another, because they must complete the same one.
+        """
+        last = self._last_offer
+        if newest.root == last.root or self._context.clock.now() >= last.pause_ends_at:
+            return False
+        counts = await asyncio.to_thread(self._catalog.counts)
+        is_large_upload = counts.chunks - last.chunks >= LARGE_UPLOAD_CHUNKS
+        return is_large_upload and await asyncio.to_thread(self._changes.exist_after, newest.taken_at)
 
     async def _offer_jointly(self, vault: _Vault, newest: KeptSnapshot, layout: Layout) -> None:
         """Make the offers of all vaults at once, on behalf of the full `vault`.
@@ -162,6 +193,9 @@ class VaultReceipts:
     async def _send(
         self, nodes: Sequence[NodeId], newest: KeptSnapshot, layout: Layout, full: Sequence[NodeId] = ()
     ) -> None:
+        chunks = (await asyncio.to_thread(self._catalog.counts)).chunks
+        if newest.root != self._last_offer.root:
+            self._last_offer = _LastOffer(newest.root, chunks, self._context.clock.now() + chunks / LISTED_CHUNKS_PER_S)
         try:
             await self._offers.send(nodes, newest, layout, full)
         except SnapshotOutdated:

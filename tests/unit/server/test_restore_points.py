@@ -17,7 +17,7 @@ from dfs_core.limits import CHUNK_BYTES_MIN, SNAPSHOTS_KEPT
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
-from dfs_core.replication import restore_point_offer
+from dfs_core.replication import restore_point_offer, vault_receipts
 from dfs_core.replication.restore_point_offer import RestorePointOffers
 from dfs_core.server.maintenance import restore_points
 from dfs_core.server.recovery.restore import drill
@@ -113,6 +113,25 @@ async def test_a_snapshot_becomes_a_restore_point_only_when_its_files_have_arriv
     cluster.vault_chunks[late] = data
     await store.put(late, data)
     await advance_until(lambda: (points(cluster.vault), recorded(cluster)) == ([2], [2]))
+
+
+async def test_offers_pause_while_a_large_upload_goes_on(cluster, monkeypatch):
+    monkeypatch.setattr(vault_receipts, "LARGE_UPLOAD_CHUNKS", 1)
+    monkeypatch.setattr(vault_receipts, "LISTED_CHUNKS_PER_S", 0.25)
+
+    async def snapshot_after_upload(key, *, goes_on=False):
+        await cluster.full.store(key, key.encode() * 5000)
+        await cluster.full.full.recovery.snapshot_worker.take()
+        if goes_on:
+            await cluster.full.store("later", b"later " * 5000)
+        await advance(3)
+
+    await snapshot_after_upload("first")
+    await snapshot_after_upload("second", goes_on=True)
+    assert recorded(cluster) == [2]
+    await advance_until(lambda: recorded(cluster) == [3], within_s=120, pause_s=1)
+    await snapshot_after_upload("last")
+    assert recorded(cluster) == [4]
 
 
 async def test_the_newest_restore_point_outlasts_the_hold(cluster):
