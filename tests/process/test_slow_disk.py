@@ -1,4 +1,4 @@
-"""A slow disk does not silence a node, because its event loop neither uses the disk nor waits for a thread that does."""
+"""A slow disk does not silence a node: its event loop neither uses the disk nor waits for a thread that does."""
 
 import asyncio
 
