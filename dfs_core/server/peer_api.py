@@ -57,7 +57,7 @@ from dfs_core.replication.chunks.arrivals import Arrivals
 from dfs_core.replication.chunks.chain_holder import KeptChunks, fetch_from_source, split_chunks, with_large_chunks
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.inventory_checksums import Inventory
-from dfs_core.replication.chunks.local_copies import read_small, reread, which_intact
+from dfs_core.replication.chunks.local_copies import read_small, reread, reread_many, which_intact
 from dfs_core.replication.chunks.transfer_limits import PeerShares, WindowSizes
 from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.consensus import Consensus
@@ -371,23 +371,29 @@ class CopiesApi:
         check_revision(request.revision, self._members.revision)
         _refuse_if_failed(self._context)  # the sender would delete its own copies
         await self._fence(request.as_of)
-        found = bytearray()
-        for address, copies in zip(addresses, request.copies or bytes(len(addresses)), strict=True):
-            async with self._locks.hold(address):
-                check_revision(request.revision, self._members.revision)
-                found.append(await self._verify_copy(address, copies))
-        await exchange.respond(ChunksConfirmed(bytes(found)))
+        async with self._locks.hold(addresses):
+            check_revision(request.revision, self._members.revision)
+            found = await self._verify_copies(addresses, request.copies or bytes(len(addresses)))
+            check_revision(request.revision, self._members.revision)  # a slow disk may have taken many seconds
+        await exchange.respond(ChunksConfirmed(found))
 
-    async def _verify_copy(self, address: Address, copies: int) -> int:
-        """Reread and verify this node's copy of a chunk, and return GOOD, BAD or MISSING.
+    async def _verify_copies(self, addresses: Sequence[Address], copies: bytes) -> bytes:
+        """Reread and verify this node's copies of these chunks, and return GOOD, BAD or MISSING for each.
 
-        A chunk that the layout does not assign to this node counts as MISSING. `copies` is the chunk's target number of
-        copies; 0 means the cluster's setting.
+        A chunk that the layout does not assign to this node counts as MISSING. `copies` has each chunk's target number
+        of copies; 0 means the cluster's setting.
         """
-        if self._node not in holders(address.digest, self._members.layout, copies):
-            return MISSING
-        checked = await reread(self._store, address)
-        return GOOD if checked.held else BAD if checked.damaged else MISSING
+        layout = self._members.layout
+        placed = [
+            address
+            for address, number in zip(addresses, copies, strict=True)
+            if self._node in holders(address.digest, layout, number)
+        ]
+        states = {
+            address: GOOD if checked.held else BAD if checked.damaged else MISSING
+            for address, checked in zip(placed, await reread_many(self._store, placed), strict=True)
+        }
+        return bytes(states.get(address, MISSING) for address in addresses)
 
     @answers(HurryRepair)
     async def _hurry_repair(self, exchange: Exchange, _: HurryRepair) -> None:

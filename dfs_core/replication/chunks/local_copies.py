@@ -16,6 +16,8 @@ from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer, ChunkStore, intact
 
+_INTACT = ChunkChecked(held=True, damaged=False)
+
 
 async def reread(store: ChunkStore, address: Address) -> ChunkChecked:
     """Read the local copy of a chunk from disk, and return whether it is intact, damaged or missing.
@@ -25,6 +27,16 @@ async def reread(store: ChunkStore, address: Address) -> ChunkChecked:
     if not await store.has(address):
         await store.settle([address])  # a copy counts only if it would survive a power failure
     return await _read(store, address)
+
+
+async def reread_many(store: ChunkStore, addresses: Sequence[Address]) -> list[ChunkChecked]:
+    """Return the result of `reread` for each of `addresses`. Small chunks that are intact cost one read together.
+
+    Raises StoreError if the disk cannot be read.
+    """
+    durable = list(compress(addresses, await store.which(addresses)))
+    good = await _intact_small_chunks(store, durable)
+    return [_INTACT if address in good else await reread(store, address) for address in addresses]
 
 
 async def which_intact(store: ChunkStore, addresses: Sequence[Address]) -> list[bool]:
@@ -62,4 +74,4 @@ async def _read(store: ChunkStore, address: Address) -> ChunkChecked:
         return ChunkChecked(held=False, damaged=False)
     except ChunkCorrupt:
         return ChunkChecked(held=False, damaged=True)
-    return ChunkChecked(held=True, damaged=False)
+    return _INTACT

@@ -10,7 +10,7 @@ Verifying therefore also repairs; the result describes the state before the repa
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
@@ -117,18 +117,21 @@ class AddressLocks:
     """One lock per chunk address, so that confirming a copy and deleting it cannot overlap."""
 
     def __init__(self) -> None:
-        self._locks: dict[Address, asyncio.Lock] = {}
-        self._users: dict[Address, int] = {}
+        self._locked: set[Address] = set()
+        self._released = asyncio.Event()
 
     @asynccontextmanager
-    async def hold(self, address: Address) -> AsyncIterator[None]:
-        """Hold the lock for `address` for the duration of the block. The lock is not reentrant."""
-        lock = self._locks.setdefault(address, asyncio.Lock())
-        self._users[address] = self._users.get(address, 0) + 1
+    async def hold(self, addresses: Collection[Address]) -> AsyncIterator[None]:
+        """Hold the locks for `addresses` for the duration of the block. They are not reentrant.
+
+        All are taken at once, so two callers cannot wait for each other.
+        """
+        while not self._locked.isdisjoint(addresses):
+            self._released.clear()
+            await self._released.wait()
+        self._locked.update(addresses)
         try:
-            async with lock:
-                yield
+            yield
         finally:
-            self._users[address] -= 1
-            if not self._users[address]:
-                del self._users[address], self._locks[address]
+            self._locked.difference_update(addresses)
+            self._released.set()

@@ -20,7 +20,7 @@ import asyncio
 import logging
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from dfs_core.encoding.peer_messages import (
@@ -753,9 +753,7 @@ class SurplusCopies:
         The copies stay if the layout has changed. They also stay after the time `until`, when the full nodes' approval
         expires and a new upload may rely on them.
         """
-        async with AsyncExitStack() as locks:
-            for address in addresses:
-                await locks.enter_async_context(self._locks.hold(address))
+        async with self._locks.hold(addresses):
             try:
                 check_revision(layout.revision, self._members.revision)
             except StaleLayout:

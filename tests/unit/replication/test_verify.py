@@ -85,13 +85,14 @@ TEA, MILK = Address.of(b"tea"), Address.of(b"milk")
 async def test_tasks_on_one_address_run_one_after_the_other():
     locks, order = AddressLocks(), list[str]()
 
-    async def work(name, address):
-        async with locks.hold(address):
+    async def work(name, *addresses):
+        async with locks.hold(addresses):
             order.append(f"{name} begins")
             await asyncio.sleep(0)
             await asyncio.sleep(0)
             order.append(f"{name} ends")
 
-    await asyncio.gather(work("a", TEA), work("b", TEA), work("c", MILK))
+    await asyncio.gather(work("a", TEA), work("b", TEA), work("c", MILK), work("d", MILK, TEA, MILK))
+    assert order[-2:] == ["d begins", "d ends"]
     assert order.index("a ends") < order.index("b begins")
     assert order.index("c begins") < order.index("a ends")

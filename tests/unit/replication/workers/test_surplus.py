@@ -2,13 +2,13 @@
 
 import asyncio
 from collections.abc import Callable
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
 from dfs_core.encoding.peer_messages import MISSING, ChunkChecked, ChunksConfirmed, ConfirmChunks
 from dfs_core.errors import PeerUnreachable, StoreError
-from dfs_core.limits import RESYNC_BACKOFF_S_MAX, RESYNC_BACKOFF_S_MIN
+from dfs_core.limits import CONFIRM_CHUNKS_MAX, RESYNC_BACKOFF_S_MAX, RESYNC_BACKOFF_S_MIN
 from dfs_core.model.copies.placement import holders
 from dfs_core.model.ids import Address
 from dfs_core.replication.workers import resync
@@ -175,7 +175,7 @@ async def test_without_checking_the_own_revision_the_last_two_copies_are_deleted
 @pytest.mark.ablation
 async def test_without_confirmation_the_last_copy_is_deleted(bench, monkeypatch):
     """Ablation: the audit, which says what is surplus, knows what holders reported, not what they have."""
-    monkeypatch.setattr(peer_api, "reread", AsyncMock(return_value=ChunkChecked(held=True, damaged=False)))
+    monkeypatch.setattr(peer_api, "reread_many", AsyncMock(return_value=[ChunkChecked(held=True, damaged=False)]))
     for holder in bench.holders:
         await holder.store.delete(TEA)
     assert await bench.release() == [TEA]
@@ -186,10 +186,10 @@ async def test_without_confirmation_the_last_copy_is_deleted(bench, monkeypatch)
 async def test_without_reading_the_copies_again_the_last_intact_one_is_deleted(bench, monkeypatch):
     """Ablation: a holder that says what it has, and has not re-read it."""
 
-    async def looked_up(store, address):
-        return ChunkChecked(held=await store.has(address), damaged=False)
+    async def looked_up(store, addresses):
+        return [ChunkChecked(held=is_held, damaged=False) for is_held in await store.which(addresses)]
 
-    monkeypatch.setattr(peer_api, "reread", looked_up)
+    monkeypatch.setattr(peer_api, "reread_many", looked_up)
     for holder in bench.holders:
         holder.store.chunks[TEA] = b"rot"
     assert await bench.release() == [TEA]
@@ -361,17 +361,78 @@ async def test_tasks_beyond_the_limit_are_left_for_later(bench, monkeypatch):
     assert bench.surplus.length == 2
 
 
-async def test_packed_copies_are_deleted_together(monkeypatch):
-    cluster = Cluster(nodes=2, copies=1)
-    node, holder = cluster.nodes.values()
-    cluster.change(node, state="draining")
-    contents = {Address.of(data): data for data in (b"%d" % number for number in range(2 * resync.DELETE_CHUNKS))}
-    for each in (node, holder):
-        await each.store.put_many([*contents.items()])
-    monkeypatch.setattr(node.store, "which_packed", AsyncMock(side_effect=lambda addresses: [True] * len(addresses)))
-    monkeypatch.setattr(node.store, "delete_many", deletions := AsyncMock(wraps=node.store.delete_many))
-    node.surplus.release([*contents], 0)
-    while await node.rebalance.step():
-        pass
-    assert (node.store.chunks, deletions.await_count) == ({}, 2)
-    await cluster.close()
+class Drain:
+    """A node with many small chunks is drained, and the only other node has its copies already."""
+
+    def __init__(self):
+        self.cluster = Cluster(nodes=2, copies=1)
+        self.node, self.holder = self.cluster.nodes.values()
+        self.cluster.change(self.node, state="draining")
+        self.contents = {Address.of(b"%d" % number): b"%d" % number for number in range(2 * resync.DELETE_CHUNKS)}
+        for each in (self.node, self.holder):
+            each.store.chunks |= self.contents
+
+    async def run(self):
+        self.node.surplus.release([*self.contents], 0)
+        while await self.node.rebalance.step():
+            pass
+
+
+@pytest.fixture
+async def drain(monkeypatch):
+    made = Drain()
+    monkeypatch.setattr(made.node.store, "which_packed", AsyncMock(side_effect=lambda some: [True] * len(some)))
+    yield made
+    await made.cluster.close()
+
+
+async def test_small_copies_are_confirmed_and_deleted_in_batches(drain):
+    store = drain.holder.store
+    reads = {name: AsyncMock(wraps=getattr(store, name)) for name in ("has", "which", "get", "get_many")}
+    with (
+        patch.multiple(store, **reads),
+        patch.object(drain.node.store, "delete_many", wraps=drain.node.store.delete_many) as deletions,
+    ):
+        await drain.run()
+    assert (drain.node.store.chunks, deletions.await_count) == ({}, 2)
+    assert sum(read.await_count for read in reads.values()) <= 2 * len(drain.contents) / CONFIRM_CHUNKS_MAX
+
+
+async def test_a_batch_confirms_only_the_copies_that_it_has_read_intact(drain):
+    """A store reads no large chunk in a batch."""
+    store, get_many = drain.holder.store, drain.holder.store.get_many
+    missing, damaged, large_damaged, large = list(drain.contents)[10:14]
+    del store.chunks[missing]
+    store.chunks[damaged] = store.chunks[large_damaged] = b"rot"
+
+    async def without_large(addresses, size_max):
+        found = zip(addresses, await get_many(addresses, size_max), strict=True)
+        return [None if address in (large, large_damaged) else data for address, data in found]
+
+    with patch.object(store, "get_many", without_large):
+        await drain.run()
+    assert drain.node.store.chunks.keys() == {missing, damaged, large_damaged}
+    assert drain.holder.damaged == [damaged, large_damaged]
+
+
+async def test_a_copy_that_is_readable_but_cannot_be_made_durable_is_not_confirmed(drain):
+    with patch.multiple(
+        drain.holder.store,
+        has=AsyncMock(return_value=False),
+        which=AsyncMock(side_effect=lambda some: [False] * len(some)),
+        settle=AsyncMock(side_effect=StoreError("the disk fails")),
+    ):
+        await drain.run()
+    assert drain.node.store.chunks == drain.contents
+
+
+async def test_a_holder_confirms_nothing_if_its_layout_changes_while_it_reads(drain):
+    which = drain.holder.store.which
+
+    async def overtaken(addresses):
+        drain.cluster.change_layout(only=[drain.holder])
+        return await which(addresses)
+
+    with patch.object(drain.holder.store, "which", overtaken):
+        await drain.run()
+    assert drain.node.store.chunks == drain.contents
