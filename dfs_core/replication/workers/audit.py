@@ -242,6 +242,7 @@ class Audit:
         self._idle_until = 0.0
         self._pulled_usage: Mapping[NodeId, tuple[int, ...]] = {}
         self._cursor = 0
+        self._step_partitions = PARTITION_COUNT  # so many partitions have recently needed `STEP_LISTS` lists
         self._copies_in_use: Mapping[str, int] = {}
         # All results include this basis. Only a pull shows which nodes have counted their losses.
         self.basis = self._current_basis().without_losses_of(each.node for each in self._layout.members)
@@ -538,7 +539,7 @@ class Audit:
     async def _check_lists(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
         """Check the first few partitions in `due` chunk by chunk."""
         under = self._circumstances()
-        batch, expected = await asyncio.to_thread(self._read_references, due, under.layout)
+        batch, expected = await asyncio.to_thread(self._read_references, due[: self._step_partitions], under.layout)
         of_snapshots = await asyncio.to_thread(self._snapshot_chunks.of_newest) if under.layout.vaults else ()
         held, later = await self._lists(batch, expected)
         done = [partition for partition in batch if partition not in later] if later else batch
@@ -667,6 +668,8 @@ class Audit:
         held = await asyncio.to_thread(self._held_as_before, differing, expected)
         asked = [partition for partition, nodes in differing.items() if len(held[partition]) < len(nodes)]
         later |= dict.fromkeys(asked[STEP_LISTS:], now)
+        # The references of a postponed partition were read in vain, so the next step reads no more than it can list.
+        self._step_partitions = len(batch) * STEP_LISTS // len(asked) if asked else PARTITION_COUNT
         # Otherwise, under load, the first partitions would be due again before the last ones ever got their turn.
         self._cursor = asked[STEP_LISTS] if len(asked) > STEP_LISTS else batch[-1] + 1
         pairs = [

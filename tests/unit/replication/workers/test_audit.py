@@ -436,6 +436,22 @@ async def test_lists_are_requested_in_several_steps(world, monkeypatch):
     assert first + world.audit.orphans(100, first[-1][0]) == world.audit.orphans(100)
 
 
+async def test_a_leader_that_needs_many_lists_does_not_read_the_same_references_in_each_step(world, monkeypatch):
+    """A leader that is elected during a drain does not know where the chunks were before."""
+    monkeypatch.setattr(audit, "STEP_LISTS", 2)
+    referenced, rows = world.catalog.referenced, []
+
+    def recorded(first, last, limit):
+        rows.extend(found := referenced(first, last, limit))
+        return found
+
+    monkeypatch.setattr(world.catalog, "referenced", recorded)
+    world.set_states(n4="draining")
+    await world.rest()
+    assert world.audit.totals().left == len(world.shelves[world.nodes[3]].bare.chunks) > 20
+    assert len(rows) <= 2 * len(MANY)
+
+
 async def test_every_partition_gets_its_turn_while_changes_arrive_faster_than_they_are_checked(world, monkeypatch):
     monkeypatch.setattr(audit, "STEP_LISTS", 2)
     monkeypatch.setattr(audit, "STEP_CHUNKS", 20)
