@@ -26,6 +26,7 @@ from dfs_core.encoding.message_base import CLIENTS
 from dfs_core.encoding.peer_messages import AskChunks
 from dfs_core.errors import DfsError, InvalidInput, NotLeader, Refused, StaleLayout
 from dfs_core.limits import ASK_CHUNKS_MAX, AWAY_S_MAX
+from dfs_core.model.copies.capacity import estimate_capacity
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, edited_layout, preview
 from dfs_core.model.copies.second_copy import spreads_only_copy
@@ -65,6 +66,14 @@ class _Losses(NamedTuple):
     search_progress: str = ""  # set if the search is still running
 
 
+class _Shares(NamedTuple):
+    """The bytes that belong on each node, and the size of one copy of all chunks."""
+
+    basis: tuple[tuple[int, int], Layout]  # the index and term of the catalog's last log entry, and the layout
+    placed_bytes: dict[NodeId, int]
+    stored_bytes: int
+
+
 class LayoutApi:
     """Handle layout requests on a full node. A change is a log entry, so all nodes apply it at the same log index."""
 
@@ -95,14 +104,16 @@ class LayoutApi:
         self._removal = removal
         self._held_here = held_here
         self._lock_refusal = lock_refusal
+        self._last_shares: _Shares | None = None
 
     @answers(GetLayout)
     async def _get(self, exchange: Exchange, _: GetLayout) -> None:
         stale = not await self._consensus.catch_up()
         layout = await asyncio.to_thread(self._catalog.layout)
-        estimate, stored_bytes, _exact = await self._estimate(layout, layout)
-        space = await asyncio.to_thread(cluster_capacity, layout, self._info.all_reports())
-        placed_bytes = {share.node: share.before_bytes for share in estimate.shares}
+        _, placed_bytes, stored_bytes = await self._shares(layout)
+        reports = self._info.all_reports()
+        space = await asyncio.to_thread(cluster_capacity, layout, reports)
+        empty = await asyncio.to_thread(estimate_capacity, layout, spaces_if_empty(layout, reports, layout))
         held_by = self._held_by
         if exchange.link.role in CLIENTS:  # a request from a node is not forwarded again
             held_by = await self._leader_counts()
@@ -113,12 +124,24 @@ class LayoutApi:
         ]
         copies = layout.target_copies()
         most_copies = max(copies, await self._folder_copies(layout))
-        usable = estimate.usable_before
+        usable = empty.free_bytes
         await exchange.respond(
             LayoutFound(
                 layout.revision, copies, nodes, usable, stored_bytes, stale, space, most_copies, layout.placement_groups
             )
         )
+
+    async def _shares(self, layout: Layout) -> _Shares:
+        """Return the bytes that `layout` places on each node.
+
+        The result is reused until the catalog changes, because `drain` asks every second, for hours.
+        """
+        basis = await asyncio.to_thread(self._catalog.applied), layout
+        if self._last_shares is None or self._last_shares.basis != basis:
+            estimate, stored_bytes, _exact = await self._estimate(layout, layout)
+            placed_bytes = {share.node: share.before_bytes for share in estimate.shares}
+            self._last_shares = _Shares(basis, placed_bytes, stored_bytes)
+        return self._last_shares
 
     async def _folder_copies(self, layout: Layout) -> int:
         """Return the highest number of copies of a folder with files, as far as `layout` has nodes for it, or 0."""

@@ -2,6 +2,7 @@
 
 import os
 import re
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -73,6 +74,17 @@ async def test_every_node_reports_how_many_referenced_chunks_a_node_holds(own_wo
         await advance_until(
             asked.layout, lambda found: all(each.chunks and not each.held_chunks for each in found.nodes)
         )
+
+
+async def test_watching_the_layout_samples_the_chunks_only_after_a_change(own_world):
+    client, catalog = own_world.client, own_world.node.full.context.catalog
+    before = await client.layout()
+    with patch.object(catalog, "sample", wraps=catalog.sample) as sample:
+        for _ in range(3):
+            await client.layout()
+    assert sample.call_count == 0
+    await client.store("key", os.urandom(100_000))
+    assert (await client.layout()).nodes[0].placed_bytes >= before.nodes[0].placed_bytes + 100_000
 
 
 async def test_invalid_layout_changes_are_refused(world):
