@@ -69,8 +69,9 @@ class RenameGuard:
             return
         status = await self._client.status()
         may_search = status.keys <= _SMALL_CLUSTER_KEYS or len(lost) >= MASS_DELETION_MIN
+        was_emptied = False
         if self._unfinished_move(status) or await self._may_be_leaving(lost, may_search=may_search):
-            await self._wait_until_quiet()
+            was_emptied = await self._wait_until_quiet()
             status = await self._client.status()
         if move := self._unfinished_move(status):
             raise self._unfinished_error(move)
@@ -78,6 +79,9 @@ class RenameGuard:
             if seen.checkpoint.is_verified:  # later, the versions could not be looked up under their new keys
                 await advance_checkpoint(self._client, await asyncio.to_thread(sync_base.base_id))
             raise FolderRenamed(question)
+        if was_emptied and self._client.is_limited:
+            # The files may have been copied to where it cannot look. The next pass sees the whole deletion, and asks.
+            raise MoveUnfinished(self._folder.path, "is compared again, because most files have left it in the cluster")
 
     async def question(self, sync_base: SyncBase) -> Question | None:
         """Return the question about a rename that the user has not declined, or None."""
@@ -117,11 +121,14 @@ class RenameGuard:
                 return True
         return False
 
-    async def _wait_until_quiet(self) -> None:
-        before, count = None, await self._file_count()
+    async def _wait_until_quiet(self) -> bool:
+        """Wait until the folder loses no more files. Return whether it has lost most of them meanwhile."""
+        first = count = await self._file_count()
+        before = None
         while count and (before is None or count < before):
             await asyncio.sleep(QUIET_S)
             before, count = count, await self._file_count()
+        return 2 * count < first
 
     async def _file_count(self) -> int:
         listing = pages_after(partial(self._client.page_names, f"{self._folder.key}/"))

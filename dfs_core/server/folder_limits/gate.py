@@ -59,7 +59,7 @@ class FolderGate:
     ) -> tuple[msgspec.Struct, FolderLimit]:
         check = _Check(context, request, limit)
         try:
-            checked = await check.run()
+            checked = await check.checked()
             if not check.has_missed_version:
                 return checked, limit
         except (NotAllowed, StaleLayout, VersionNotFound):
@@ -68,7 +68,7 @@ class FolderGate:
         is_stale = not await context.consensus.catch_up()
         _, limit = await self._read(context, operator)
         try:
-            return await _Check(context, request, limit).run(), limit
+            return await _Check(context, request, limit).checked(), limit
         except VersionNotFound as error:
             raise error.set_stale(is_stale) from None
 
@@ -86,7 +86,7 @@ class _Check:
         self._versions = ReadableVersions(context.catalog, limit)
         self.has_missed_version = False
 
-    async def run(self) -> msgspec.Struct:
+    async def checked(self) -> msgspec.Struct:
         if not self._limit.folders:
             raise StaleLayout("this node does not know the folders of this operator yet: try again in a moment")
         return await asyncio.to_thread(self._checked)
