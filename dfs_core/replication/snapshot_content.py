@@ -8,7 +8,7 @@ the recovery sheet are enough to restore the catalog.
     root, before sealing    msgpack map: format 1, taken_at, term, size, chunk_bytes, hash (BLAKE3 of the file),
                             epoch, pages: [addresses, page as in `model.content.manifest`] each,
                             spares: [address, secret, length] of each parity chunk, group: chunks per parity chunk,
-                            taken_ms: the creation time, by the creating node's clock
+                            taken_ms: the creation time, by the creating node's clock, files: their current number
 
 From feature level 10 on, a root may have format 3. Its chunks then hold a segment of the log (`snapshot_segments.py`).
 The further field `base` has the root of a whole snapshot, and `segments` has those of the segments in between. `hash`
@@ -47,6 +47,7 @@ from dfs_core.model.content.manifest import ChunkRef, Page, decode_page
 from dfs_core.model.ids import Address, ClusterId, split_addresses
 from dfs_core.replication.snapshot_delta import decode_delta
 from dfs_core.replication.snapshot_segments import decode_entries
+from dfs_core.store.blocking_io import opened_in_thread
 from dfs_core.util.shield import finish_future
 
 FORMAT_WHOLE, FORMAT_DELTA, FORMAT_SEGMENT = 1, 2, 3
@@ -85,6 +86,7 @@ class RootChunk(msgspec.Struct, frozen=True, omit_defaults=True):
     segments: list[RootChunk] = []  # between the base and its own segment, oldest first
     effects: bytes = b""  # of the commands in its own segment
     reverted: list[RecordedVersion] = []
+    files: int = 0  # the number of current files; releases before 0.18.0 do not state it
 
     def chunks(self) -> list[tuple[Page, ChunkRef]]:
         """Return the snapshot's chunks in order, each with its manifest page. Raises InvalidInput if a page is
@@ -142,7 +144,7 @@ async def unpack_file(root: RootChunk, fetch: Fetch, path: Path, *, cluster: Clu
     """Download a snapshot that is whole or a delta into the catalog file `path`. Raises like `unpack_snapshot`."""
     await asyncio.to_thread(delete_catalog, path)
     try:
-        with await asyncio.to_thread(open_private, portable_path(path), "wb") as file:
+        async with opened_in_thread(open_private, portable_path(path), "wb") as file:
             await _fetch_file(root, fetch, file, cluster)
         await asyncio.to_thread(adopt_snapshot, path)
     finally:

@@ -72,7 +72,7 @@ class Pattern(NamedTuple):
             return [f"{prefix}{self.text}{suffix}"]
         components = _components(self.text)
         lines = []
-        for position in sorted(_positions_after(components, names)):
+        for position in sorted(_positions_after(self.text, names)):
             if position < len(components):
                 rest = "/".join(component.text for component in components[position:])
                 lines.append(f"{prefix}/{rest}{suffix}")
@@ -84,7 +84,7 @@ class Pattern(NamedTuple):
         For the path ["a", "b"], both "a/b" and "*/b/c" do, but "a/*" does not.
         """
         components = _components(self.text)
-        positions = {0} if self.name_only else _positions_after(components, path[:-1])
+        positions = {0} if self.name_only else _positions_after(self.text, path[:-1])
         for position in positions:
             for next_position in _next_positions(components, position, path[-1]):
                 if next_position == position:  # a "**" has matched the directory
@@ -116,21 +116,29 @@ class _Component(NamedTuple):
 
 @lru_cache(maxsize=4096)
 def _components(text: str) -> tuple[_Component, ...]:
-    components = []
+    components: list[_Component] = []
     for part in text.removeprefix("/").split("/"):
+        if part == "**" and components and components[-1].text == part:  # a repetition only multiplies the positions
+            continue
         regex = translate_wildcards(part, paths=False) or _NEVER
         components.append(_Component(part, re.compile(regex, re.DOTALL)))
     return tuple(components)
 
 
-def _positions_after(components: Sequence[_Component], names: Sequence[str]) -> set[int]:
+def _positions_after(text: str, names: Sequence[str]) -> frozenset[int]:
     """Return the positions at which a match can be after the directories `names`. A "**" allows several."""
-    positions = {0}
+    positions = frozenset({0})
     for name in names:
-        positions = {after for before in positions for after in _next_positions(components, before, name)}
+        positions = _positions_inside(text, positions, name)
         if not positions:
             break
     return positions
+
+
+@lru_cache(maxsize=4096)  # all directories of a tree begin with the same steps
+def _positions_inside(text: str, positions: frozenset[int], name: str) -> frozenset[int]:
+    components = _components(text)
+    return frozenset(after for before in positions for after in _next_positions(components, before, name))
 
 
 def _next_positions(components: Sequence[_Component], position: int, name: str) -> list[int]:
@@ -157,6 +165,7 @@ def translate_wildcards(text: str, *, paths: bool) -> str | None:
     prefix_end = literal.end() if literal else 0  # git strips this literal prefix first, so `**` may follow it
     pieces = [re.escape(text[:prefix_end])]
     last_star: int | None = None  # the index in `pieces` of the last `*`, unless a `**` has come since
+    last_double_star: int | None = None
     at = prefix_end
     while at < len(text):
         if text[at] != "*":
@@ -172,10 +181,12 @@ def translate_wildcards(text: str, *, paths: bool) -> str | None:
         starts_component = first_star == prefix_end or text[first_star - 1] == "/"
         ends_component = at == len(text) or text[at] == "/"
         if paths and at - first_star > 1 and starts_component and ends_component:
-            any_folders = "(?:.*/)?" if at < len(text) else ".*"
-            if pieces[-1] != any_folders:  # a repetition matches the same and is much slower
-                pieces.append(any_folders)
-            at += 1  # `any_folders` includes the slash
+            if last_double_star is not None:  # as between two stars below, the first occurrence is as good as any
+                pieces[last_double_star] = "(?>(?:[^/]*+/)*?"
+                pieces.append(")")
+            last_double_star = len(pieces)
+            pieces.append("(?:.*/)?" if at < len(text) else ".*")
+            at += 1  # that piece includes the slash
             last_star = None
         else:
             if last_star is not None:  # match the text between two stars at its first occurrence, to avoid backtracking
