@@ -54,7 +54,7 @@ class OwnFolders:
             case ListKeys():
                 return await self._keys(request, folders)
             case ListLevel():
-                return await self._level(request, folders)
+                return await self._level(request, folders) if request.delimiter == "/" else None
             case ListDeleted():
                 return await self._deleted(request, folders)
             case SumFolders():
