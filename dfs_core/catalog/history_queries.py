@@ -26,7 +26,7 @@ class HistoryRow(NamedTuple):
     renamed_to: str = ""
 
 
-def followed_history(connection: SqliteConnection, key: str) -> list[HistoryRow]:
+def followed_history(connection: SqliteConnection, moves: Moves, key: str) -> list[HistoryRow]:
     """Return the rows of the file at `key` under all its names, and the files that left the key, newest first.
 
     A rename of the file is one row: the version under the new name. A file that left is shown by its tombstone. Its
@@ -34,7 +34,6 @@ def followed_history(connection: SqliteConnection, key: str) -> list[HistoryRow]
     content under the old name, and remove the renamed file. They are not shown either if it only passed through
     `key`, and left another file behind.
     """
-    moves = Moves.reading(connection)
     file = moves.file(key)
     old_keys = _old_keys_by_arrival(stretch.move for stretch in file if stretch.move)
     history = []
@@ -86,12 +85,11 @@ def earlier_keys(connection: SqliteConnection, keys: Collection[str]) -> Iterato
                 yield stretch.key
 
 
-def moved_away(connection: SqliteConnection, paths: Collection[str], *, folders: bool) -> Iterator[tuple[str, str]]:
+def moved_away(moves: Moves, paths: Collection[str], *, folders: bool) -> Iterator[tuple[str, str]]:
     """Yield each key in `paths` (with `folders`: below them) that has versions of a renamed file, with its new key.
 
     Files whose new key is itself in or below `paths` are left out.
     """
-    moves = Moves.reading(connection)
     keys = set() if folders else set(paths)
     prefixes = tuple(f"{path}/" for path in paths) if folders else ()
     yielded: set[tuple[str, str]] = set()
@@ -109,27 +107,29 @@ def moved_away(connection: SqliteConnection, paths: Collection[str], *, folders:
                 yield rename
 
 
-def later_name(connection: SqliteConnection, key: str, number: int, until_ms: int) -> tuple[str, int] | None:
+def later_name(
+    connection: SqliteConnection, moves: Moves, key: str, number: int, until_ms: int, later_moves: dict[int, Move]
+) -> tuple[str, int] | None:
     """Return the key and version, at the time `until_ms` (0 for now), of the file with version `number` of `key`.
 
-    Returns None if the file was not moved until then, or did not exist then.
+    Returns None if the file was not moved until then, or did not exist then. Calls with the same `until_ms` share
+    their shortcuts in `later_moves`.
     """
-    last_move = None
-    for move in Moves.reading(connection).onward(key, number):
-        if until_ms and _moved_ms(connection, move) > until_ms:
-            break
-        last_move = move
+    last_move = moves.last_move_if(
+        key, number, lambda move: not until_ms or _moved_ms(connection, move) <= until_ms, later_moves
+    )
     if last_move is None:
         return None
     return _version_at(connection, last_move.target, after=last_move.arrival - 1, before=NEWEST, at_ms=until_ms)
 
 
-def earlier_name(connection: SqliteConnection, key: str, number: int, at_ms: int) -> tuple[str, int] | None:
+def earlier_name(
+    connection: SqliteConnection, moves: Moves, key: str, number: int, at_ms: int
+) -> tuple[str, int] | None:
     """Return the key and version, at the time `at_ms`, of the file that later became version `number` of `key`.
 
     Returns None if that file was not moved since, or did not exist then.
     """
-    moves = Moves.reading(connection)
     arrivals = moves.into(key, moves.ending(key, number))
     moves_to_visit = [move for move in arrivals if move.arrival <= number]
     while moves_to_visit:
@@ -251,14 +251,13 @@ def last_row_until(connection: SqliteConnection, log_ms: int) -> RowPosition:
 
 
 def rows_until(
-    connection: SqliteConnection, after: RowPosition, log_ms: int, limit: int
+    connection: SqliteConnection, moves: Moves, after: RowPosition, log_ms: int, limit: int
 ) -> list[tuple[RowPosition, bool, str]]:
     """Return up to `limit` rows that follow `after`, and were stored at the log time `log_ms` or earlier.
 
     Each is its position, whether it is a tombstone, and the key that its file has now. The key is empty if the row is
     the only one of its file and is no tombstone.
     """
-    moves = Moves.reading(connection)
     has_history = "EXISTS (SELECT 1 FROM version AS other WHERE key = version.key AND number != version.number)"
     if moves.exist:
         has_history += " OR EXISTS (SELECT 1 FROM move WHERE target = version.key)"

@@ -48,7 +48,7 @@ def _rows_since(
 
 def _backup(connection: SqliteConnection, moves: Moves, key: str, after: int) -> tuple[str, int]:
     """Return the key and size of the last file that left `key` after row `after`, if it still exists."""
-    for move in moves.of_key(key)[-1:]:
+    if (move := moves.last_of_key(key)) is not None:
         query = "SELECT size FROM current JOIN version USING (key, number) WHERE key = ?"
         if move.number > after and (found := connection.execute(query, (move.target,)).fetchall()):
             return move.target, found[0][0]

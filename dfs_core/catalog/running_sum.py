@@ -17,10 +17,22 @@ _NEWEST = (
 _EXISTS = "SELECT 1 FROM version WHERE log_index = ? AND key = ? AND number = ? AND version_id = ? AND stored_ms = ?"
 
 
+Landmark = tuple[Any, ...]
+
+
+def landmark(connection: SqliteConnection) -> Landmark | None:
+    """Return the newest version or tombstone, which a catalog with another history lacks, or None if there is none."""
+    return next(iter(connection.execute(_NEWEST).fetchall()), None)
+
+
+def has_landmark(connection: SqliteConnection, row: Landmark) -> bool:
+    return bool(connection.execute(_EXISTS, row).fetchall())
+
+
 class _Known(NamedTuple):
     total: int
     deleted: int
-    newest: tuple[Any, ...]  # the row of `_NEWEST`; a catalog with another history lacks it
+    newest: Landmark
 
 
 class RunningSum:
@@ -36,10 +48,10 @@ class RunningSum:
     def of(self, connection: SqliteConnection, deleted: int) -> int:
         """Return the sum within the caller's transaction, in which `count_deleted_versions` returns `deleted`."""
         known = self._known
-        if known and known.deleted == deleted and connection.execute(_EXISTS, known.newest).fetchall():
+        if known and known.deleted == deleted and has_landmark(connection, known.newest):
             total = known.total + int(connection.execute(self._added, known.newest[:1]).fetchall()[0][0])
         else:
             total = int(connection.execute(self._whole).fetchall()[0][0])
-        newest = connection.execute(_NEWEST).fetchall()
-        self._known = _Known(total, deleted, newest[0]) if newest else None
+        newest = landmark(connection)
+        self._known = _Known(total, deleted, newest) if newest else None
         return total

@@ -18,6 +18,7 @@ from typing import Any, Protocol
 import msgspec
 from blake3 import blake3
 
+from dfs_core.catalog.move_shortcuts import MoveShortcuts
 from dfs_core.db.connection import SqliteConnection, batched_in_clauses, open_readonly, open_writable
 from dfs_core.errors import StoreError
 from dfs_core.model.copies.layout import (
@@ -341,6 +342,7 @@ class Rows:
         self.applied_index: int = index
         self.applied_term: int = term
         self.writes = 0
+        self.move_shortcuts = MoveShortcuts()
         self._digest = int.from_bytes(digest, "big")
         self._written: dict[str, int] = dict(connection.execute("SELECT name, value FROM counter"))
         self._counters = dict(self._written)

@@ -14,7 +14,7 @@ from contextlib import closing
 from typing import NamedTuple
 
 from dfs_core.catalog.listing import key_range
-from dfs_core.catalog.moves import NEWEST, Moves, not_moved
+from dfs_core.catalog.moves import NEWEST, Moves, newest_unmoved
 from dfs_core.catalog.schema import IS_FILE
 from dfs_core.db.connection import SqliteConnection
 
@@ -46,14 +46,10 @@ def deleted(
     `by_subfolder`, so is any other folder that has several deleted files.
     """
     has_moves = Moves.reading(connection).exist
-    folders: dict[str, DeletedRow | None] = {}
+    folders = _Folders(connection, prefix, has_moves=has_moves, by_subfolder=by_subfolder)
     with closing(_newest_first(connection, prefix, before or NEWEST, has_moves)) as rows:
         for key, number, deleted_ms, version in rows:
-            folder, end = None, len(prefix) - 1
-            while not flat and folder is None and (end := key.find("/", end + 1)) >= 0:
-                if (name := key[: end + 1]) not in folders:
-                    folders[name] = _deleted_folder(connection, name, has_moves, by_subfolder)
-                folder = folders[name]
+            folder = None if flat else folders.entry_above(key)
             if folder is None:
                 size = connection.execute("SELECT size FROM version WHERE key = ? AND number = ?", (key, version))
                 yield DeletedRow(key, number, deleted_ms, size.fetchone()[0], version)
@@ -113,34 +109,79 @@ def removed_version(connection: SqliteConnection, moves: Moves, key: str) -> int
 
 def _select_deleted(where: str, has_moves: bool, indexed_by: str = "") -> str:
     """Return an SQL SELECT of the key, tombstone, time and last version of the deleted files that match `where`."""
-    stays = not_moved("gone.key", "gone.number") if has_moves else "1"
-    same_file = "key = gone.key" + f" AND {not_moved('version.key', 'version.number')}" * has_moves
-    content = f"SELECT number FROM version WHERE {same_file} AND removed = 0 ORDER BY number DESC LIMIT 1"
+    is_last = "NOT EXISTS (SELECT 1 FROM version WHERE key = gone.key AND number > gone.number)"
+    content = "(SELECT number FROM version WHERE key = gone.key AND removed = 0 ORDER BY number DESC LIMIT 1)"
+    if has_moves:  # the first cases answer for most rows, without a walk through the moves of the key
+        is_unmoved = "NOT EXISTS (SELECT 1 FROM move WHERE key = gone.key)"
+        next_start = "SELECT start FROM move WHERE key = gone.key AND number >= gone.number ORDER BY number LIMIT 1"
+        is_last = (
+            f"CASE ({next_start}) < gone.number WHEN true THEN false"
+            f" WHEN false THEN gone.number = {newest_unmoved('gone.key')} ELSE {is_last} END"
+        )
+        content = f"CASE WHEN {is_unmoved} THEN {content} ELSE {newest_unmoved('gone.key', with_content=True)} END"
     return (
-        f"SELECT key, number, stored_ms, ({content}) AS content FROM version AS gone {indexed_by}"
-        f" WHERE removed = 1 AND {where} AND {stays} AND {IS_FILE}"
-        f" AND NOT EXISTS (SELECT 1 FROM version WHERE {same_file} AND number > gone.number) AND content IS NOT NULL"
+        f"SELECT key, number, stored_ms, {content} AS content FROM version AS gone {indexed_by}"
+        f" WHERE removed = 1 AND {where} AND {IS_FILE} AND {is_last} AND content IS NOT NULL"
     )
 
 
-def _deleted_folder(
-    connection: SqliteConnection, folder: str, has_moves: bool, by_subfolder: bool
-) -> DeletedRow | None:
-    """Return the entry of `folder`, which contains a deleted file, or None if its files are listed instead."""
-    where, values = key_range(folder, "")
-    exists = connection.execute(f"SELECT 1 FROM current WHERE {where} LIMIT 1", values).fetchone()
-    if exists and not by_subfolder:
-        return None
-    number, deleted_ms, size, files = connection.execute(  # SQLite takes `stored_ms` from the row with the maximum
-        f"SELECT max(each.number), each.stored_ms, total(version.size), count(*) FROM"
-        f" ({_select_deleted(where, has_moves)}) AS each JOIN version ON version.key = each.key"
-        " AND version.number = each.content",
-        values,
-    ).fetchone()
-    row = DeletedRow(folder, number, deleted_ms, int(size), 0, files)
-    if by_subfolder and files > 1:
-        return row
-    moved_later = f"SELECT 1 FROM move WHERE {where} AND number > ? LIMIT 1"
-    if exists or (has_moves and connection.execute(moved_later, (*values, number)).fetchone()):
-        return None
-    return row
+class _Folder(NamedTuple):
+    """What is known about a folder that contains a deleted file."""
+
+    entry: DeletedRow | None = None  # the entry that stands for its files, which may be that of a folder above it
+    total: DeletedRow | None = None  # of its deleted files, or of those of a folder above it; None if not needed so far
+
+
+class _Folders:
+    """Finds the folders below a prefix that are listed instead of their files.
+
+    Adding up the deleted files again at each level would make a deep tree cost its size times its depth.
+    """
+
+    def __init__(self, connection: SqliteConnection, prefix: str, *, has_moves: bool, by_subfolder: bool) -> None:
+        self._connection, self._has_moves, self._by_subfolder = connection, has_moves, by_subfolder
+        self._known = {_parent(prefix): _Folder()}
+
+    def entry_above(self, key: str) -> DeletedRow | None:
+        """Return the entry of the outermost listed folder that contains the deleted file `key`, or None."""
+        unknown = []
+        name = _parent(key)
+        while name not in self._known:
+            unknown.append(name)
+            name = _parent(name[:-1])
+        folder = self._known[name]
+        for name in reversed(unknown):
+            folder = self._known[name] = folder if folder.entry else self._examine(name, folder.total)
+        return folder.entry
+
+    def _examine(self, name: str, total_above: DeletedRow | None) -> _Folder:
+        where, values = key_range(name, "")
+        exists = self._connection.execute(f"SELECT 1 FROM current WHERE {where} LIMIT 1", values).fetchall()
+        if total_above is None and self._by_subfolder:
+            total_above = self._total(name)
+            if total_above.files > 1:
+                return _Folder(total_above)
+        if exists or (total_above and self._has_move_after(name, total_above.number)):
+            return _Folder(None, total_above)
+        total = self._total(name)
+        return _Folder(None if self._has_move_after(name, total.number) else total, total)
+
+    def _total(self, name: str) -> DeletedRow:
+        where, values = key_range(name, "")
+        # SQLite takes `stored_ms` from the row with the maximum.
+        number, deleted_ms, size, files = self._connection.execute(
+            f"SELECT max(each.number), each.stored_ms, total(version.size), count(*) FROM"
+            f" ({_select_deleted(where, self._has_moves)}) AS each JOIN version ON version.key = each.key"
+            " AND version.number = each.content",
+            values,
+        ).fetchone()
+        return DeletedRow(name, number, deleted_ms, int(size), 0, files)
+
+    def _has_move_after(self, name: str, number: int) -> bool:
+        where, values = key_range(name, "")
+        query = f"SELECT 1 FROM move WHERE {where} AND number > ? LIMIT 1"
+        return self._has_moves and bool(self._connection.execute(query, (*values, number)).fetchall())
+
+
+def _parent(key: str) -> str:
+    return key[: key.rfind("/") + 1]

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from contextlib import closing
 from itertools import islice
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -14,22 +16,38 @@ from dfs_core.catalog import (
     size_index,
     trash,
 )
-from dfs_core.catalog.history_queries import RowPosition
+from dfs_core.catalog.history_queries import HistoryRow, RowPosition, earlier_name, later_name
+from dfs_core.catalog.move_shortcuts import MoveShortcuts
 from dfs_core.catalog.moves import Moves
 from dfs_core.catalog.query.counters import counter
+from dfs_core.catalog.query.query_memory import QueryMemory
 from dfs_core.catalog.query.version_rows import (
     NUMBER_MAX,
     read_history,
     read_version,
 )
 from dfs_core.catalog.query.versions import VersionQueries
+from dfs_core.catalog.schema import MOVE
+from dfs_core.db.connection import SqliteConnection
 from dfs_core.encoding.trash_messages import PlannedRemoval
-from dfs_core.model.history.file_history import FileHistory
+from dfs_core.model.history.file_history import FileHistory, Move
 from dfs_core.model.history.file_version import Version
+
+_LONG_HISTORY = 16  # rows
 
 
 class HistoryQueries(VersionQueries):
     """The queries of `CatalogReader` about earlier versions, renames and removals."""
+
+    def __init__(self, path: Path | str) -> None:
+        self._shortcuts = QueryMemory[MoveShortcuts]()
+        self._long_histories = QueryMemory[dict[str, Sequence[HistoryRow]]]()
+        super().__init__(path)
+
+    def _moves(self, connection: SqliteConnection) -> Moves:
+        """Return the moves in a transaction, with the shortcuts that earlier queries have found."""
+        count = counter(connection, MOVE.name)
+        return Moves(connection.execute, count, self._shortcuts.of(connection, count, MoveShortcuts) if count else None)
 
     def history(self, key: str, limit: int, before: int = 0, *, heads: bool = False) -> list[Version]:
         """Return up to `limit` versions and tombstones of a key, newest first.
@@ -50,20 +68,32 @@ class HistoryQueries(VersionQueries):
     def file_history(self, key: str, limit: int, before: int = 0, *, heads: bool = False) -> list[Version]:
         """Return rows like `history`, but follow the file across renames (`history_queries.followed_history`)."""
         with self._borrowed() as connection:
-            if not Moves.reading(connection).keys_between(key, key):  # following moves reads the whole history
+            moves = self._moves(connection)
+            if not moves.touch(key):  # following moves reads the whole history
                 return read_history(connection, key, limit, max(before, 0), heads=heads)
-            all_rows = history_queries.followed_history(connection, key)
-            rows = (row for row in all_rows if before <= 0 or row.number < before)
+            rows = self._followed_history(connection, moves, key)
+            first = bisect_right(rows, -before, key=lambda row: -row.number) if before > 0 else 0
             return [
                 replace(version, renamed_from=row.renamed_from, renamed_to=row.renamed_to)
-                for row in islice(rows, limit)
+                for row in rows[first : first + limit]
                 if (version := read_version(connection, row.key, row.number, heads=heads))
             ]
+
+    def _followed_history(self, connection: SqliteConnection, moves: Moves, key: str) -> Sequence[HistoryRow]:
+        """Return `followed_history`. The last long one is kept for its further pages, until any file changes."""
+        kept = self._long_histories.of(connection, counter(connection, "version"), dict)
+        rows = kept.get(key)
+        if rows is None:
+            rows = history_queries.followed_history(connection, moves, key)
+            if len(rows) > _LONG_HISTORY:
+                kept.clear()
+                kept[key] = rows
+        return rows
 
     def with_latest_keys(self, key: str, versions: Sequence[Version]) -> list[Version]:
         """Return `versions`, with `renamed_to` set in those whose file now has another key than `key`."""
         with self._borrowed() as connection:
-            moves = Moves.reading(connection)
+            moves = self._moves(connection)
             latest = [(version, moves.current_key(version.key, version.number)) for version in versions]
         return [version if new_key == key else replace(version, renamed_to=new_key) for version, new_key in latest]
 
@@ -75,7 +105,7 @@ class HistoryQueries(VersionQueries):
     def moved_away(self, paths: Sequence[str], limit: int, *, folders: bool) -> Sequence[tuple[str, str]]:
         """Return (old key, new key) for up to `limit` files that were moved out of `paths`, which may be `folders`."""
         with self._borrowed() as connection:
-            return [*islice(history_queries.moved_away(connection, paths, folders=folders), limit)]
+            return [*islice(history_queries.moved_away(self._moves(connection), paths, folders=folders), limit)]
 
     def with_new_keys(self, tombstones: Iterable[Version]) -> Sequence[Version]:
         """Return `tombstones`, with `renamed_to` set in those whose key was renamed and not deleted.
@@ -84,14 +114,13 @@ class HistoryQueries(VersionQueries):
         """
         results = []
         with self._borrowed() as connection:
-            moves = Moves.reading(connection)
+            moves = self._moves(connection)
             for tombstone in tombstones:
                 key = tombstone.key
                 if not moves.ending(key, tombstone.number):  # no move has created this tombstone
                     results.append(tombstone)
                     continue
-                remaining_rows = moves.rows(key)
-                last_row = remaining_rows[-1] if remaining_rows else None
+                last_row = moves.last_row(key)
                 if last_row is not None and last_row.removed and last_row.number < tombstone.number:
                     results.append(read_version(connection, key, last_row.number, heads=False) or tombstone)
                 else:
@@ -107,10 +136,12 @@ class HistoryQueries(VersionQueries):
         the version that the old file had under another key at `to_ms`. Each is None if that file was not renamed.
         """
         renames = []
+        later_moves: dict[int, Move] = {}
         with self._borrowed() as connection:
+            moves = self._moves(connection)
             for old, new in pairs:
-                origin = history_queries.earlier_name(connection, new.key, new.number, from_ms) if new else None
-                destination = history_queries.later_name(connection, old.key, old.number, to_ms) if old else None
+                origin = earlier_name(connection, moves, new.key, new.number, from_ms) if new else None
+                destination = later_name(connection, moves, old.key, old.number, to_ms, later_moves) if old else None
                 origin_version = read_version(connection, *origin) if origin else None
                 destination_version = read_version(connection, *destination) if destination else None
                 renames.append((origin_version, destination_version))
@@ -184,7 +215,7 @@ class HistoryQueries(VersionQueries):
         Each is its position, whether it is a tombstone, and its file's key (see `history_queries.rows_until`).
         """
         with self._borrowed() as connection:
-            return history_queries.rows_until(connection, after, log_ms, limit)
+            return history_queries.rows_until(connection, self._moves(connection), after, log_ms, limit)
 
     def old_histories(self, after: str, files: int) -> tuple[Sequence[FileHistory], str]:
         """Return the histories of the next `files` files that have old versions or tombstones, as `histories` does."""

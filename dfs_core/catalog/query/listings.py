@@ -18,7 +18,7 @@ from dfs_core.catalog.listing import (
     rows_with_delimiter,
     select_versions,
 )
-from dfs_core.catalog.moves import Moves, not_moved
+from dfs_core.catalog.moves import Moves, newest_unmoved
 from dfs_core.catalog.query.connection_pool import ConnectionPool
 from dfs_core.catalog.query.counters import counter
 from dfs_core.catalog.query.version_rows import (
@@ -65,9 +65,11 @@ class ListingQueries(ConnectionPool):
         """
         where, values = key_range(prefix, after)
         with self._borrowed() as connection:
+            query = f"SELECT key FROM version AS each WHERE {where} GROUP BY key"
             if Moves.reading(connection).exist:
-                where += f" AND {not_moved('version.key', 'version.number')}"
-            query = f"SELECT DISTINCT key FROM version WHERE {where} ORDER BY key LIMIT ?"
+                is_unmoved = "NOT EXISTS (SELECT 1 FROM move WHERE key = each.key)"
+                query += f" HAVING {is_unmoved} OR {newest_unmoved('each.key')} IS NOT NULL"
+            query += " ORDER BY key LIMIT ?"
             return [key for (key,) in connection.execute(query, (*values, limit))]
 
     def has_changed_since(self, prefix: str, log_ms: int) -> bool:

@@ -1,0 +1,30 @@
+"""Keep what one query has worked out for the following ones, as long as the rows behind it have not changed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
+from dfs_core.catalog.query.counters import count_deleted_versions
+from dfs_core.catalog.running_sum import Landmark, has_landmark, landmark
+from dfs_core.db.connection import SqliteConnection
+
+T = TypeVar("T")
+
+
+class QueryMemory(Generic[T]):
+    """A value that the queries of all threads share. Deleting any version replaces it."""
+
+    def __init__(self) -> None:
+        self._kept: tuple[tuple[int, int], Landmark, T] | None = None
+
+    def of(self, connection: SqliteConnection, added: int, create: Callable[[], T]) -> T:
+        """Return the value for the caller's transaction. `added` counts the kind of rows on which the value depends."""
+        state = (added, count_deleted_versions(connection))
+        kept = self._kept
+        if kept is not None and kept[0] == state and has_landmark(connection, kept[1]):
+            return kept[2]
+        value = create()
+        if (newest := landmark(connection)) is not None:
+            self._kept = (state, newest, value)
+        return value
