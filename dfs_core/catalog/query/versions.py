@@ -51,6 +51,10 @@ class VersionQueries(ConnectionPool):
         """Return a version or tombstone of a key, including its head, or None if it never existed or was deleted."""
         return self._version(f"{SELECT_WITH_HEAD} WHERE key = ? AND number = ?", key, number)
 
+    def version_after(self, key: str, number: int) -> Version | None:
+        """Return the oldest version or tombstone of a key above `number`, including its head, or None."""
+        return self._version(f"{SELECT_WITH_HEAD} WHERE key = ? AND number > ? ORDER BY number LIMIT 1", key, number)
+
     def versions(self, wanted: Iterable[tuple[str, int]]) -> list[Version | None]:
         """Return the version or tombstone for each (key, number) pair, or None where it does not exist."""
         query = f"{SELECT_WITH_HEAD} WHERE key = ? AND number = ?"

@@ -92,7 +92,7 @@ class Objects:
         try:
             return await self._client.find(dfs_key(bucket.name, key), small=small)
         except KeyNotFound:
-            shown = await self._listings.visible_versions(bucket, key) if bucket.spans else []
+            shown = await self._listings.visible_versions(bucket, key, 1) if bucket.spans else []
             marker_headers = {"x-amz-delete-marker": "true", **bucket.id_header(shown[0])} if shown else {}
             raise S3Error("NoSuchKey", "The specified key does not exist", {"Key": key}, marker_headers) from None
 

@@ -53,6 +53,15 @@ def has_id(spans: Spans, number: int) -> bool:
     return any(first < number < last for first, last in spans)
 
 
+def run_start(spans: Spans, number: int) -> int:
+    """Return the lowest number from which on all versions up to `number` have an id, or all have none.
+
+    A search for the other kind of version continues below it. It is 0 if no older version can have an id.
+    """
+    starts = (start for first, last in spans for start in (first + 1, last))
+    return max((start for start in starts if start <= number), default=0)
+
+
 def original_number(number: int, attributes: Mapping[str, str]) -> int:
     """Return the number by which S3 knows a version, which a rename of its bucket does not change."""
     text = attributes.get(STANDS_FOR, "")

@@ -7,9 +7,8 @@ tombstone. Listings and downloads use the stand-in, and S3's list of versions sh
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from dfs_core.errors import IntegrityError
@@ -17,7 +16,7 @@ from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.history.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, normal_forms
 from dfs_core.model.s3.bucket_settings import FormerName, former_names, settings_in
-from dfs_core.model.s3.s3_versioning import CREATED, STANDS_FOR, Spans, spans_of
+from dfs_core.model.s3.s3_versioning import CREATED, STANDS_FOR, Spans, has_id, run_start, spans_of, visible
 from dfs_core.replication.files.reader import FileReader
 
 _HISTORY_PAGE = 16
@@ -45,18 +44,80 @@ class StoredSettings(NamedTuple):
         return [each.name for each in former_names(self.attributes)[-1:]] == [name]
 
 
-@dataclass
-class KeyHistory:
-    """The rows of one key of a bucket under all names of the bucket, newest first and without the stand-ins."""
+class _Era(NamedTuple):
+    """The rows of `key` between the numbers `after` and `before` (0 for no end), when its bucket had that name."""
 
-    rows: list[Version] = field(default_factory=list)
-    stand_ins: dict[int, list[Version]] = field(default_factory=dict)  # by the number of the original, oldest first
-    has_own_rows: bool = False  # under the present name
+    key: str
+    after: int
+    before: int
+
+    def includes(self, number: int) -> bool:
+        return self.after < number and not 0 < self.before <= number
+
+
+class KeyHistory:
+    """The rows of one key of a bucket under all names of the bucket. Its methods do blocking I/O.
+
+    It reads only the rows that are asked for, since S3 keeps any number of versions.
+    """
+
+    def __init__(self, reader: FileReader, eras: Sequence[_Era]) -> None:
+        self._reader, self._catalog, self._eras = reader, reader.catalog, eras
+        self.newest: Version | None = None  # of the rows that are no stand-ins
+        self.has_own_rows = False  # under the present name
+        self._stand_ins: list[tuple[Version, Version]] = []  # each after its original, oldest first
+        for era in eras:
+            rows = self._read(era, 1, 0, heads=False)
+            self.has_own_rows = bool(rows)
+            first = self._catalog.version_after(era.key, era.after) if rows and self.newest else None
+            if first and self.newest and self._stands_for(first, self.newest):
+                self._stand_ins.append((self.newest, first))
+                rows = [row for row in rows if row.number != first.number]
+            self.newest = rows[0] if rows else self.newest
+
+    def rows(self, limit: int, before: int = 0, *, heads: bool = False) -> list[Version]:
+        """Return up to `limit` rows below the number `before` (0 for all), newest first and without the stand-ins."""
+        stand_ins = {stand_in.number for _, stand_in in self._stand_ins}
+        found: list[Version] = []
+        for era in reversed(self._eras):
+            if len(found) < limit:  # an era has at most one stand-in, which is its oldest row
+                rows = self._read(era, limit - len(found), before, heads=heads)
+                found += (row for row in rows if row.number not in stand_ins)
+        return found
 
     def with_stand_ins(self, number: int) -> list[Version]:
         """Return the version that has the number `number`, or whose stand-in has it, followed by its stand-ins."""
-        groups = ([row, *self.stand_ins.get(row.number, ())] for row in self.rows)
-        return next((group for group in groups if any(row.number == number for row in group)), [])
+        number = self._original(number)
+        rows = (self._catalog.version(era.key, number) for era in self._eras if era.includes(number))
+        return [*filter(None, rows), *(row for original, row in self._stand_ins if original.number == number)]
+
+    def shown(self, spans: Spans, key: str, rows: Iterable[tuple[int, bool]]) -> set[int]:
+        """Return those of the `rows` of `key` that S3 shows, with the stand-ins of such rows.
+
+        A row is its number and whether it is a tombstone. `key` may be that under a former name of the bucket.
+        """
+        eras = [era for era in self._eras if era.key == key]
+        own = {number: removed for number, removed in rows if any(era.includes(number) for era in eras)}
+        null = [self.newest] if self.newest else []
+        while null and has_id(spans, null[0].number):
+            null = self.rows(1, run_start(spans, null[0].number))
+        originals = [(self._original(number), removed) for number, removed in own.items()]
+        numbers = visible(spans, [*((row.number, row.removed) for row in null), *originals])
+        return {number for number in own if self._original(number) in numbers}
+
+    def _original(self, number: int) -> int:
+        return next((original.number for original, row in self._stand_ins if row.number == number), number)
+
+    def _read(self, era: _Era, limit: int, before: int, *, heads: bool) -> list[Version]:
+        end = min(filter(None, (before, era.before)), default=0)
+        return [row for row in self._catalog.history(era.key, limit, end, heads=heads) if row.number > era.after]
+
+    def _stands_for(self, row: Version, original: Version) -> bool:
+        if row.removed or original.removed:
+            return row.removed and original.removed
+        with suppress(IntegrityError):
+            return (STANDS_FOR, str(original.number)) in self._reader.head_of(row).attributes
+        return False
 
 
 class StoredBuckets:
@@ -94,22 +155,10 @@ class StoredBuckets:
             yield from (each[:-1] for each in page if isinstance(each, str))
             after = page[-1] if isinstance(page[-1], str) else page[-1].key
 
-    def history(self, key: str, *, heads: bool = False) -> KeyHistory:
+    def history(self, key: str) -> KeyHistory:
         bucket, _, rest = key.partition("/")
-        found, after = KeyHistory(), 0
+        eras, after = [], 0
         for name, until in (*self.settings(bucket).former_names, (bucket, 0)):
-            stored = self._catalog.history(f"{name}/{rest}", -1, until and until + 1, heads=heads)
-            rows = [row for row in stored if row.number > after]
-            found.has_own_rows = bool(rows)
-            if rows and found.rows and self._stands_for(rows[-1], found.rows[0]):
-                found.stand_ins.setdefault(found.rows[0].number, []).append(rows.pop())
-            found.rows, after = rows + found.rows, until
-        return found
-
-    def _stands_for(self, row: Version, original: Version) -> bool:
-        if row.removed or original.removed:
-            return row.removed and original.removed
-        if (whole := self._catalog.version(row.key, row.number)) is not None:
-            with suppress(IntegrityError):
-                return (STANDS_FOR, str(original.number)) in self._reader.head_of(whole).attributes
-        return False
+            eras.append(_Era(f"{name}/{rest}", after, until and until + 1))
+            after = until
+        return KeyHistory(self._reader, eras)

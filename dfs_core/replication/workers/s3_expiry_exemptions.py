@@ -5,12 +5,12 @@ Only S3 clients, lifecycle rules and `rm --purge` delete such versions.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import cached_property
 
 from dfs_core.model.history.file_history import FileHistory
+from dfs_core.model.history.version_retention import VersionAge
 from dfs_core.model.ids import FOLDER_PART
-from dfs_core.model.s3.s3_versioning import visible
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import StoredBuckets
 
@@ -41,7 +41,7 @@ class BucketVersions:
         keeps_version = False
         for key, rows, *_ in file:
             if any(row.number in numbers for row in rows):
-                kept = {row.number for row in rows if row.number in locked} | self._kept(key)
+                kept = {row.number for row in rows if row.number in locked} | self._kept(key, rows)
                 keeps_version |= any(row.number in kept and not row.removed for row in rows)
                 oldest = next((row.number for row in rows if row.number in kept), rows[-1].number)
                 kept |= {row.number for row in rows if row.removed and row.number > oldest}
@@ -50,8 +50,8 @@ class BucketVersions:
             found.pop(file[0].rows[-1].number, None)
         return found
 
-    def _kept(self, key: str) -> set[int]:
-        """Return the numbers of the versions of `key` that S3 shows, in its bucket or in one that had that name.
+    def _kept(self, key: str, rows: Sequence[VersionAge]) -> set[int]:
+        """Return the numbers of those `rows` of `key` that S3 shows, in its bucket or in one that had that name.
 
         If `key` is the bucket's own folder entry, this includes the version that holds the bucket's settings.
         """
@@ -63,8 +63,7 @@ class BucketVersions:
             if spans := self._buckets.settings(name).spans:
                 self._versioned.add(name)
                 history = self._buckets.history(f"{name}/{rest}")
-                shown = visible(spans, [(row.number, row.removed) for row in history.rows])
-                found |= shown | {row.number for number in shown for row in history.stand_ins.get(number, ())}
+                found |= history.shown(spans, key, ((row.number, row.removed) for row in rows))
         return found
 
     @cached_property

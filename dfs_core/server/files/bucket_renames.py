@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from stat import S_IFDIR
 
+from dfs_core.catalog.query import VERSION_MAX
 from dfs_core.encoding.commands import AnyCommand, EndVersion, MarkRemoved
 from dfs_core.errors import Refused, VersionChanged
 from dfs_core.limits import ENTRY_COMMANDS_MAX
@@ -90,8 +91,9 @@ class BucketRenames:
         settings = buckets.settings(bucket)
         for old in old_keys if settings.former_names else ():
             history = buckets.history(key := f"{bucket}/{old.partition('/')[2]}")
-            rows = [(row.number, row.removed) for row in history.rows]
-            if not history.has_own_rows and visible(settings.spans, rows):
+            if history.has_own_rows:
+                continue
+            if visible(settings.spans, [(row.number, row.removed) for row in history.rows(VERSION_MAX)]):
                 found.append(key)
         return found
 
@@ -108,7 +110,7 @@ class BucketRenames:
         """
         async with self._deleting:  # or one request could copy the version that another one deletes
             await catch_up_or_fail(self._context.consensus)
-            rows = (await self._history(key)).with_stand_ins(number)
+            rows = await asyncio.to_thread((await self._history(key)).with_stand_ins, number)
             for row in rows:
                 await self._writer.propose(EndVersion(self._writer.command_id(), row.key, row.number, bypass))
             await self._add_stand_in(key)
@@ -117,9 +119,9 @@ class BucketRenames:
 
     async def _add_stand_in(self, key: str) -> None:
         history = await self._history(key)
-        if history.has_own_rows or not history.rows:
+        newest = history.newest
+        if history.has_own_rows or newest is None:
             return
-        newest = history.rows[0]
         if newest.removed:
             await self._mark_removed([key])
             return

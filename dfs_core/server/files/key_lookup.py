@@ -123,5 +123,4 @@ class Lookup:
 
     def bucket_history(self, key: str, limit: int, before: int = 0, *, heads: bool = False) -> list[Version]:
         """Return the versions of `key` under all names of its bucket, newest first. Does blocking I/O."""
-        rows = StoredBuckets(self._reader).history(key, heads=heads).rows
-        return [row for row in rows if not 0 < before <= row.number][:limit]
+        return StoredBuckets(self._reader).history(key).rows(limit, before, heads=heads)

@@ -239,11 +239,11 @@ def _original_of(request: WriteRequest, buckets: StoredBuckets) -> int:
     if request.source is None or not buckets.settings(bucket).former_names:
         return 0
     history = buckets.history(request.key)
-    if history.has_own_rows or not history.rows:
+    newest = history.newest
+    if history.has_own_rows or newest is None:
         return 0
-    newest = history.rows[0]
     source_and_stand_ins = history.with_stand_ins(request.source.number)
-    if source_and_stand_ins and source_and_stand_ins[0] == newest:
+    if source_and_stand_ins and source_and_stand_ins[0].number == newest.number:
         return newest.number
     return 0  # a copy of any other version is a new version
 
