@@ -38,6 +38,7 @@ from dfs_core.catalog.apply_context import (
 )
 from dfs_core.catalog.apply_gc import check_gc_not_paused, clear_deletion_records, deletion_records
 from dfs_core.catalog.apply_quotas import count_use
+from dfs_core.catalog.deletion_costs import expire_count_max
 from dfs_core.catalog.folder_target_copies import (
     count_page,
     effective_copies,
@@ -53,7 +54,6 @@ from dfs_core.errors import ChunksCondemned, Refused
 from dfs_core.limits import (
     CHUNK_BYTES_MIN,
     COPIES_MAX,
-    EXPIRE_VERSIONS_MAX,
     FILE_BYTES_MAX,
     HEAD_BYTES_MAX,
     LARGE_HEAD_BYTES_MAX,
@@ -65,6 +65,7 @@ from dfs_core.limits import (
 from dfs_core.model.copies.layout import (
     LEVEL_COMPRESSION,
     LEVEL_FOLDER_COPIES,
+    LEVEL_LONG_HISTORIES,
     LEVEL_MOVES,
     LEVEL_PLANNED_PURGES,
     LEVEL_S3,
@@ -437,9 +438,10 @@ def expire(context: ApplyContext, command: Expire) -> Outcome:
     check_gc_not_paused(context)
     require_valid(lambda: check_key(command.key))
     numbers = command.numbers
+    count_max = expire_count_max(context.rows.counter("level"))
     require(
-        0 < len(numbers) <= EXPIRE_VERSIONS_MAX,
-        f"malformed command: the list of versions to expire must have 1 to {EXPIRE_VERSIONS_MAX} entries",
+        0 < len(numbers) <= count_max,
+        f"malformed command: the list of versions to expire must have 1 to {count_max} entries",
     )
     require(all(0 < number <= INTEGER_MAX for number in numbers), "a version number must be at least 1")
     moves = Moves.applying(context.rows)
@@ -462,7 +464,8 @@ def _expirable_versions(
     """Return the key of each version of `file` that is among `numbers` and may be deleted, by number."""
     if not file:
         return {}
-    expired_numbers = expired(file, policy, context.log_ms).intersection(numbers)
+    whole_branches = context.rows.counter("level") < LEVEL_LONG_HISTORIES
+    expired_numbers = expired(file, policy, context.log_ms, whole_branches=whole_branches).intersection(numbers)
     keys_by_number: dict[int, str] = {}
     for stretch in file:  # the rows that the file has under one of its keys
         candidates = [row.number for row in stretch.rows if row.number in expired_numbers]

@@ -40,17 +40,35 @@ class DataSize(msgspec.Struct, frozen=True):
     saved_bytes: int = -1  # the difference, or 0 if padding makes the physical size the larger one
 
 
+class MeasuredFolder(msgspec.Struct, frozen=True):
+    """The totals of a folder with all its subfolders. `level` is 0 for the folder that was asked for."""
+
+    level: int
+    name: str  # within its parent, with a slash at the end
+    files: int
+    bytes: int
+    physical_bytes: int
+
+
 class FoldersMeasured(Message, frozen=True, tag="folders_measured"):
-    """The response to MeasureFolders: physical sizes by folder. Of very many subfolders, the smallest are left out."""
+    """The response to MeasureFolders: physical sizes by folder. Of very many subfolders, the smallest are left out.
+
+    If the node has measured several levels, `tree` has them instead, each folder before its subfolders.
+    """
 
     sizes: dict[str, int]
+    tree: list[MeasuredFolder] = []
 
 
 class MeasureFolders(ClientRequest, frozen=True, tag="measure_folders"):
-    """A request for the physical size of `folder` and of each folder directly in it. Fields are as in `SumFolders`."""
+    """A request for the physical size of `folder` and of each folder directly in it. Fields are as in `SumFolders`.
+
+    With a `depth` above 1, the node measures that many levels, unless the folder is too large for one response.
+    """
 
     folder: str = ""
     at_ms: int = 0
+    depth: int = 1
     reply = FoldersMeasured
     right = "read"
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from dfs_core.catalog import (
+    deletion_costs,
     history_queries,
     removal_queries,
     size_index,
@@ -159,6 +160,16 @@ class HistoryQueries(VersionQueries):
             if purge:
                 return [*removal_queries.purged_versions(connection, keys, locks_at_ms, up_to)], newest
             return [*removal_queries.current_versions(connection, keys)], newest
+
+    def deletion_costs(self, versions: Iterable[tuple[str, int]]) -> list[int]:
+        """Return the cost of deleting each (key, number) pair, in the unit of `deletion_costs.py`."""
+        with self._borrowed() as connection:
+            return [*deletion_costs.of_versions(connection, versions)]
+
+    def purge_costs(self, keys: Sequence[str]) -> list[int]:
+        """Return the cost of purging each of `keys`, in the unit of `deletion_costs.py`."""
+        with self._borrowed() as connection:
+            return deletion_costs.of_purges(connection, keys)
 
     def versions_to_restore(self, wanted: Iterable[tuple[str, int]]) -> Sequence[Version | None]:
         """Return the version, with its head, for each (key, number) pair, or None if the key has no such version.

@@ -9,10 +9,12 @@ from pathlib import Path
 from dfs_core.catalog import (
     physical_size,
     size_index,
+    tree_sizes,
 )
 from dfs_core.catalog.folder_queries import count_upload_parts, folder_entry_count
 from dfs_core.catalog.query.connection_pool import ConnectionPool
 from dfs_core.catalog.query.counters import all_gaps, count_deleted_versions, counter, lost_versions
+from dfs_core.encoding.space_messages import MeasuredFolder
 from dfs_core.model.history.file_version import VersionsLost
 
 INDEXED_ROWS_MIN = 20_000  # fewer versions and chunks are read in a fraction of a second
@@ -95,6 +97,11 @@ class TotalQueries(ConnectionPool):
         """Return the physical size of the folder `prefix` and of each folder directly in it."""
         with self._borrowed() as connection:
             return physical_size.of_folders(connection, prefix, at_ms)
+
+    def tree_sizes(self, prefix: str, depth: int, at_ms: int = 0) -> list[MeasuredFolder]:
+        """Return the totals of the folder `prefix` and of `depth` levels below it, or none if it is too large."""
+        with self._borrowed() as connection:
+            return tree_sizes.measure(connection, prefix, depth, at_ms)
 
     def physical_size_of(self, ranges: Iterable[tuple[str, str]]) -> physical_size.PhysicalSize:
         """Return the physical size of the current files in these ranges of keys. Reads their manifests."""

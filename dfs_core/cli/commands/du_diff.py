@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import partial
 
@@ -35,6 +35,7 @@ from dfs_core.client import Client, FolderTotal, KeyChange, KeyEntry, KeyNotFoun
 from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.texts.space_text import saving_text
 from dfs_core.client.texts.timespec import empty_at_time_error
+from dfs_core.encoding.space_messages import MeasuredFolder
 from dfs_core.model.ids import normal_forms
 from dfs_core.util.format import format_size, format_wall
 
@@ -105,8 +106,8 @@ async def du(
         if item.entry is not None:
             totals.append(FolderTotal(item.key, 1, item.entry.size))
             continue
-        folders = await _sizes(client, item.key, 0 if summary else depth, at)
-        physical |= await _physical_sizes(client, folders, at)
+        folders, sizes = await _sizes(client, item.key, 0 if summary else depth, at)
+        physical |= sizes
         totals += folders
     totals.sort(key=lambda total: (-total.bytes, total.folder))
     if as_json:
@@ -150,25 +151,8 @@ def _physical_cells(total: FolderTotal, physical: Mapping[str, int]) -> tuple[st
     return "", ""  # a single file is not measured
 
 
-async def _physical_sizes(client: Client, folders: Sequence[FolderTotal], at: datetime | None) -> dict[str, int]:
-    """Return the physical sizes of `folders`, which are a folder and its subfolders."""
-    top = min((total.folder for total in folders), key=len)
-    # One request measures a folder and its direct subfolders.
-    parents = {_parent(total.folder) for total in folders if total.folder != top}
-    sizes: dict[str, int] = {}
-    for parent in sorted({top, *parents}):
-        sizes |= await client.physical_sizes(parent, at=at)
-    return sizes
-
-
-def _parent(folder: str) -> str:
-    """Return 'a/' for 'a/b/', and "" for 'a/'."""
-    parent, slash, _ = folder[:-1].rpartition("/")
-    return parent + slash
-
-
-async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> list[FolderTotal]:
-    """Return the totals of the folder `top` and of its subfolders down to `depth` levels.
+async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> tuple[list[FolderTotal], dict[str, int]]:
+    """Return the totals and the physical sizes of the folder `top` and of its subfolders down to `depth` levels.
 
     Raises KeyNotFound if the folder does not exist, or NotFound if it did not exist at the time `at`.
     """
@@ -179,22 +163,31 @@ async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> l
     if parts:  # the cluster may have stored the folder's name in the other Unicode normal form
         top = next((form for form in normal_forms(top) if parts[0].folder.startswith(form)), top)
     totals = [FolderTotal(top, sum(part.files for part in parts), sum(part.bytes for part in parts))]
-    level = [part for part in parts if part.folder != top]
-    levels_left = depth
-    while levels_left and level:
-        totals += level
-        levels_left -= 1
-        if levels_left:
-            level = await _subfolder_totals(client, level, at)
-    return totals
+    physical: dict[str, int] = {}
+    waiting = [(top, depth)]  # folders, with the levels to show below them
+    while waiting:
+        folder, levels = waiting.pop()
+        measured = await client.measure_folders(folder, levels, at=at)
+        physical |= measured.sizes
+        if measured.tree:
+            tree = [*_with_paths(folder, measured.tree)]
+            totals += (FolderTotal(path, each.files, each.bytes) for path, each in tree[1:])
+            physical |= {path: each.physical_bytes for path, each in tree}
+        elif levels:  # the node has measured only one level
+            if folder != top:
+                parts = (await client.folder_totals(folder, at=at)).totals
+            subfolders = [part for part in parts if part.folder != folder]
+            totals += subfolders
+            waiting += ((part.folder, levels - 1) for part in subfolders if levels > 1)
+    return totals, physical
 
 
-async def _subfolder_totals(client: Client, parents: Sequence[FolderTotal], at: datetime | None) -> list[FolderTotal]:
-    subfolders = []
-    for parent in parents:
-        summed = await client.folder_totals(parent.folder, at=at)
-        subfolders += [part for part in summed.totals if part.folder != parent.folder]
-    return subfolders
+def _with_paths(top: str, tree: Sequence[MeasuredFolder]) -> Iterator[tuple[str, MeasuredFolder]]:
+    paths = [top]  # of the last folder and those above it
+    for folder in tree:
+        if folder.level:
+            paths[folder.level :] = [paths[folder.level - 1] + folder.name]
+        yield paths[-1], folder
 
 
 class Difference(msgspec.Struct, frozen=True):

@@ -194,5 +194,6 @@ LEVEL_QUOTAS = 13  # folders with a quota
 LEVEL_LINK_STATES = 14  # the catalog tracks which links are paused
 LEVEL_SHARED_ADDRESS = 15  # the shared address and its authorities
 LEVEL_CLUSTER_LOCK = 16  # `SetClusterLock`, which raises the level itself
+LEVEL_LONG_HISTORIES = 17  # `Expire` takes more versions, and judges a branch of a history with a sample
 BASE_LEVEL = LEVEL_SHARED_ADDRESS  # every release that can connect supports it
 FEATURE_LEVEL = LEVEL_CLUSTER_LOCK  # the highest that this release supports

@@ -5,19 +5,19 @@ unfinished stretch of its current key, and all stretches that lead there. They f
 a file that has a history of its own. A move may leave the older rows of its key behind, so a stretch can lie within
 another one.
 
-The rules of `version_retention` are applied to each branch, from its oldest version to the file's newest. A moved
+The rules of `version_retention` are applied to each branch (`branches.py`). A moved
 version and its copy under the new key count as one, and the tombstone of a move does not count.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
-from itertools import dropwhile
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from dfs_core.model.history import version_retention
-from dfs_core.model.history.version_retention import THINNED_ABOVE, Policy, Restore, VersionAge
+from dfs_core.model.history.branches import Branch, Branches, Sample
+from dfs_core.model.history.version_retention import THINNED_ABOVE, Policy, VersionAge
 
 
 class Move(NamedTuple):
@@ -66,21 +66,28 @@ def changed_text(key: str) -> str:
     return f"'{key}' was changed in the meantime, and was not purged"
 
 
-def expired(file: FileHistory, policy: Policy, now_ms: int) -> set[int]:
-    """Return the numbers of the rows of `file` that the policy does not keep at log time `now_ms`."""
+def expired(file: FileHistory, policy: Policy, now_ms: int, *, whole_branches: bool = False) -> set[int]:
+    """Return the numbers of the rows of `file` that the policy does not keep at log time `now_ms`.
+
+    `whole_branches` is the rule below LEVEL_LONG_HISTORIES, which may thin out fewer versions.
+    """
     copies = moved_copies(file)
     branches, pinned = _branches_and_pins(file, copies, policy, now_ms)
-    gone = _not_kept(branches, lambda rows: version_retention.expired(rows, policy, now_ms, pinned))
+    samples = branches.whole() if whole_branches else branches.sampled(policy, now_ms)
+    gone = _not_kept(samples, lambda each: version_retention.expired(each.rows, policy, now_ms, pinned, each.omitted))
     return _rows_of(file, gone, copies, names_kept_after(policy, now_ms))
 
 
-def deletable(file: FileHistory, policy: Policy, now_ms: int) -> set[int]:
-    """Return the rows of `file` to propose for deletion. See `version_retention.deletable`."""
+def deletable(file: FileHistory, policy: Policy, now_ms: int, *, whole_branches: bool = False) -> set[int]:
+    """Return the rows of `file` to propose for deletion. See `expired` and `version_retention.deletable`."""
     copies = moved_copies(file)
     branches, pinned = _branches_and_pins(file, copies, policy, now_ms)
-    restores = {number: each for rows in branches for number, each in version_retention.restores(rows).items()}
-    gone = _not_kept(branches, lambda rows: version_retention.deletable(rows, policy, now_ms, pinned, restores))
-    return _rows_of(file, gone - _evidence(branches, restores, gone), copies, names_kept_after(policy, now_ms))
+    undone = branches.restores()
+    samples = branches.whole() if whole_branches else branches.sampled(policy, now_ms, undone)
+    gone = _not_kept(
+        samples, lambda each: version_retention.deletable(each.rows, policy, now_ms, pinned, undone, each.omitted)
+    )
+    return _rows_of(file, gone - branches.evidence(undone, gone), copies, names_kept_after(policy, now_ms))
 
 
 def names_kept_after(policy: Policy, now_ms: int) -> int:
@@ -101,38 +108,23 @@ def moved_copies(file: FileHistory) -> dict[int, int]:
 
 def _branches_and_pins(
     file: FileHistory, copies: dict[int, int], policy: Policy, now_ms: int
-) -> tuple[list[Sequence[VersionAge]], set[int]]:
+) -> tuple[Branches, set[int]]:
     """Return the branches of `file`, and the versions that thinning must not delete."""
     if len(file) == 1:
-        return [file[0].rows], set()
+        return Branches([Branch(file[0].rows)]), set()
     arrivals = {stretch.move.arrival for stretch in file if stretch.move}
     # If thinning deleted the first version under a new name, the file would have no name at that point in time.
     firsts = (stretch.rows[0] for stretch in file if stretch.rows[0].number in arrivals)
     pinned = {copies.get(row.number, row.number) for row in firsts if now_ms - row.log_ms < policy.age_ms}
-    return [*_branches(file, copies)], pinned
+    return Branches([*_branches(file, copies)]), pinned
 
 
-def _not_kept(branches: Sequence[Sequence[VersionAge]], rule: Callable[[Sequence[VersionAge]], list[int]]) -> set[int]:
+def _not_kept(samples: Iterable[Sample], rule: Callable[[Sample], list[int]]) -> set[int]:
     """Return the versions that `rule` deletes. A version on several branches is judged on the oldest of them."""
-    is_gone: dict[int, bool] = {}
-    for branch in branches:
-        gone = set(rule(branch))
-        for row in branch:
-            is_gone.setdefault(row.number, row.number in gone)
-    return {number for number in is_gone if is_gone[number]}
-
-
-def _evidence(branches: Sequence[Sequence[VersionAge]], restores: dict[int, Restore], gone: set[int]) -> set[int]:
-    """Return the versions without which a remaining tombstone would no longer count as undone.
-
-    They are needed as long as a version from before that tombstone is not in `gone`.
-    """
-    needed: set[int] = set()
-    for branch in branches:
-        for row in dropwhile(lambda row: row.removed or row.number in gone, branch):
-            if row.number not in gone:
-                needed.update(restores.get(row.number, ()))
-    return needed
+    gone: set[int] = set()
+    for sample in samples:
+        gone |= {row.number for row in sample.own}.intersection(rule(sample))
+    return gone
 
 
 def _rows_of(file: FileHistory, gone: set[int], copies: dict[int, int], names_after_ms: int) -> set[int]:
@@ -141,8 +133,8 @@ def _rows_of(file: FileHistory, gone: set[int], copies: dict[int, int], names_af
     return numbers | _unneeded_names(file, numbers, copies, names_after_ms)
 
 
-def _branches(file: FileHistory, copies: dict[int, int]) -> Iterator[list[VersionAge]]:
-    """Yield the versions from the start of each branch to the file's newest version, the oldest branch first.
+def _branches(file: FileHistory, copies: dict[int, int]) -> Iterator[Branch]:
+    """Yield the branches of `file`, the oldest first.
 
     A moved version has the number of its last copy, and the time at which it entered the branch. A branch without any
     version of its own is left out.
@@ -157,16 +149,19 @@ def _branches(file: FileHistory, copies: dict[int, int]) -> Iterator[list[Versio
         )
     seen: set[int] = set()
     for start in sorted(stretch.versions[0] for stretch in file if stretch.versions):
-        branch: list[VersionAge] = []
-        row = None if copies.get(start.number, start.number) in seen else start
-        while row is not None:
+        own: list[VersionAge] = []
+        junction = None
+        row: VersionAge | None = start
+        while row is not None and junction is None:
             number = copies.get(row.number, row.number)
-            if not branch or branch[-1].number != number:
-                branch.append(row._replace(number=number))
+            if number not in seen:
+                own.append(row if number == row.number else row._replace(number=number))
                 seen.add(number)
+            elif not own or own[-1].number != number:
+                junction = row._replace(number=number)
             row = following[row.number]
-        if branch:
-            yield branch
+        if own:
+            yield Branch(own, junction)
 
 
 def _unneeded_names(file: FileHistory, gone: set[int], copies: dict[int, int], before_ms: int) -> set[int]:

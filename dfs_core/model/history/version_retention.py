@@ -56,6 +56,13 @@ class Restore(NamedTuple):
     copy: int
 
 
+class Omitted(NamedTuple):
+    """The rule is given only some of the versions from the number `first` on, and `young` young ones are missing."""
+
+    first: int
+    young: int
+
+
 class Policy(NamedTuple):
     """The cluster settings for retention. `versions` is at least 1."""
 
@@ -68,19 +75,33 @@ class Policy(NamedTuple):
         """Build the policy from the cluster's settings, which must include the defaults."""
         return cls(settings["history_versions"], settings["history_ms"], settings["removed_ms"])
 
+    def is_young(self, row: VersionAge, now_ms: int) -> bool:
+        return now_ms - row.log_ms < self.age_ms
 
-def expired(rows: Sequence[VersionAge], policy: Policy, now_ms: int, pinned: Collection[int] = ()) -> list[int]:
+
+def expired(
+    rows: Sequence[VersionAge],
+    policy: Policy,
+    now_ms: int,
+    pinned: Collection[int] = (),
+    omitted: Omitted | None = None,
+) -> list[int]:
     """Return the numbers of the versions that the policy does not keep at log time `now_ms`, in ascending order.
 
     `rows` are all versions of one key, in ascending order. Applying the policy again to the remaining versions expires
-    nothing more. The versions in `pinned` expire only by rule 2.
+    nothing more. The versions in `pinned` expire only by rule 2. With `omitted`, only the older rows are thinned.
     """
-    kept = _kept(rows[_deleted_by_tombstone(rows, policy, now_ms) :], policy, now_ms, pinned)
+    kept = _kept(rows[_deleted_by_tombstone(rows, policy, now_ms) :], policy, now_ms, pinned, omitted)
     return [row.number for row in rows if row.number not in kept]
 
 
 def deletable(
-    rows: Sequence[VersionAge], policy: Policy, now_ms: int, pinned: Collection[int] = (), undone: Collection[int] = ()
+    rows: Sequence[VersionAge],
+    policy: Policy,
+    now_ms: int,
+    pinned: Collection[int] = (),
+    undone: Collection[int] = (),
+    omitted: Omitted | None = None,
 ) -> list[int]:
     """Return the versions of a key to propose for deletion.
 
@@ -88,12 +109,28 @@ def deletable(
     in `undone`. They stay instead, or listings of the past and S3 would show the version before them.
     """
     rest = rows[_deleted_by_tombstone(rows, policy, now_ms, undone) :]
-    kept = _kept(rest, policy, now_ms, pinned)
-    kept.update([row.number for row in rest if now_ms - row.log_ms >= policy.age_ms][-1:])
-    kept.update(_spaced_by_age(rest, policy, now_ms))
+    kept = _kept(rest, policy, now_ms, pinned, omitted)
+    kept.update(_newest_old(rest, policy, now_ms))
+    kept.update(_spaced_by_age(rest, policy, now_ms, omitted.young if omitted else 0))
     kept.update(_newest_contents(rest, policy.versions))
     kept.update(row.number for row in rest if row.removed and now_ms - row.log_ms >= policy.removed_ms)
-    return [number for number in expired(rows, policy, now_ms, pinned) if number not in kept]
+    return [number for number in expired(rows, policy, now_ms, pinned, omitted) if number not in kept]
+
+
+def decisive(rows: Sequence[VersionAge], policy: Policy, now_ms: int, undone: Collection[int]) -> list[VersionAge]:
+    """Return the newest rows of each kind that a rule counts. Apart from thinning, no other row affects older ones."""
+    numbers = _always_kept(rows, policy)
+    numbers.update(_newest_old(rows, policy, now_ms), _newest_contents(rows, policy.versions))
+    for exceptions in ((), undone):
+        if count := _deleted_by_tombstone(rows, policy, now_ms, exceptions):
+            numbers.add(rows[count - 1].number)
+    return [row for row in rows if row.number in numbers]
+
+
+def contents_of(row: VersionAge) -> list[bytes | str]:
+    """Return the values that identify the content of a version. A tombstone has none."""
+    contents: list[bytes | str] = [row.content_token, row.size_and_mtime]
+    return [] if row.removed else [*filter(None, contents)]
 
 
 def restores(rows: Sequence[VersionAge]) -> dict[int, Restore]:
@@ -108,19 +145,30 @@ def restores(rows: Sequence[VersionAge]) -> dict[int, Restore]:
         if row.removed:
             tombstones.append(position)
             continue
-        contents: list[bytes | str] = [row.content_token, row.size_and_mtime]
-        for content in filter(None, contents):
+        for content in contents_of(row):
             source, newest[content] = newest.get(content, position), position
             while tombstones and tombstones[-1] > source:
                 found[rows[tombstones.pop()].number] = Restore(rows[source].number, row.number)
     return found
 
 
-def _kept(rows: Sequence[VersionAge], policy: Policy, now_ms: int, pinned: Collection[int]) -> set[int]:
+def _kept(
+    rows: Sequence[VersionAge], policy: Policy, now_ms: int, pinned: Collection[int], omitted: Omitted | None
+) -> set[int]:
     """Return the numbers of the versions that rules 1, 3 and 4 keep."""
-    fixed = _always_kept(rows, policy).union(pinned)
+    fixed = _always_kept(rows, policy)
+    fixed.update(row.number for row in rows if row.number in pinned)
     young = [row for row in rows if row.number in fixed or now_ms - row.log_ms < policy.age_ms]
-    return {row.number for row in _thinned(young, fixed)}
+    surplus = len(young) - THINNED_ABOVE
+    if omitted:
+        fixed.update(row.number for row in young if row.number >= omitted.first)
+        surplus += omitted.young
+    return {row.number for row in _thinned(young, fixed, surplus)}
+
+
+def _newest_old(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> list[int]:
+    """Return the version that was current `age_ms` ago, if there is one (rule 5)."""
+    return [row.number for row in rows if now_ms - row.log_ms >= policy.age_ms][-1:]
 
 
 def _deleted_by_tombstone(rows: Sequence[VersionAge], policy: Policy, now_ms: int, undone: Collection[int] = ()) -> int:
@@ -153,10 +201,11 @@ def _newest_contents(rows: Sequence[VersionAge], count: int) -> Collection[int]:
     return found.values()
 
 
-def _spaced_by_age(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> set[int]:
+def _spaced_by_age(rows: Sequence[VersionAge], policy: Policy, now_ms: int, omitted: int) -> set[int]:
     """Return the recent versions, and the last one in each of a series of intervals that grow with age (rule 7)."""
     young = [row for row in rows if now_ms - row.log_ms < policy.age_ms]
-    kept = {row.number for row in young[-RECENT_VERSIONS_MAX:] if now_ms - row.log_ms < RECENT_MS}
+    newest = young[max(len(young) + omitted - RECENT_VERSIONS_MAX, 0) :]
+    kept = {row.number for row in newest if now_ms - row.log_ms < RECENT_MS}
     for row, following in pairwise(young):
         longest_ms = max(1, (now_ms - row.log_ms) // _INTERVALS_PER_AGE)
         # Intervals of powers of two nest, so the version that a longer interval needs later has not been deleted.
@@ -166,12 +215,11 @@ def _spaced_by_age(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> s
     return kept
 
 
-def _thinned(rows: Sequence[VersionAge], fixed: set[int]) -> list[VersionAge]:
-    """Return `rows` reduced to THINNED_ABOVE versions, by dropping versions where they are closest together in time.
+def _thinned(rows: Sequence[VersionAge], fixed: set[int], surplus: int) -> list[VersionAge]:
+    """Return `rows` without `surplus` versions, which are dropped where they are closest together in time.
 
     The oldest version and the version numbers in `fixed` are never dropped.
     """
-    surplus = len(rows) - THINNED_ABOVE
     if surplus <= 0:
         return list(rows)
     last = len(rows) - 1

@@ -18,15 +18,18 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
+from operator import itemgetter
 from typing import NamedTuple
 
 import msgspec
 from blake3 import blake3
 
+from dfs_core.catalog.deletion_costs import ENTRY_COST_MAX, entries, expire_count_max
 from dfs_core.encoding.admin_messages import FileMended
 from dfs_core.encoding.commands import (
     AnyCommand,
     Commit,
+    EndVersion,
     Expire,
     ManifestPage,
     Outcome,
@@ -37,7 +40,7 @@ from dfs_core.encoding.commands import (
 )
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.errors import DfsError, NotFound, Refused
-from dfs_core.limits import ENTRY_COMMANDS_MAX, EXPIRE_VERSIONS_MAX, INLINE_BYTES_MAX, LIST_PAGE_MAX
+from dfs_core.limits import ENTRY_COMMANDS_MAX, INLINE_BYTES_MAX, LIST_PAGE_MAX
 from dfs_core.model.content.compression import make_delta
 from dfs_core.model.content.manifest import ChunkRef, Head, Part, check_parts, encode_page
 from dfs_core.model.history.version_note import GIVEN_UP
@@ -338,8 +341,11 @@ class KeyRemover:
         parts = [key for key in keys if purge and is_hidden(key)]
         part_chunks = await asyncio.to_thread(self._chunks_of, parts) if parts else {}
         id_ = self._writer.command_id
-        for start in range(0, len(keys), ENTRY_COMMANDS_MAX):
-            part = keys[start : start + ENTRY_COMMANDS_MAX]
+        costs = await asyncio.to_thread(self._catalog.purge_costs, keys) if purge else [1] * len(keys)
+        for entry in entries(costs, ENTRY_COMMANDS_MAX):
+            part = keys[entry]
+            if costs[entry.start] > ENTRY_COST_MAX:
+                await self._shorten(part[0], up_to)
             wall_ms = int(self._clock.wall() * 1000)
             commands = [
                 PurgePlanned(id_(), key, up_to) if up_to > 0 else Remove(id_(), key, wall_ms, purge) for key in part
@@ -351,6 +357,25 @@ class KeyRemover:
         if part_chunks:  # or an aborted multipart upload would leave them for the grace period
             await self._writer.leftovers.released(part_chunks)
         return removed, missing
+
+    async def _shorten(self, key: str, up_to: int) -> None:
+        """Delete the oldest rows of the file at `key` in several log entries, before its purge.
+
+        If that is interrupted, the file is left with a shorter history. A refusal is left to the purge to report.
+        """
+        file = await asyncio.to_thread(self._catalog.stretches, key)
+        rows = sorted(((stretch.key, row.number) for stretch in file for row in stretch.rows), key=itemgetter(1))
+        if not rows or 0 < up_to < rows[-1][1]:
+            return
+        if await asyncio.to_thread(self._catalog.locked, [number for _, number in rows]):
+            return
+        older = [row for row in rows if row[1] < file[0].rows[-1].number]
+        costs = await asyncio.to_thread(self._catalog.deletion_costs, older)
+        for entry in entries(costs, ENTRY_COMMANDS_MAX):
+            commands = [EndVersion(self._writer.command_id(), *row) for row in older[entry]]
+            outcomes = await self._writer.consensus.propose_all(commands)
+            if any(outcome.reason not in ("", "missing") for outcome in outcomes):
+                return
 
     def _chunks_of(self, keys: Sequence[str]) -> dict[bytes, int]:
         """Return the size by address of each chunk in the current versions of `keys`. Does blocking I/O."""
@@ -436,8 +461,9 @@ class FileRepairer:
         Raises Refused while garbage collection is paused after a forced recovery, until an operator lifts the pause.
         """
         requested = sorted(set(numbers))
-        for start in range(0, len(requested), EXPIRE_VERSIONS_MAX):
-            part = requested[start : start + EXPIRE_VERSIONS_MAX]
+        costs = await asyncio.to_thread(self._catalog.deletion_costs, [(key, number) for number in requested])
+        for entry in entries(costs, expire_count_max(await asyncio.to_thread(self._catalog.level))):
+            part = requested[entry]
             outcome = await self._expire(key, part)
             if outcome.reason == "kept" and await self._is_removed(key):
                 await self._clock.sleep(TOMBSTONE_AGE_S)

@@ -20,7 +20,7 @@ from dfs_core.model.history.version_retention import Policy
 from dfs_core.replication.files.link_reader import LinkReader
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.workers.expiry_search import ExpirySearch, SearchState
+from dfs_core.replication.workers.expiry_search import STEP_VERSIONS, ExpirySearch, SearchState
 from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.node_state import NodeState
@@ -49,7 +49,7 @@ def forget_purged_keys(state: NodeState, reader: FileReader) -> None:
     if search is None:
         return
     buckets = BucketVersions(reader)
-    keys = filter(None, (search.pass_after, *search.again, *search.locked))
+    keys = filter(None, (search.pass_after, *search.again, *search.locked, *search.covered))
     if not all(map(reader.catalog.stretches, keys)) or any(
         buckets.settings_version(bucket) != number for bucket, number in search.buckets.items()
     ):
@@ -80,6 +80,7 @@ class ExpiryWorker:
         self._saved_rows = 0
         self._changed = asyncio.Event()
         self._watch = context.watch(STEP_S)
+        self._pause_s = STEP_S
         self._parts_due_ms = 0
         self._links = LinkReader(context, reader.secrets)
 
@@ -109,6 +110,8 @@ class ExpiryWorker:
             if isinstance(command, Expire):
                 search.record_outcome(command.key, is_refused=bool(outcome.reason))
         self._search = search.state
+        # Or each second of writing to a file would cost more than the one before, if S3 keeps all its versions.
+        self._pause_s = STEP_S * max(1, search.longest / STEP_VERSIONS)
         if abs(search.state.rows - self._saved_rows) >= SAVE_ROWS:
             with suppress(StoreFull):  # expiry frees space
                 await _saved_search(self._state).save_in_thread(search.state)
@@ -123,7 +126,7 @@ class ExpiryWorker:
         if not self._consensus.leads or self.stats.detail:  # either may end without a new entry
             await self._watch.wait()
             return
-        await self._clock.sleep(STEP_S)
+        await self._clock.sleep(self._pause_s)
         await self._changed.wait()
 
     async def _propose(self, commands: Sequence[AnyCommand]) -> list[Outcome]:

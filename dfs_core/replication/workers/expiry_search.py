@@ -19,14 +19,17 @@ from collections.abc import Iterator
 
 import msgspec
 
+from dfs_core.catalog.deletion_costs import ENTRY_COST_MAX, entries, expire_count_max
 from dfs_core.catalog.history_queries import RowPosition
-from dfs_core.limits import EXPIRE_VERSIONS_MAX
+from dfs_core.model.copies.layout import LEVEL_LONG_HISTORIES
 from dfs_core.model.history.file_history import FileHistory, deletable, names_kept_after
 from dfs_core.model.history.version_retention import Policy
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 
 STEP_VERSIONS = 1024  # read by each cursor in one step, which takes a few milliseconds
+
+_JUDGED_ROWS_PER_COST = 16  # applying a command judges this many rows in the time in which it deletes one
 
 _DAY_MS = 86_400_000
 
@@ -50,6 +53,8 @@ class SearchState(msgspec.Struct):
     locked_check_ms: int = 0
     buckets: dict[str, int] = {}  # the version that holds the settings of each versioned bucket
     rows: int = 0  # about how many rows were read so far, which is the work that saving the state preserves
+    # By the key of a long history: for each cursor, the last row number that its examination has taken into account.
+    covered: dict[str, list[int]] = {}
 
 
 def _ages(policy: Policy) -> tuple[int, int, int]:
@@ -60,6 +65,7 @@ class ExpirySearch:
     """One step of the search. Its methods do blocking I/O.
 
     After `run`, `expired` has the version numbers to delete by key, and `state` is the state for the next step.
+    `longest` is the number of rows in the longest history that was examined.
     """
 
     def __init__(self, reader: FileReader, state: SearchState | None, policy: Policy, log_ms: int) -> None:
@@ -68,6 +74,9 @@ class ExpirySearch:
         self.state = self._new_pass() if state is None or self._needs_pass(state) else copy.deepcopy(state)
         self.state.log_ms = log_ms
         self.expired: dict[str, list[int]] = {}
+        self.longest = 0
+        self._level = self._catalog.level()
+        self._cost = 0  # of applying the commands for `expired`
         self._has_more = False
 
     def _needs_pass(self, state: SearchState) -> bool:
@@ -80,16 +89,25 @@ class ExpirySearch:
         )
 
     def _new_pass(self) -> SearchState:
-        cursors = [self._catalog.last_row_until(self._log_ms - age_ms) for age_ms in _ages(self._policy)]
-        return SearchState(self._policy, self._log_ms, self._log_ms + PASS_MS, cursors)
+        return SearchState(self._policy, self._log_ms, self._log_ms + PASS_MS, self._due_cursors())
+
+    def _due_cursors(self) -> list[RowPosition]:
+        return [self._catalog.last_row_until(self._log_ms - age_ms) for age_ms in _ages(self._policy)]
 
     def run(self, limit: int) -> bool:
-        """Examine files until `limit` of them have expired versions. Return whether another step is due at once."""
+        """Examine files until `limit` of them have expired versions, or a log entry is full.
+
+        Returns whether another step is due at once.
+        """
         files = self._files()
-        while len(self.expired) < limit and (file := next(files, None)) is not None:
+        is_full = False
+        while not is_full and (file := next(files, None)) is not None:
             self._examine(file)
+            is_full = len(self.expired) >= limit or self._cost >= ENTRY_COST_MAX
         self.state.buckets |= self._buckets.versioned()
-        return self._has_more or len(self.expired) >= limit
+        if not (self._has_more or is_full):
+            self.state.covered.clear()
+        return self._has_more or is_full
 
     def record_outcome(self, key: str, *, is_refused: bool) -> None:
         """Have the file at `key` examined again, since a command may not cover all of its expired versions."""
@@ -113,7 +131,8 @@ class ExpirySearch:
             seen = {""}
             for position, is_tombstone, key in rows:
                 state.cursors[which] = position
-                if key not in seen and (is_tombstone or which < 2):
+                is_covered = key in state.covered and position.number <= state.covered[key][which]
+                if key not in seen and not is_covered and (is_tombstone or which < 2):
                     seen.add(key)
                     yield self._catalog.stretches(key)
         if state.pass_after is not None:
@@ -127,7 +146,14 @@ class ExpirySearch:
             self._has_more |= bool(last)
 
     def _examine(self, file: FileHistory) -> None:
-        unwanted = deletable(file, self._policy, self._log_ms) if file else set()
+        if not file:
+            return
+        length = sum(len(stretch.rows) for stretch in file)
+        self.longest = max(self.longest, length)
+        if length > STEP_VERSIONS:  # its rows fill several steps of a cursor
+            newest = max(stretch.rows[-1].number for stretch in file)
+            self.state.covered[file[0].key] = [min(cursor.number, newest) for cursor in self._due_cursors()]
+        unwanted = deletable(file, self._policy, self._log_ms, whole_branches=self._level < LEVEL_LONG_HISTORIES)
         numbers = self._buckets.without_kept(file, unwanted, ())
         if not numbers:
             return
@@ -137,7 +163,12 @@ class ExpirySearch:
                 self._remember_locked(file[0].key)
             numbers = unlocked
         if numbers:
-            self.expired[file[0].key] = sorted(numbers)[:EXPIRE_VERSIONS_MAX]
+            count_max = expire_count_max(self._level)
+            oldest = sorted(numbers)[:count_max]
+            costs = self._catalog.deletion_costs((numbers[number], number) for number in oldest)
+            first_entry = next(entries(costs, count_max))
+            self.expired[file[0].key] = oldest[first_entry]
+            self._cost += sum(costs[first_entry]) + length // _JUDGED_ROWS_PER_COST
 
     def _remember_locked(self, key: str) -> None:
         if len(self.state.locked) < LOCKED_FILES_MAX:

@@ -79,6 +79,7 @@ HeadCache = dict[bytes, ListedHead]
 CACHED_HEADS_MAX = 8192  # an approximate limit, at which the cache takes 8 MiB
 CACHED_HEAD_BYTES_MAX = 512  # larger heads are not cached
 _MEASURED_FOLDER_BYTES = 16  # the size of a measured folder in a message, without its name
+_TREE_FOLDER_BYTES = 80  # the same with its totals
 FOLDERS_MAX = 100_000  # in one reply, since the protocol limits a list or map to 131,072 items
 
 
@@ -248,6 +249,12 @@ class KeyListings:
     @answers(MeasureFolders)
     async def _measure_folders(self, exchange: Exchange, request: MeasureFolders) -> None:
         await self._log.catch_up()
+        if request.depth > 1:
+            tree = await asyncio.to_thread(self._catalog.tree_sizes, request.folder, request.depth, request.at_ms)
+            tree_bytes = sum(len(folder.name.encode()) + _TREE_FOLDER_BYTES for folder in tree)
+            if 0 < len(tree) <= FOLDERS_MAX and tree_bytes <= PAGE_BYTES_MAX:
+                await exchange.respond(FoldersMeasured({}, tree))
+                return
         sizes: dict[str, int] = {}
         with contextlib.suppress(StoreFull):  # sorting very many files needs a temporary file
             sizes = await asyncio.to_thread(self._catalog.physical_folder_sizes, request.folder, request.at_ms)
