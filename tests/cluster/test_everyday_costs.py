@@ -2,12 +2,21 @@
 
 The same jobs run in two clusters, of which one stores ten times as much of everything. The work that each function does
 for a job is compared, so that a scan cannot hide in a job's other work. To cover another job, add it to `JOBS`.
+
+The cost of a job with a history grows no faster than that history, or than the depth of its folders. Each job of
+`HISTORY_JOBS` runs on each shape of `history_shapes.py`, at two lengths.
 """
 
+import asyncio
+import re
+import time
 from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import UTC, datetime
+from functools import partial
 from random import Random
 from types import SimpleNamespace
 from unittest.mock import patch
+from urllib.parse import quote
 
 import aiohttp
 import pytest
@@ -15,16 +24,21 @@ from multidict import CIMultiDict
 
 from dfs_core.catalog import size_index, trash
 from dfs_core.client.connections import connection
+from dfs_core.client.connections.paged_listing import pages_before
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.transfers.upload import new_upload_id
+from dfs_core.encoding.commands import RaiseLevel
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.encoding.delta_messages import FindBases
 from dfs_core.gateway.s3.server import S3Gateway
 from dfs_core.limits import CHUNK_BYTES_DEFAULT
+from dfs_core.model.copies.layout import FEATURE_LEVEL
+from dfs_core.model.history import version_retention
 from tests.support.drive import Visitor, serving
+from tests.support.history_shapes import SHAPES, Folder
 from tests.support.rights_model import signed
 from tests.support.virtual_time import advance, advance_until
-from tests.support.work_meter import CHUNK_BYTES, PAGES, STEPS, Item, WorkMeter
+from tests.support.work_meter import CHUNK_BYTES, LINES, PAGES, STEPS, Item, WorkMeter
 from tests.unit.gateway.conftest import Content
 from tests.world import World
 
@@ -48,6 +62,16 @@ class Household:
 
     @classmethod
     @asynccontextmanager
+    async def serving(cls, world):
+        home = cls(world)
+        home.key = await world.client.create_access("home", all_buckets=True, admin=True)
+        home.s3 = S3Gateway(world.client, [])
+        async with aiohttp.ClientSession() as http, serving(world.client) as url:
+            home.drive = Visitor(http, url, home.key)
+            yield home
+
+    @classmethod
+    @asynccontextmanager
     async def running(cls, folder, files):
         async with AsyncExitStack() as stack:
             world = await stack.enter_async_context(World.running(folder))
@@ -56,23 +80,17 @@ class Household:
                 pass
             # A snapshot references each chunk of its base, and a test's tiny chunks would multiply their number.
             await world.client.change_setting("chunk_bytes", CHUNK_BYTES_DEFAULT)
-            home = cls(world)
             await world.join("full")
-            home.vault = await world.join("vault")
-            home.key = await world.client.create_access("home", all_buckets=True, admin=True)
-            home.s3 = S3Gateway(world.client, [])
-            http = await stack.enter_async_context(aiohttp.ClientSession())
-            home.drive = Visitor(http, await stack.enter_async_context(serving(world.client)), home.key)
+            vault = await world.join("vault")
+            home = await stack.enter_async_context(cls.serving(world))
+            home.vault = vault
             world.resume("collect", "expire", "resync", "rebalance")
             await home.fill(files)
             yield home
 
     async def fill(self, files):
         """Store `files` keys: chunked, small, equal, renamed, deleted and synced files, and entries of folders."""
-        await self.ask_s3("PUT", "/box")
-        await self.ask_s3(
-            "PUT", "/box?versioning", b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
-        )
+        await self.make_versioned_bucket("box")
         fifth, content = files // 5, self.random.randbytes
         await self.store({f"box/photos/{n // 20}/{n}": content(4500) for n in range(2 * fifth)})
         await self.store({f"box/copies/{n}": EQUAL for n in range(fifth)})
@@ -91,6 +109,11 @@ class Household:
             await self.client.take_snapshot()
         await self.await_restore_point()
         await advance(30)
+
+    async def make_versioned_bucket(self, name):
+        await self.ask_s3("PUT", f"/{name}")
+        enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        await self.ask_s3("PUT", f"/{name}?versioning", enabled)
 
     async def store(self, contents):
         files = [SmallFile(key, new_upload_id(), 0, 0o644, data) for key, data in contents.items()]
@@ -123,7 +146,9 @@ class Household:
         headers = CIMultiDict(signed(method, target, body, {"host": "localhost"}, *login))
         request = SimpleNamespace(method=method, path=target, raw_path=target, headers=headers, content=Content(body))
         request.remote, request.secure, request.protocol = "127.0.0.1", False, None
-        assert (await self.s3.handle(request)).status in (200, 204), target
+        response = await self.s3.handle(request)
+        assert response.status in (200, 204), target
+        return response
 
     async def ask_drive(self, *request, **more):
         assert await self.drive.status(*request, **more) in (200, 201, 204, 207)
@@ -227,3 +252,171 @@ async def test_everyday_jobs_cost_the_same_beside_ten_times_as_many_files(tmp_pa
     for job, functions in EXCEPTIONS.items():  # this also shows that the meter sees growth
         for item in (Item(STEPS, function) for function in functions):
             assert large[job][item] > GROWTH_MAX * small[job][item], f"{item.function} needs no exception"
+
+
+# -- Long histories, many renames and deep folders
+
+SHORT, LONG = 2, 20  # steps of a shape
+PAGE = 4
+HISTORY_NOISE = {STEPS: 20 * LONG, LINES: 10 * LONG}  # less than a step or a line for each pair of steps
+TRACED = (
+    "dfs_core.catalog",
+    "dfs_core.cli.commands",
+    "dfs_core.client.operations",
+    "dfs_core.gateway",
+    "dfs_core.model.history",
+    "dfs_core.model.s3",
+    "dfs_core.replication.files",
+    "dfs_core.replication.workers.expiry",
+)
+
+
+class Case:
+    """One shape in three folders, since each way of deleting a history uses it up. `box` is a versioned bucket."""
+
+    def __init__(self, home, shape):
+        self.home, self.client, self.shape, self.run = home, home.client, shape, home.run
+        self.box = shape.__name__.replace("_", "-")
+        self.folders = [Folder(self.client, f"{top}/in") for top in (self.box, f"freed/{self.box}", f"old/{self.box}")]
+        self.folder = self.folders[0].path
+        self.file, self.first = f"{self.folder}/file", f"{self.folder}/first"
+        self.oldest, self.start = 0, ""  # the first version of the file, and a time at which it was current
+
+    async def begin(self):
+        await self.home.make_versioned_bucket(self.box)
+        for folder in self.folders:
+            await folder.store("first")
+        self.oldest = (await self.client.stat(self.first)).entry.version
+
+    async def read_pages(self, fetch, *arguments, **options):
+        assert [page async for page in pages_before(partial(fetch, *arguments, limit=PAGE, **options))]
+
+    async def s3_page(self, bucket, markers=""):
+        """Return the key and the id of each version and delete marker on a page, and the markers of the next one."""
+        text = (await self.home.ask_s3("GET", f"/{bucket}?versions&max-keys={PAGE}{markers}")).body.decode()
+        last = re.search("<NextKeyMarker>([^<]*)</NextKeyMarker><NextVersionIdMarker>([^<]*)<", text)
+        markers = f"&key-marker={quote(last[1], safe='')}&version-id-marker={last[2]}" if last else ""
+        return re.findall("<Key>([^<]*)</Key><VersionId>([^<]*)<", text), markers
+
+    async def list_s3_versions(self):
+        _, markers = await self.s3_page(self.box)
+        while markers:
+            _, markers = await self.s3_page(self.box, markers)
+
+    async def delete_s3_versions(self, bucket):
+        versions, _ = await self.s3_page(bucket)
+        assert versions
+        for key, version in versions:
+            await self.home.ask_s3("DELETE", f"/{bucket}/{quote(key)}?versionId={version}")
+
+    async def drive(self, method, path, query="", **more):
+        await self.home.ask_drive(method, path, query=query, **more)
+
+    async def remove_and_undelete(self):
+        await self.drive("DELETE", self.file)
+        await self.drive("GET", f"{self.folder}/", "trash")
+        await self.drive("POST", f"{self.folder}/", "undelete")
+
+    async def change_copies(self):
+        await self.client.set_copies(self.folder, 1)
+        await advance_until(lambda: not self.home.world.node.full.catalog.is_recounting())
+
+
+HISTORY_JOBS = {
+    "history": lambda case: case.run("history", case.file),
+    "history of the old name": lambda case: case.run("history", case.first),
+    "history in pages": lambda case: case.read_pages(
+        case.client.page_history, case.file, follow=True, latest_keys=True
+    ),
+    "versions in pages": lambda case: case.read_pages(case.client.page_history, case.first, latest_keys=True),
+    "deleted files in pages": lambda case: case.read_pages(case.client.page_deleted, case.box, by_subfolder=True),
+    "ls -r --at": lambda case: case.run("ls", "-r", f"{case.folder}/", "--at", case.start),
+    "ls --deleted": lambda case: case.run("ls", "--deleted", f"{case.folder}/"),
+    "du": lambda case: case.run("du", "-d", 2 * LONG, case.folder),
+    "diff": lambda case: case.run("diff", case.folder, "--from", case.start),
+    "S3: list versions": Case.list_s3_versions,
+    "drive: versions": lambda case: case.drive("GET", case.file, "versions"),
+    "drive: save": lambda case: case.drive("PUT", case.file, body=b"saved"),
+    "drive: delete and undelete": Case.remove_and_undelete,
+    "restore of the oldest version": lambda case: case.client.restore(case.first, case.oldest),
+    "cp -r": lambda case: case.run("cp", "-r", case.folder, f"{case.box}/copy"),
+    "a number of copies": Case.change_copies,
+    "mv -r": lambda case: case.run("mv", "-r", case.folder, f"{case.box}/moved"),
+    "restore -r --at": lambda case: case.run("restore", "-r", case.box, "--at", case.start, "--delete"),
+    "rm -r": lambda case: case.run("rm", "-r", case.folder),
+    "restore -r": lambda case: case.run("restore", "-r", case.box),
+    "mv of a bucket": lambda case: case.run("mv", "-r", case.box, f"{case.box}2"),
+    "S3: delete versions": lambda case: case.delete_s3_versions(f"{case.box}2"),
+    "rm -r --purge": lambda case: case.run("rm", "-r", "--purge", "--yes", f"{case.box}2"),
+}
+
+
+async def expire(home):
+    while await home.world.node.full.expiry.step():
+        pass
+
+
+async def expire_by_age(home):
+    for setting, value in (("history_versions", 1), ("history_ms", 0), ("removed_ms", 1000)):
+        await home.client.change_setting(setting, value)
+    await expire(home)
+
+
+async def thin(home):
+    with patch.multiple(version_retention, THINNED_ABOVE=4, RECENT_VERSIONS_MAX=2):
+        await advance(60)  # or each version would count as far from the next one
+        await home.client.change_setting("history_versions", 2)
+        await expire(home)
+
+
+# These run once, for all shapes.
+UPKEEP_JOBS = {
+    "the search for expired versions": expire,
+    "free": lambda home: home.run("free", "removed", "versions", "--folder", "freed", "--yes"),
+    "thinning": thin,
+    "expiry": expire_by_age,
+}
+
+
+async def measure_histories(folder, length):
+    """Return the work of each job on each shape with `length` steps."""
+    costs = {}
+    with WorkMeter.installed() as meter:
+        async with World.running(folder) as world, Household.serving(world) as home:
+            full = world.node.full
+            await full.writer.consensus.propose(RaiseLevel(bytes(16), FEATURE_LEVEL, full.catalog.layout().revision))
+            cases = [Case(home, shape) for shape in SHAPES]
+            for case in cases:
+                await case.begin()
+            await advance(2)
+            for case in cases:
+                case.start = datetime.fromtimestamp(time.time(), UTC).isoformat()
+            await advance(2)
+            await asyncio.gather(*(case.shape(folder, length) for case in cases for folder in case.folders))
+            with meter.tracing(TRACED):
+                for case in cases:
+                    for name, job in HISTORY_JOBS.items():
+                        with meter.counting() as costs[f"{name}, {case.shape.__name__}"]:
+                            await job(case)
+                for name, job in UPKEEP_JOBS.items():
+                    with meter.counting() as costs[name]:
+                        await job(home)
+    return costs
+
+
+@pytest.mark.timeout(600)
+async def test_ten_times_the_versions_renames_or_depth_cost_at_most_fifteen_times_as_much(tmp_path, monkeypatch):
+    monkeypatch.setattr(size_index, "BATCH_MIN", 0)
+    # What the product keeps for long histories must count at both lengths.
+    monkeypatch.setattr("dfs_core.catalog.moves.LONG_WALK", 1)
+    monkeypatch.setattr("dfs_core.catalog.move_shortcuts.LONG_WALK", 1)
+    monkeypatch.setattr("dfs_core.catalog.query.histories.LONG_HISTORY", 1)
+    short = await measure_histories(tmp_path / "short", SHORT)
+    long = await measure_histories(tmp_path / "long", LONG)
+    faults = [
+        f"{job}: {item.unit} {item.function}: {short[job][item]:,} -> {amount:,}"
+        for job, work in long.items()
+        for item, amount in sorted(work.items())
+        if item.unit in HISTORY_NOISE and amount > LINEAR_GROWTH_MAX * short[job][item] + HISTORY_NOISE[item.unit]
+    ]
+    assert not faults, "\n".join(faults)

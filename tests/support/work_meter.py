@@ -1,9 +1,11 @@
 """Count the work of all nodes and commands in this process, for tests of costs that must not depend on a clock."""
 
 import sys
+import threading
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
+from types import CodeType
 from typing import NamedTuple
 from unittest.mock import patch
 
@@ -12,10 +14,11 @@ import apsw
 from dfs_core.store.local.local_backend import BlockingChunkStore
 
 STEPS, PAGES, CHUNK_BYTES = "SQLite steps", "SQLite pages", "bytes of chunks"
+LINES = "lines of Python"
 
 
 class Item(NamedTuple):
-    """A kind of work. `function` is the one that has run the SQL statement, and empty for chunks."""
+    """A kind of work. `function` is the one that has run the line or the SQL statement, and empty for chunks."""
 
     unit: str
     function: str = ""
@@ -30,6 +33,7 @@ class WorkMeter:
 
     def __init__(self) -> None:
         self._counts: Counter[Item] | None = None
+        self._lines: Counter[CodeType] = Counter()
 
     @classmethod
     @contextmanager
@@ -61,10 +65,35 @@ class WorkMeter:
     def counting(self) -> Iterator[Counter[Item]]:
         """Yield a counter, which gets the work that is done during the block."""
         self._counts = Counter()
+        self._lines.clear()
         try:
             yield self._counts
         finally:
+            for code, lines in self._lines.copy().items():
+                self._add(Item(LINES, _name_of(code)), lines)
             self._counts = None
+
+    @contextmanager
+    def tracing(self, packages: tuple[str, ...]) -> Iterator[None]:
+        """Count the lines that run in `packages` too, in this thread and in those that start in the block."""
+
+        def count_line(frame, event, _):
+            if event == "line":
+                lines[frame.f_code] += 1
+            return count_line
+
+        def on_call(frame, *_):
+            is_counted = self._counts is not None and frame.f_globals.get("__name__", "").startswith(packages)
+            return count_line if is_counted else None
+
+        lines, before = self._lines, sys.gettrace()
+        threading.settrace(on_call)
+        sys.settrace(on_call)
+        try:
+            yield
+        finally:
+            sys.settrace(before)
+            threading.settrace(before)
 
     def _add(self, item: Item, amount: int) -> None:
         if (counts := self._counts) is not None:
@@ -91,5 +120,9 @@ def _calling_function() -> str:
     while frame := frame.f_back:
         module = frame.f_globals["__name__"]
         if module.startswith("dfs_core.") and not module.startswith("dfs_core.db."):
-            return frame.f_code.co_qualname.partition(".<locals>")[0]
+            return _name_of(frame.f_code)
     return ""
+
+
+def _name_of(code: CodeType) -> str:
+    return code.co_qualname.partition(".<locals>")[0]

@@ -34,7 +34,7 @@ from dfs_core.encoding.trash_messages import PlannedRemoval
 from dfs_core.model.history.file_history import FileHistory, Move
 from dfs_core.model.history.file_version import Version
 
-_LONG_HISTORY = 16  # rows
+LONG_HISTORY = 16  # rows
 
 
 class HistoryQueries(VersionQueries):
@@ -86,7 +86,7 @@ class HistoryQueries(VersionQueries):
         rows = kept.get(key)
         if rows is None:
             rows = history_queries.followed_history(connection, moves, key)
-            if len(rows) > _LONG_HISTORY:
+            if len(rows) > LONG_HISTORY:
                 kept.clear()
                 kept[key] = rows
         return rows

@@ -24,7 +24,7 @@ from typing import NamedTuple
 import msgspec
 from blake3 import blake3
 
-from dfs_core.catalog.deletion_costs import ENTRY_COST_MAX, entries, expire_count_max
+from dfs_core.catalog import deletion_costs
 from dfs_core.encoding.admin_messages import FileMended
 from dfs_core.encoding.commands import (
     AnyCommand,
@@ -342,9 +342,9 @@ class KeyRemover:
         part_chunks = await asyncio.to_thread(self._chunks_of, parts) if parts else {}
         id_ = self._writer.command_id
         costs = await asyncio.to_thread(self._catalog.purge_costs, keys) if purge else [1] * len(keys)
-        for entry in entries(costs, ENTRY_COMMANDS_MAX):
+        for entry in deletion_costs.entries(costs, ENTRY_COMMANDS_MAX):
             part = keys[entry]
-            if costs[entry.start] > ENTRY_COST_MAX:
+            if costs[entry.start] > deletion_costs.ENTRY_COST_MAX:
                 await self._shorten(part[0], up_to)
             wall_ms = int(self._clock.wall() * 1000)
             commands = [
@@ -371,7 +371,7 @@ class KeyRemover:
             return
         older = [row for row in rows if row[1] < file[0].rows[-1].number]
         costs = await asyncio.to_thread(self._catalog.deletion_costs, older)
-        for entry in entries(costs, ENTRY_COMMANDS_MAX):
+        for entry in deletion_costs.entries(costs, ENTRY_COMMANDS_MAX):
             commands = [EndVersion(self._writer.command_id(), *row) for row in older[entry]]
             outcomes = await self._writer.consensus.propose_all(commands)
             if any(outcome.reason not in ("", "missing") for outcome in outcomes):
@@ -462,7 +462,8 @@ class FileRepairer:
         """
         requested = sorted(set(numbers))
         costs = await asyncio.to_thread(self._catalog.deletion_costs, [(key, number) for number in requested])
-        for entry in entries(costs, expire_count_max(await asyncio.to_thread(self._catalog.level))):
+        count_max = deletion_costs.expire_count_max(await asyncio.to_thread(self._catalog.level))
+        for entry in deletion_costs.entries(costs, count_max):
             part = requested[entry]
             outcome = await self._expire(key, part)
             if outcome.reason == "kept" and await self._is_removed(key):

@@ -4,7 +4,7 @@ import pytest
 
 from dfs_core.catalog.apply_context import ChunksUnreferenced
 from dfs_core.encoding.commands import Expire
-from dfs_core.limits import EXPIRE_VERSIONS_MAX, PAGE_CHUNKS_MAX, SEALED_BYTES_MAX
+from dfs_core.limits import EARLY_EXPIRE_VERSIONS_MAX, PAGE_CHUNKS_MAX, SEALED_BYTES_MAX
 
 KEY = "photos/tea.jpg"
 
@@ -153,6 +153,6 @@ def test_only_the_named_versions_of_the_key_expire(strict, drafts):
     assert (numbers(strict), numbers(strict, "other")) == ([4, 3, 1], [8, 7, 6, 5])
 
 
-@pytest.mark.parametrize("named", [[], [0], [-1], [2**64 - 1], list(range(1, EXPIRE_VERSIONS_MAX + 2))])
+@pytest.mark.parametrize("named", [[], [0], [-1], [2**64 - 1], list(range(1, EARLY_EXPIRE_VERSIONS_MAX + 2))])
 def test_invalid_version_numbers_are_refused(strict, drafts, named):
     assert expire(strict, drafts, named) == expire(strict, drafts, [1], key="a//b") == "invalid"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from dfs_core.catalog.move_shortcuts import LONG_WALK
 from dfs_core.encoding.commands import EndVersion, Expire, LockVersion, Recount, SecretEpoch, SetCopies, SetSetting
 from dfs_core.model.history.file_history import deletable, names_kept_after
 from dfs_core.model.history.version_retention import RECENT_VERSIONS_MAX, Policy
@@ -265,3 +266,27 @@ def test_old_rows_name_the_current_key_of_their_file_unless_they_are_its_only_ve
         (False, "b"),
         (True, "b"),
     ]
+
+
+@pytest.mark.slow
+def test_the_drafts_of_many_saves_are_thinned_and_the_recent_ones_stay(files):
+    files.apply(SetSetting, "history_ms", 60 * MINUTE)
+    drafts = []
+    for _ in range(RECENT_VERSIONS_MAX + 20):
+        drafts.append([files.store("draft") for _ in range(3)][1])
+        files.move("draft", "document")
+    files.ledger.apply(files.drafts.tick(), elapsed_ms=MINUTE)
+    cluster = files.reader.cluster()
+    gone = deletable(files.reader.stretches("document"), Policy.of(cluster.settings), cluster.log_ms)
+    assert len(gone.intersection(drafts[:20])) > 15
+    assert gone.isdisjoint(drafts[22:])
+
+
+def test_a_rename_takes_the_rows_that_have_returned_to_a_key_after_many_other_renames(files):
+    first = files.store("a")
+    for _ in range(LONG_WALK + 3):
+        files.move("a", "b")
+        files.move("b", "a")
+    files.apply(EndVersion, "a", first + 2)  # the tombstone of the first move
+    files.move("a", "c")
+    assert first in files.history("c")

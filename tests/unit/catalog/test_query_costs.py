@@ -1,11 +1,18 @@
 """The work of a paged query grows no faster than its results. It is counted in SQLite's steps."""
 
+from contextlib import closing
 from functools import partial
 
 import pytest
 
 from dfs_core.catalog import content_token_index, trash
+from dfs_core.encoding.commands import RaiseLevel
+from dfs_core.model.copies.layout import FEATURE_LEVEL
 from tests.support.query_steps import counted_steps
+from tests.support.work_meter import STEPS, WorkMeter
+
+from .conftest import Ledger
+from .test_moves import Files
 
 SMALL, LARGE = 100, 400
 PAGE = 10
@@ -109,3 +116,19 @@ def test_the_cost_of_a_history_is_proportional_to_its_versions(raised, drafts):
         assert len(pages) == count
         steps.append(counted.steps / count)
     assert steps[1] < 1.3 * steps[0]
+
+
+def test_one_more_rename_back_and_forth_costs_the_same_after_any_number_of_them(tmp_path, drafts):
+    steps = []
+    with WorkMeter.installed() as meter, closing(Ledger(tmp_path)) as ledger:
+        ledger.apply(drafts.found())
+        ledger.apply(RaiseLevel(drafts.bytes(), FEATURE_LEVEL, ledger.reader.layout().revision))
+        files = Files(ledger, drafts)
+        files.store("a")
+        for count in (20, 60):
+            for _ in range(count):
+                with meter.counting() as work:
+                    files.move("a", "b")
+                    files.move("b", "a")
+            steps.append(sum(amount for item, amount in work.items() if item.unit == STEPS))
+    assert steps[1] < 1.1 * steps[0]

@@ -1,8 +1,12 @@
 """Whole folders: differences between two points in time, restoring an earlier one, and totals."""
 
 import json
+from random import Random
 
 from blake3 import blake3
+
+from dfs_core.catalog import tree_sizes
+from dfs_core.encoding.space_messages import MeasureFolders
 
 from .moments import now
 
@@ -97,6 +101,20 @@ async def test_du_prints_physical_sizes_for_folders_but_not_for_files(at, world)
         ("a/b/c/", True, True),
         ("single", False, False),
     ]
+
+
+async def test_du_has_the_same_sizes_whether_it_measures_all_levels_at_once_or_one_by_one(at, world, monkeypatch):
+    shared, other = Random(1).randbytes(9000), Random(2).randbytes(7000)
+    await world.put("a/b/one", "a/b/c/d/two", "a/e/three", "a.txt", "f/four", data=shared)
+    await world.put("a/b/c/five", "f/six", data=other)
+    await world.put("a/small", "a/b/c/d/small")
+    assert (await at("mkdir", world.key("a/empty"))).code == 0
+    command = "du", world.folder, "--depth", "3", "--json"
+    at_once = (await at(*command)).out
+    assert len(world.asked(MeasureFolders)) == 1
+    monkeypatch.setattr(tree_sizes, "READ_MAX", 0)
+    assert (await at(*command)).out == at_once
+    assert len(at_once.splitlines()) == 7
 
 
 async def test_diff_takes_a_removed_and_an_added_file_with_the_same_content_for_a_rename(at, world):

@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 import pytest
 from blake3 import blake3
 
+from dfs_core.catalog import deletion_costs
 from dfs_core.client import IfExists, VersionChanged
 from dfs_core.client.transfers.batch import FIND_CONTENT_BYTES_MAX
 from dfs_core.client.transfers.upload import new_upload_id
@@ -470,3 +471,23 @@ async def test_of_more_folders_than_a_reply_may_have_the_largest_are_measured(wo
     for size in (1, 3, 2):
         await world.client.store(f"{top}{size}/file", bytes(range(50 * size)))
     assert (await world.client.physical_sizes(top)).keys() == {top, f"{top}3/"}
+
+
+async def test_no_log_entry_of_a_purge_deletes_more_than_a_limited_number_of_versions(world, monkeypatch):
+    monkeypatch.setattr(deletion_costs, "ENTRY_COST_MAX", 6)
+    await world.put(*["draft"] * 9)
+    await world.client.move(world.key("draft"), world.key("long"))
+    await world.put(*["long", "a", "b", "c"] * 3)
+    full, deleted = world.node.full, []
+    propose_all = full.writer.consensus.propose_all
+
+    async def counted(commands):
+        before = full.catalog.counts().versions
+        outcomes = await propose_all(commands)
+        deleted.append(before - full.catalog.counts().versions)
+        return outcomes
+
+    monkeypatch.setattr(full.writer.consensus, "propose_all", counted)
+    purged = await world.client.remove(world.folder, prefix=True, purge=True)
+    assert (len(purged.removed), purged.earlier_keys) == (4, [world.key("draft")])
+    assert (max(deleted), sum(deleted)) == (6, 23)

@@ -90,3 +90,17 @@ async def test_a_later_page_of_a_removal_does_not_search_the_bucket_for_locks(ow
             read = partial(world.client.page_removal, f"box{count}", prefix=True, after=keys[-2])
             steps.append(await steps_of(world, read))
     assert steps[1] < 1.1 * steps[0]
+
+
+async def test_a_further_page_of_object_versions_does_not_read_the_whole_history(own_world):
+    world, steps = own_world, []
+    async with gateway(world) as send:
+        for count in SIZES:
+            assert (await send("PUT", f"/box{count}"))[0] == 200
+            assert (await send("PUT", f"/box{count}?versioning", VERSIONED))[0] == 200
+            stored = [await world.client.store(f"box{count}/a", b"%d" % number) for number in range(count)]
+            markers = f"key-marker=a&version-id-marker={stored[count // 2].version}"
+            read = partial(send, "GET", f"/box{count}?versions&max-keys=3&{markers}")
+            assert (await read())[2].count(b"<Version>") == 3
+            steps.append(await steps_of(world, read))
+    assert steps[1] < 1.1 * steps[0]

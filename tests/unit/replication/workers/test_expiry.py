@@ -1,10 +1,11 @@
 """The expiry of versions and uploads."""
 
 import os
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
+from dfs_core.catalog import deletion_costs
 from dfs_core.encoding.commands import (
     Commit,
     Expire,
@@ -17,9 +18,8 @@ from dfs_core.encoding.commands import (
     encode_command,
 )
 from dfs_core.errors import NoMajority
-from dfs_core.limits import EXPIRE_VERSIONS_MAX
 from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
-from dfs_core.model.copies.layout import FEATURE_LEVEL
+from dfs_core.model.copies.layout import FEATURE_LEVEL, LEVEL_LONG_HISTORIES
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.replication.files.writer import BytesSource
 from dfs_core.replication.workers import expiry, expiry_search
@@ -180,15 +180,34 @@ async def test_a_step_proposes_a_limited_number_of_versions_and_again_if_there_w
     assert [await expiring.expire() for _ in range(4)] == [3, 3, 2, 0]
 
 
-async def test_a_key_with_many_versions_is_finished_in_consecutive_steps(expiring):
-    surplus = 2 * EXPIRE_VERSIONS_MAX + 5
-    expiring.store("busy", surplus + 2)
+@pytest.mark.parametrize(
+    ("level", "sizes"), [(LEVEL_LONG_HISTORIES - 1, [64, 1, 64, 64, 13]), (LEVEL_LONG_HISTORIES, [100, 1, 100, 5])]
+)
+async def test_a_key_with_many_versions_is_finished_in_consecutive_steps(expiring, monkeypatch, level, sizes):
+    assert not expiring.log.apply(RaiseLevel(os.urandom(16), level, expiring.files.catalog.layout().revision)).reason
+    monkeypatch.setattr(deletion_costs, "ENTRY_COST_MAX", 100)
+    expiring.store("busy", 207)
     expiring.store("other", 3)
     expiring.pass_time(MINUTE)
-    assert [await expiring.expire() for _ in range(4)] == [2, 1, 1, 0]
+    while await expiring.expire():
+        pass
     assert (len(expiring.numbers("busy")), len(expiring.numbers("other"))) == (2, 2)
-    sizes = [len(command.numbers) for command in expiring.log.commands if isinstance(command, Expire)]
-    assert sizes == [EXPIRE_VERSIONS_MAX, 1, EXPIRE_VERSIONS_MAX, 5]
+    proposed = [len(command.numbers) for command in expiring.log.commands if isinstance(command, Expire)]
+    assert sorted(proposed) == sorted(sizes)
+
+
+async def test_a_long_history_that_stays_is_not_examined_again_for_each_step_of_a_cursor(expiring, monkeypatch):
+    monkeypatch.setattr(expiry_search, "STEP_VERSIONS", 5)
+    await expiring.expire()
+    expiring.store("busy", 50)
+    with patch.object(expiry_search, "deletable", wraps=expiry_search.deletable) as judged:
+        while await expiring.expiry.step():
+            pass
+    assert judged.call_count == 1
+    expiring.pass_time(MINUTE)
+    while await expiring.expiry.step():
+        pass
+    assert len(expiring.numbers("busy")) == 2
 
 
 async def test_parts_of_an_unfinished_multipart_upload_are_purged(expiring, monkeypatch):
