@@ -21,6 +21,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from os.path import commonprefix
 
 from dfs_core.catalog.apply_context import ApplyContext, CopiesLowered, require, require_level, require_valid
 from dfs_core.catalog.moves import Moves
@@ -42,7 +43,7 @@ NEXT = (
     " WHERE (key, number) >= (?, ?) AND key < ? AND page_count > 0 ORDER BY key, number LIMIT 1"
 )
 _ADDRESSES = "SELECT addresses FROM page WHERE version_id = ? AND number = ?"
-_OVERRIDE = "SELECT copies FROM folder_copies WHERE path = ?"
+_NEAREST_OVERRIDE = "SELECT path, copies FROM folder_copies WHERE path <= ? ORDER BY path DESC LIMIT 1"
 # For each chunk: its address, its largest override, and whether it also has references without an override.
 NUMBERS = (
     "SELECT address, max(copies), sum(chunk_copies.count) < reference.count"
@@ -175,10 +176,13 @@ def copies_for(execute: Callable[[str, tuple[str]], Cursor], key: str) -> int:
     """
     if key.startswith(UPLOADS):
         key = key.removeprefix(UPLOADS).partition("/")[0].rpartition("~")[0]
-    while key:
-        if (row := execute(_OVERRIDE, (key,)).fetchone()) is not None:
-            return int(row[0])
-        key = key.rpartition("/")[0]
+    while key and (row := execute(_NEAREST_OVERRIDE, (key,)).fetchone()) is not None:
+        path, copies = row
+        if f"{key}/".startswith(f"{path}/"):
+            return int(copies)
+        # A folder above `key` that has a number sorts before `path`, so `path` begins with its name too.
+        shared = len(commonprefix([key, path]))
+        key = key[: max(key.rfind("/", 0, shared + 1), 0)]
     return 0
 
 

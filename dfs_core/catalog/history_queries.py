@@ -136,9 +136,10 @@ def earlier_name(
         move = moves_to_visit.pop()  # the newest first
         if _moved_ms(connection, move) <= at_ms:
             continue
-        version = _version_at(connection, move.key, after=move.start, before=move.number, at_ms=at_ms)
-        if version and moves.ending(*version) == move:  # otherwise it belongs to another file that had this key
-            return version
+        if moves.has_row_until(move, at_ms or NEWEST):  # the search also reads the stretches inside this one
+            version = _version_at(connection, move.key, after=move.start, before=move.number, at_ms=at_ms)
+            if version and moves.ending(*version) == move:  # otherwise it belongs to another file that had this key
+                return version
         moves_to_visit += moves.into(move.key, move)
     return None
 

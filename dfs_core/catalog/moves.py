@@ -205,6 +205,12 @@ class Moves:
         """Return the last of `rows`, or None if there are none."""
         return next((row for each in self._ranges(key, ending) for row in self._rows_in(key, *each, _LAST)), None)
 
+    def has_row_until(self, move: Move, stored_ms: int) -> bool:
+        """Return whether the stretch that `move` ended has a row from the wall time `stored_ms` or earlier."""
+        query = "SELECT 1 FROM version WHERE key = ? AND number > ? AND number <= ? AND stored_ms <= ? LIMIT 1"
+        ranges = self._ranges(move.key, move)
+        return any(self._execute(query, (move.key, *each, stored_ms)).fetchall() for each in ranges)
+
     def into(self, key: str, ending: Move | None = None) -> list[Move]:
         """Return the moves into the stretch of `key` that `ending` ended, or into the unfinished one, oldest first."""
         return [move for each in reversed([*self._ranges(key, ending)]) for move in self._arrivals_in(key, *each)]

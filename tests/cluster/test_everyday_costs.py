@@ -258,7 +258,8 @@ async def test_everyday_jobs_cost_the_same_beside_ten_times_as_many_files(tmp_pa
 
 SHORT, LONG = 2, 20  # steps of a shape
 PAGE = 4
-HISTORY_NOISE = {STEPS: 20 * LONG, LINES: 10 * LONG}  # less than a step or a line for each pair of steps
+# These work on each part of a key. A deeper tree has more keys and longer ones.
+PER_PART_OF_KEY = {"VersionQueries.currents", "_escape", "_unescape", "dfs_key", "object_key"}
 TRACED = (
     "dfs_core.catalog",
     "dfs_core.cli.commands",
@@ -357,15 +358,15 @@ async def expire(home):
 
 
 async def expire_by_age(home):
-    for setting, value in (("history_versions", 1), ("history_ms", 0), ("removed_ms", 1000)):
+    for setting, value in (("history_ms", 0), ("removed_ms", 1000)):
         await home.client.change_setting(setting, value)
     await expire(home)
 
 
 async def thin(home):
-    with patch.multiple(version_retention, THINNED_ABOVE=4, RECENT_VERSIONS_MAX=2):
+    with patch.multiple(version_retention, THINNED_ABOVE=1, RECENT_VERSIONS_MAX=1):
         await advance(60)  # or each version would count as far from the next one
-        await home.client.change_setting("history_versions", 2)
+        await home.client.change_setting("history_versions", 1)
         await expire(home)
 
 
@@ -378,30 +379,42 @@ UPKEEP_JOBS = {
 }
 
 
-async def measure_histories(folder, length):
+async def measure_histories(meter, folder, length):
     """Return the work of each job on each shape with `length` steps."""
     costs = {}
-    with WorkMeter.installed() as meter:
-        async with World.running(folder) as world, Household.serving(world) as home:
-            full = world.node.full
-            await full.writer.consensus.propose(RaiseLevel(bytes(16), FEATURE_LEVEL, full.catalog.layout().revision))
-            cases = [Case(home, shape) for shape in SHAPES]
-            for case in cases:
-                await case.begin()
-            await advance(2)
-            for case in cases:
-                case.start = datetime.fromtimestamp(time.time(), UTC).isoformat()
-            await advance(2)
-            await asyncio.gather(*(case.shape(folder, length) for case in cases for folder in case.folders))
-            with meter.tracing(TRACED):
-                for case in cases:
-                    for name, job in HISTORY_JOBS.items():
-                        with meter.counting() as costs[f"{name}, {case.shape.__name__}"]:
-                            await job(case)
-                for name, job in UPKEEP_JOBS.items():
-                    with meter.counting() as costs[name]:
-                        await job(home)
+    async with World.running(folder) as world, Household.serving(world) as home:
+        full = world.node.full
+        await full.writer.consensus.propose(RaiseLevel(bytes(16), FEATURE_LEVEL, full.catalog.layout().revision))
+        cases = [Case(home, shape) for shape in SHAPES]
+        for case in cases:
+            await case.begin()
+        await advance(2)
+        for case in cases:
+            case.start = datetime.fromtimestamp(time.time(), UTC).isoformat()
+        await advance(2)
+        await asyncio.gather(*(case.shape(folder, length) for case in cases for folder in case.folders))
+        for case in cases:
+            for name, job in HISTORY_JOBS.items():
+                with meter.counting() as costs[f"{name}, {case.shape.__name__}"]:
+                    await job(case)
+        for name, job in UPKEEP_JOBS.items():
+            with meter.counting() as costs[name]:
+                await job(home)
     return costs
+
+
+def superlinear(job, short, long):
+    """Yield a line for each function whose work has grown faster than the history.
+
+    Some work begins only at a certain length, such as a second page. So a function may add as much as the whole job
+    took with the short history.
+    """
+    for unit in (STEPS, LINES):  # pages depend on where the rows happen to lie
+        allowance = sum(amount for item, amount in short.items() if item.unit == unit)
+        for item, amount in sorted(long.items()):
+            growth = LINEAR_GROWTH_MAX ** (2 if item.function in PER_PART_OF_KEY else 1)
+            if item.unit == unit and amount > growth * short[item] + allowance:
+                yield f"{job}: {unit} {item.function}: {short[item]:,} -> {amount:,}"
 
 
 @pytest.mark.timeout(600)
@@ -411,12 +424,8 @@ async def test_ten_times_the_versions_renames_or_depth_cost_at_most_fifteen_time
     monkeypatch.setattr("dfs_core.catalog.moves.LONG_WALK", 1)
     monkeypatch.setattr("dfs_core.catalog.move_shortcuts.LONG_WALK", 1)
     monkeypatch.setattr("dfs_core.catalog.query.histories.LONG_HISTORY", 1)
-    short = await measure_histories(tmp_path / "short", SHORT)
-    long = await measure_histories(tmp_path / "long", LONG)
-    faults = [
-        f"{job}: {item.unit} {item.function}: {short[job][item]:,} -> {amount:,}"
-        for job, work in long.items()
-        for item, amount in sorted(work.items())
-        if item.unit in HISTORY_NOISE and amount > LINEAR_GROWTH_MAX * short[job][item] + HISTORY_NOISE[item.unit]
-    ]
+    with WorkMeter.installed() as meter, meter.tracing(TRACED):
+        short = await measure_histories(meter, tmp_path / "short", SHORT)
+        long = await measure_histories(meter, tmp_path / "long", LONG)
+    faults = [line for job in long for line in superlinear(job, short[job], long[job])]
     assert not faults, "\n".join(faults)

@@ -73,7 +73,7 @@ from dfs_core.encoding.gateway_messages import S3Setting
 from dfs_core.encoding.link_messages import LinkEntry, LinkFound
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.quota_messages import FolderQuota
-from dfs_core.encoding.space_messages import CopiesListed, FreeableFound
+from dfs_core.encoding.space_messages import CopiesListed, FoldersMeasured, FreeableFound
 from dfs_core.encoding.synced_folder_messages import RememberedFolder
 from dfs_core.encoding.trash_messages import DeletedPage, RemovalPage
 from dfs_core.errors import DfsError
@@ -345,6 +345,7 @@ class SyncClient:
     def remove_disk(self, path: str | os.PathLike[str]) -> DiskChanged: ...
     def space(self, *, folder: str | None = None, progress: Callable[[str], None] | None = None) -> FreeableFound: ...
     def physical_sizes(self, folder: str = "", *, at: datetime | None = None) -> dict[str, int]: ...
+    def measure_folders(self, folder: str = "", depth: int = 1, *, at: datetime | None = None) -> FoldersMeasured: ...
     def free(
         self,
         kinds: str | Iterable[str] = (),
