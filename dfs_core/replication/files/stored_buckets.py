@@ -69,7 +69,7 @@ class KeyHistory:
         for era in eras:
             rows = self._read(era, 1, 0, heads=False)
             self.has_own_rows = bool(rows)
-            first = self._catalog.version_after(era.key, era.after) if rows and self.newest else None
+            first: Version | None = self._catalog.version_after(era.key, era.after) if rows and self.newest else None
             if first and self.newest and self._stands_for(first, self.newest):
                 self._stand_ins.append((self.newest, first))
                 rows = [row for row in rows if row.number != first.number]
