@@ -30,6 +30,7 @@ from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.encoding.commands import RaiseLevel
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.encoding.delta_messages import FindBases
+from dfs_core.gateway.s3 import key_mapping
 from dfs_core.gateway.s3.server import S3Gateway
 from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from dfs_core.model.copies.layout import FEATURE_LEVEL
@@ -259,7 +260,7 @@ async def test_everyday_jobs_cost_the_same_beside_ten_times_as_many_files(tmp_pa
 SHORT, LONG = 2, 20  # steps of a shape
 PAGE = 4
 # These work on each part of a key. A deeper tree has more keys and longer ones.
-PER_PART_OF_KEY = {"VersionQueries.currents", "_escape", "_unescape", "dfs_key", "object_key"}
+PER_PART_OF_KEY = {"VersionQueries.currents", *vars(key_mapping)}
 TRACED = (
     "dfs_core.catalog",
     "dfs_core.cli.commands",
