@@ -1,18 +1,21 @@
 """Benchmark the dashboard: startup time, key press latency (also with 100,000 keys), CPU, output and memory.
 
-    python -m bench.dashboard [ROUNDS] [--budgets] [--lazygit] [--keys N] [--nodes N] [--home DIR]
+    python -m bench.dashboard [ROUNDS] [--budgets] [--lazygit] [--first-rows N] [--keys N] [--nodes N] [--home DIR]
 
 The first part runs the real program in a pseudo-terminal. Startup, idle cost and killing a node are measured on three
 temporary local nodes. A busy cluster is replayed from a recording, so that the work of nodes does not affect the
 result. The second part, `bench.key_latency`, drives the app with 100,000 keys in a separate process.
 
-With `--budgets`, it measures only the four figures that have a budget, in two minutes: the time to the first data, the
-CPU time of a view switch, and the share of a core while the cluster is idle and while it is busy.
+With `--budgets`, it measures only the figures that have a budget, in five minutes: the time to the first data, the CPU
+time of a view switch, the share of a core while the cluster is idle and while it is busy, and `--first-rows 100000`.
+
+With `--first-rows`, it compares how soon Home and a folder show their rows with that many files and with a hundred
+(`bench.dashboard_first_rows`).
 
 With `--lazygit`, it only compares how soon help, a menu and a dialog open here and in lazygit, which must be in PATH.
 
 With `--keys` or `--nodes`, it measures the main figures on a cluster of that size instead (`bench.dashboard_at_scale`).
-`--home` keeps that cluster for the next run.
+`--home` keeps the clusters of these options for the next run.
 
 Times are medians. The targets are the design's targets for an idle machine; each line shows whether its target is met.
 """
@@ -49,6 +52,7 @@ from tests.tui.worlds import HandClock
 ROUNDS = 9
 WATCH_S = 20.0
 RECORDED_S = 120
+BUDGET_KEYS = 100_000
 TICK = os.sysconf("SC_CLK_TCK")
 
 
@@ -64,7 +68,11 @@ def terminal(*arguments: str, home: str) -> pexpect.spawn[bytes]:
     environment.pop("PYTHONDONTWRITEBYTECODE", "")  # an installed program has .pyc files
     environment.pop("NO_COLOR", "")
     command = ["-m", "dfs_tui", *arguments]
-    return pexpect.spawn(sys.executable, command, dimensions=(36, 120), env=environment, timeout=60)
+    child: pexpect.spawn[bytes] = pexpect.spawn(
+        sys.executable, command, dimensions=(36, 120), env=environment, timeout=60
+    )
+    child.ptyproc.delayafterterminate = 1.0  # with many nodes on few cores, even a killed process takes a while
+    return child
 
 
 def timed_start(text: str, home: str) -> float:
@@ -73,7 +81,6 @@ def timed_start(text: str, home: str) -> float:
     child = terminal(home=home)
     child.expect(re.escape(text).encode())
     took = time.perf_counter() - started
-    child.ptyproc.delayafterterminate = 1.0  # with many nodes on few cores, even a killed process takes a while
     child.close(force=True)
     return 1000 * took
 
@@ -247,14 +254,23 @@ def with_many_keys(rounds: int, *options: str) -> Iterator[str]:
         raise subprocess.CalledProcessError(child.returncode, command)
 
 
+def first_rows(keys: int, rounds: int, folder: str | None = None) -> Iterator[Figure]:
+    """Run `bench.dashboard_first_rows` on the clusters in `folder`, or on temporary ones."""
+    from bench.dashboard_first_rows import measure  # it imports this module
+
+    with tempfile.TemporaryDirectory() as temporary:
+        yield from measure(folder or temporary, keys, rounds)
+
+
 def budgets(rounds: int) -> Iterator[Figure | str]:
-    """Measure only the four figures that have a budget."""
+    """Measure only the figures that have a budget."""
     with three_nodes() as home:
         yield first_data(home, rounds)
         yield idle(home, IDLE_PERCENT)[0]
     with busy_recording() as path:
         yield replayed(path, BUSY_PERCENT)[0]
     yield from with_many_keys(rounds, "--slowest-view")
+    yield from first_rows(BUDGET_KEYS, rounds)
 
 
 def report(figures: Iterable[Figure | str]) -> list[str]:
@@ -276,6 +292,7 @@ def from_command_line() -> None:
     parser.add_argument("rounds", nargs="?", type=int, default=ROUNDS)
     parser.add_argument("--budgets", action="store_true")
     parser.add_argument("--lazygit", action="store_true")
+    parser.add_argument("--first-rows", type=int)
     parser.add_argument("--keys", type=int)
     parser.add_argument("--nodes", type=int)
     parser.add_argument("--home")
@@ -285,6 +302,8 @@ def from_command_line() -> None:
 
         with tempfile.TemporaryDirectory() as home:
             report(measure(options.home or home, options.nodes or 3, options.keys or 1000, options.rounds))
+    elif options.first_rows:
+        report(first_rows(options.first_rows, options.rounds, options.home))
     elif options.lazygit:
         with three_nodes() as home:
             report(compare(terminal(home=home), options.rounds))

@@ -71,16 +71,24 @@ async def prepare(cluster: LocalCluster, nodes: int, keys: int) -> int:
         return (await client.status()).keys
 
 
-def wait_for_text(child: pexpect.spawn[bytes], text: str) -> None:
-    """Read the child's output until `text` is on its screen. It writes only the cells that have changed."""
-    screen, end = pyte.Screen(120, 36), time.monotonic() + PATIENCE_S
-    stream = pyte.ByteStream(screen)
-    while text not in "\n".join(screen.display):
-        if time.monotonic() > end:
-            raise TimeoutError(f"the dashboard did not show {text!r}")
-        with suppress(pexpect.TIMEOUT):
-            stream.feed(child.read_nonblocking(1 << 20, timeout=1))
-        time.sleep(0.1)
+class TerminalScreen:
+    """The screen of a dashboard, which writes only the cells that have changed."""
+
+    def __init__(self, child: pexpect.spawn[bytes]) -> None:
+        self._child, self._screen = child, pyte.Screen(120, 36)
+        self._stream = pyte.ByteStream(self._screen)
+
+    def wait_for(self, *texts: str) -> None:
+        """Read the dashboard's output until all `texts` are on its screen."""
+        end = time.monotonic() + PATIENCE_S
+        while True:
+            shown = "\n".join(self._screen.display)
+            if all(text in shown for text in texts):
+                return
+            if time.monotonic() > end:
+                raise TimeoutError(f"the dashboard did not show {texts}:\n{shown}")
+            with suppress(pexpect.TIMEOUT):
+                self._stream.feed(self._child.read_nonblocking(1 << 20, timeout=1))
 
 
 def key_cpu_ms(child: pexpect.spawn[bytes], key: str) -> float:
@@ -132,7 +140,7 @@ def in_one_session(home: str, control: str, keys: int, rounds: int) -> Iterator[
     try:
         child.expect(b"HEALTHY")
         child.send("4")
-        wait_for_text(child, f" {keys:,} files ")
+        TerminalScreen(child).wait_for(f" {keys:,} files ")
         yield Figure("spawn to the complete list of files", time.perf_counter() - started, "s")
         yield Figure("  CPU time until then", cpu_s(child.pid), "s")
         yield from view_changes(child, rounds)

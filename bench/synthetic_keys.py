@@ -31,6 +31,11 @@ def commit(key: str) -> Commit:
     return Commit(version_id, version_id, key, FILE_BYTES, 1, 0o644, content, head, [], 0, 0, bytes(32), 1)
 
 
+def key_of(number: int) -> str:
+    """Return the key of a file. A folder has 100 files, and a top folder has 100 such folders."""
+    return f"{number // 10_000:04}/{number // 100:06}/{number:08}"
+
+
 def fill_logs(nodes: Sequence[LocalNode], keys: int) -> None:
     """Append commits for this many keys to the logs of stopped nodes."""
     logs = [LogStore(Path(node.data_dir) / "log.sqlite") for node in nodes]
@@ -43,7 +48,7 @@ def fill_logs(nodes: Sequence[LocalNode], keys: int) -> None:
         numbers = range(start, min(start + BATCH, keys))
         made = entry(
             first + start // BATCH,
-            [commit(f"{n // 10_000:04}/{n // 100:06}/{n:08}") for n in numbers],
+            [commit(key_of(number)) for number in numbers],
             term,
         )
         for log in logs:

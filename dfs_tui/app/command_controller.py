@@ -16,8 +16,9 @@ from dfs_tui.app.saved_state_format import COMMANDS_MAX
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
 from dfs_tui.cluster.local_fs import expand_home
-from dfs_tui.cluster.shared_value_types import Level, NewNode, address_of
+from dfs_tui.cluster.shared_value_types import Level, NewNode, Scope, address_of
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.files.listing_waits import places_of
 from dfs_tui.files.state import COLUMNS, Order
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import VIEW_NAMES, in_view
@@ -137,12 +138,12 @@ class Commands(Controller):
             case "repair" if words:
                 await self.app.repair.set_repair_rate(words[-1])
             case "retrieve":
-                self._run_retrieve_command(command)
+                await self._run_retrieve_command(command)
             case "mv" | "cp":
                 keys, target = command.split_at("to")
                 if name == "mv" and keys and self.app.organize.finish_move(" ".join(keys), target):
                     return
-                if target and self._choose_keys(" ".join(keys), keys):
+                if target and await self._choose_keys(" ".join(keys), keys):
                     self.app.organize.move_or_copy(target, moves=name == "mv")
             case "copies":
                 *path, number = words
@@ -152,7 +153,7 @@ class Commands(Controller):
                 else:
                     self.app.perform("copies")
             case "rm" | "history" | "verify":
-                if self._choose_keys(" ".join(words), words):
+                if await self._choose_keys(" ".join(words), words):
                     self.app.perform(_ACTIONS.get(name, name))
             case "cluster" if words:
                 await self.app.clusters.switch_by_name(" ".join(words))
@@ -198,7 +199,7 @@ class Commands(Controller):
             case _:
                 self.app.perform(_ACTIONS.get(name, name))
 
-    def _choose_keys(self, wanted: str, words: Sequence[str]) -> bool:
+    async def _choose_keys(self, wanted: str, words: Sequence[str]) -> bool:
         """Open the Files view and select the key `wanted`, or mark all keys that match it as a pattern.
 
         The selection is left unchanged if `words` is empty. Shows a warning and returns False if nothing matches.
@@ -207,7 +208,8 @@ class Commands(Controller):
         if not words:
             return True
         entries = self.bridge.keys.entries
-        if wanted not in entries and self.app.keys.refuse_incomplete([""]):
+        scopes = {Scope("", is_recursive=True)} if is_pattern(wanted) else places_of([wanted])
+        if wanted not in entries and not await self.app.listing.wait(scopes, self.bridge.keys):
             return False
         found = matching_keys(wanted, entries)
         folder = f"{wanted.removesuffix('/')}/"
@@ -228,10 +230,10 @@ class Commands(Controller):
         self.app.folders.show(found[0])
         return True
 
-    def _run_retrieve_command(self, command: Command) -> None:
+    async def _run_retrieve_command(self, command: Command) -> None:
         command, if_exists = command.without_if_exists()
         words, destination = command.split_at("to")
-        if self._choose_keys(" ".join(words), words):
+        if await self._choose_keys(" ".join(words), words):
             if destination or if_exists is not IfExists.NUMBER:
                 self.app.transfers.retrieve_to(destination, if_exists)
             else:

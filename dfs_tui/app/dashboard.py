@@ -46,6 +46,7 @@ from dfs_tui.files.actions import KeyActions
 from dfs_tui.files.actions_menu import FileMenu
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.inspector import KeyInspector
+from dfs_tui.files.listing_waits import ListingWaits
 from dfs_tui.files.navigation import FolderNavigation
 from dfs_tui.files.organize import OrganizeActions
 from dfs_tui.files.quota_actions import QuotaActions
@@ -200,6 +201,7 @@ class DfsApp(BaseApp):
     def _create_file_controllers(self) -> None:
         """Create the controllers of the Files and Sync views, and of uploads and downloads."""
         self.keys = KeyActions(self)
+        self.listing = ListingWaits(self)
         self.inspector = KeyInspector(self)
         self.folders = FolderNavigation(self)
         self.organize = OrganizeActions(self)
@@ -439,6 +441,7 @@ class DfsApp(BaseApp):
         if changed or news or int(self.bridge.wall()) != self._drawn_second:  # ages are drawn once a second
             self._drawn_second = int(self.bridge.wall())
             self.draw()
+        self.listing.check()
         self.preferences.save_changes()
         self.inspector.inspect_when_due()
         self.access.poll_when_due()
@@ -486,6 +489,7 @@ class DfsApp(BaseApp):
                 return
             self.pane.show(view_model)
             self.bridge.counter.show(self.pane.shown_files())
+            self.listing.request()
             self.to_do.draw()
             self.follow_up.draw()
 

@@ -24,7 +24,7 @@ from dfs_tui.cluster.source import Clock, ClusterSource, SourceError
 from dfs_tui.cluster.state import node_names, reduce
 from dfs_tui.cluster.trends import copy_counts
 from dfs_tui.files.copy_counter import CopyCounter
-from dfs_tui.files.key_backlog import KeyBacklog
+from dfs_tui.files.key_backlog import KeyBacklog, is_awaited
 from dfs_tui.files.list_check import ListCheck
 from dfs_tui.files.tasks import FileOperations
 from dfs_tui.files.undo import UndoStack
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 # These events are rare and the user is waiting for them, so they trigger an immediate redraw.
-URGENT = (events.LocalNodesListed, events.LinkOpened, events.LinkLost, events.SourceFailed)
+URGENT = (events.LocalNodesListed, events.LinkOpened, events.LinkLost, events.SourceFailed, events.NewestListed)
 PROGRESS_STEP_MAX = 100  # an action reports its progress after every percent, or after this many files
 FROZEN_MAX = 200_000  # events that may queue up while the screen is frozen: forty seconds of a very busy cluster
 
@@ -131,7 +131,7 @@ class Bridge(ClusterData):
         self._pending.append((self.clock.now(), event))  # rates need the arrival time, not the time of drawing
         if self.tap is not None:
             self.tap(event)
-        if isinstance(event, URGENT) or not self.view.reports:  # show the first data immediately
+        if isinstance(event, URGENT) or is_awaited(event) or not self.view.reports:  # show the first data immediately
             self.refresh_now()
 
     def note(self, level: Level, text: str) -> None:

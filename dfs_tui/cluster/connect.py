@@ -13,7 +13,7 @@ to be imported or for a disk that hangs.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,7 @@ from dfs_core.paths import Route, default_node, default_route, is_recorded, oper
 from dfs_tui.cluster.empty_view_placeholders import CERTIFICATE
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.recording import ReplaySource, is_recording
+from dfs_tui.cluster.shared_value_types import Scope
 from dfs_tui.cluster.source import CALL_S, Clock, ClusterSource, Emit, SourceError
 
 if TYPE_CHECKING:
@@ -52,6 +53,9 @@ class LazySource(ClusterSource):
 
     def refresh(self, *, dial: bool = True) -> None:
         self._source.refresh(dial=dial)
+
+    def list_first(self, scopes: Sequence[Scope]) -> None:
+        self._source.list_first(scopes)
 
     async def call(self, use: Callable[[Any], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
         return await self._source.call(use, link, wait_s=wait_s)

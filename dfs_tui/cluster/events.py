@@ -13,7 +13,7 @@ from dfs_core.client import AccessEntry, FreeableFound, KeyEntry, LinkEntry, Nod
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.progress.job_progress import Job
 from dfs_core.util.traffic_meter import ClientTraffic
-from dfs_tui.cluster.shared_value_types import Direction, DrainReport, Level, LocalNode, TransferState
+from dfs_tui.cluster.shared_value_types import Direction, DrainReport, Level, LocalNode, Scope, TransferState
 
 
 class SourceOpened(msgspec.Struct, frozen=True):
@@ -220,10 +220,33 @@ class KeysRestarted(msgspec.Struct, frozen=True):
 
 
 class KeysListed(msgspec.Struct, frozen=True):
-    """One page of the key listing. `complete` is true on the last page."""
+    """One page of the key listing. `complete` is true on the last page.
+
+    It follows the previous page, or the key `after` if the keys up to there were listed ahead.
+    """
 
     entries: tuple[KeyEntry, ...]
     complete: bool
+    after: str = ""
+
+
+class FolderListed(msgspec.Struct, frozen=True):
+    """One page of `scope`, ahead of the key listing.
+
+    It has all that follows the key or subfolder `after`, up to `last`. These are "" on the first and the last page.
+    """
+
+    scope: Scope
+    entries: tuple[KeyEntry, ...]
+    subfolders: tuple[str, ...] = ()
+    after: str = ""
+    last: str = ""
+
+
+class NewestListed(msgspec.Struct, frozen=True):
+    """The files that were stored last, ahead of the key listing."""
+
+    entries: tuple[KeyEntry, ...]
 
 
 class KeyStored(msgspec.Struct, frozen=True):
@@ -302,6 +325,8 @@ class ActivityEnded(msgspec.Struct, frozen=True):
     failed: bool = False
 
 
-KeyEvent = KeysRestarted | KeysListed | KeyStored | KeyRemoved | CopiesCounted | CopiesReset
+KeyEvent = (
+    KeysRestarted | KeysListed | FolderListed | NewestListed | KeyStored | KeyRemoved | CopiesCounted | CopiesReset
+)
 ActivityEvent = ActivityBegun | ActivityAdvanced | ActivityEnded
 SourceEvent = ClusterEvent | TransferEvent | KeyEvent | ActivityEvent | Noted

@@ -2,26 +2,24 @@
 
 Changes are taken only from the node that delivered the listing. Every node reports every change, but at its own pace:
 a node that has just joined reports the whole history, including files that were removed long ago. Whenever a change may
-have been missed, the keys are listed again.
+have been missed, the keys are listed again. `KeyListing` makes the requests of one listing.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping, Sequence
 
-from dfs_core.client import Client, KeyPage
-from dfs_core.client.connections.paged_listing import pages_after
+from dfs_core.client import Client
 from dfs_core.client.connections.read_scope import track_reads
 from dfs_tui.cluster import events
+from dfs_tui.cluster.key_listing import Call, KeyListing
 from dfs_tui.cluster.node_link import NodeLink
-from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.cluster.shared_value_types import Level, Scope
 from dfs_tui.cluster.source import Clock, Emit, SourceError
 
-PAGE_KEYS = 2000
 RETRY_S = 1.0
 ELECTION_S = 2.0  # after an election, the nodes learn of the new leader within this time
-Call = Callable[[Callable[[Client], Awaitable[KeyPage]], str], Awaitable[KeyPage]]
 
 
 class KeyFeed:
@@ -29,6 +27,7 @@ class KeyFeed:
 
     def __init__(self, links: Mapping[str, NodeLink], clock: Clock, call: Call, emit: Emit) -> None:
         self._links, self._clock, self._call, self._emit = links, clock, call, emit
+        self.wanted_first: Sequence[Scope] = (Scope(""),)  # the dashboard starts in the top folder
         self._name = ""
         self._client: Client | None = None  # of the followed connection; a reconnect creates a new one
         self._missed = True  # changes may have been missed since the last listing began
@@ -65,7 +64,7 @@ class KeyFeed:
             self._name, self._client, self._missed = link.name, link.client, False
             try:
                 with track_reads() as reads:
-                    await self._list(link.name)
+                    await KeyListing(self._call, link.name, self._emit).run(lambda: self.wanted_first)
                 self._stale = reads.stale
             except SourceError as error:
                 if self._followed() is not None:  # a lost link is reported already
@@ -88,11 +87,3 @@ class KeyFeed:
 
     def _needs_listing(self, best: NodeLink) -> bool:
         return self._missed or self._followed() is None or self._is_cut_off() or (self._stale and best.has_leader)
-
-    async def _list(self, name: str) -> None:
-        async def fetch(after: str) -> KeyPage:
-            return await self._call(lambda client: client.page_keys(after=after, limit=PAGE_KEYS, folders=True), name)
-
-        self._emit(events.KeysRestarted())
-        async for page in pages_after(fetch):
-            self._emit(events.KeysListed(tuple(page.entries), complete=not page.after))

@@ -31,7 +31,7 @@ from dfs_tui.cluster import events
 from dfs_tui.cluster.key_feed import KeyFeed
 from dfs_tui.cluster.node_link import NodeLink
 from dfs_tui.cluster.node_processes import Supervisor
-from dfs_tui.cluster.shared_value_types import DrainReport, Level, LocalNode, ProcessState
+from dfs_tui.cluster.shared_value_types import DrainReport, Level, LocalNode, ProcessState, Scope
 from dfs_tui.cluster.source import (
     CALL_S,
     Clock,
@@ -365,6 +365,9 @@ class LiveSource(ClusterSource):
         self._drains.poll_now()
         for link in self._links.values():
             link.retry_now()
+
+    def list_first(self, scopes: Sequence[Scope]) -> None:
+        self._keys.wanted_first = scopes
 
     async def manage(self, operation: Callable[[Supervisor], Awaitable[R]]) -> R:
         if self._supervisor is None:

@@ -15,7 +15,7 @@ READ_METHODS = frozenset((  # allowed methods of a client or supervisor; all oth
     "operators", "page_deleted", "page_found", "page_history", "page_keys", "peers", "preview_layout", "retrieve",
     "retrieve_files", "retrieve_path", "retrieve_stream", "space", "stat", "status", "sync_checkpoint",
     "unreadable_keys", "alerts", "layout", "list_links", "settings", "quotas", "examine", "dismissed_suggestions",
-    "missing_files", "page_newest",
+    "missing_files",
 ))  # fmt: skip
 
 

@@ -36,6 +36,16 @@ def address_of(peer: PeerStatus) -> str:
     return peer.addresses[0] if peer.addresses else ""
 
 
+class Scope(msgspec.Struct, frozen=True):
+    """The files and subfolders directly in `folder`, or with `is_recursive` all files below it.
+
+    `folder` ends in a slash, or is "" for the top level.
+    """
+
+    folder: str
+    is_recursive: bool = False
+
+
 class ProcessState(StrEnum):
     """The state of a local node's process."""
 

@@ -8,7 +8,7 @@ errors of `dfs_core` themselves.
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 from dfs_core.client import DfsError, OutcomeUnknown, PeerTimeout, PeerUnreachable
@@ -17,6 +17,7 @@ from dfs_core.clock import SystemClock as SystemClock
 from dfs_core.problems.advice import with_labels
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.events import SourceEvent
+from dfs_tui.cluster.shared_value_types import Scope
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -76,6 +77,9 @@ class ClusterSource:
 
         If `dial` is false, do neither, and stop the automatic reconnection attempts until the next refresh.
         """
+
+    def list_first(self, scopes: Sequence[Scope]) -> None:
+        """While the keys are being listed, list `scopes` next, in this order. They replace those of the last call."""
 
     async def call(self, use: Callable[[Client], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
         """Call `use` with a connected client and return its result.

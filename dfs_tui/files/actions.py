@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -14,6 +14,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.key_row import KeyRow
+from dfs_tui.files.listing_waits import contents_of, destinations
 from dfs_tui.files.version_list_and_diff import comparison_lines
 from dfs_tui.files.view import KeysPane
 from dfs_tui.key_names import KEY_OF
@@ -79,19 +80,10 @@ class KeyActions(Controller):
             )
         return self.bridge.past is not None
 
-    def refuse_incomplete(self, rows: Iterable[str]) -> bool:
-        """Return whether a folder in `rows` is still being listed, so that an action would miss some of its files.
-
-        If so, tell the user. The row "" stands for all files.
-        """
-        refused = any(not self.bridge.listed.is_complete(row) for row in rows if row.endswith("/") or not row)
-        if refused:
-            self.show_message("The files are still being listed: try again in a moment.", Level.WARNING)
-        return refused
-
-    def refuse_incomplete_selection(self) -> bool:
-        """Return whether a selected folder is still being listed. If so, tell the user."""
-        return self.refuse_incomplete(self._selected_rows())
+    def postpones(self, action: Callable[[], object]) -> bool:
+        """Return whether a selected folder is still being listed. If so, call `action` once it is complete."""
+        scopes = contents_of(self._selected_rows())
+        return self.app.listing.postpones(scopes, action, self.bridge.listed, self._selected_rows)
 
     def has_selection(self) -> bool:
         """Return whether a file or folder is marked, or under the cursor."""
@@ -118,7 +110,7 @@ class KeyActions(Controller):
     can_history = can_look
 
     def do_remove(self) -> None:
-        if self.refuse_past() or self.refuse_incomplete_selection():
+        if self.refuse_past() or self.postpones(self.do_remove):
             return
         if rows := [row for row in self.outermost_rows() if self.bridge.keys.has(row)]:
             self.ask_remove(self.selected(), [row for row in rows if row.endswith("/")])
@@ -126,7 +118,7 @@ class KeyActions(Controller):
             self.show_message("There is no file to delete.", Level.WARNING)
 
     def do_verify(self) -> None:
-        if self.refuse_incomplete_selection():
+        if self.postpones(self.do_verify):
             return
         keys = self.selected()
         if not keys:
@@ -275,13 +267,16 @@ class KeyActions(Controller):
 
     def do_restore(self) -> None:
         """Restore the selected rows while the Files view lists deleted files or an earlier point in time."""
-        if self.refuse_incomplete_selection():
+        rows = self._selected_rows()
+        if self.postpones(self.do_restore):
+            return
+        if self.app.listing.postpones(destinations(rows), self.do_restore, selection=self._selected_rows):
             return
         past, keys = self.bridge.past, self.selected()
         if past is None or not keys:
             self.show_message("There is no file to restore.", Level.WARNING)
             return
-        folders = [row for row in self._selected_rows() if row.endswith("/")]
+        folders = [row for row in rows if row.endswith("/")]
         now, then = self.bridge.keys.entries, past.keys.entries
 
         def restore() -> None:

@@ -15,6 +15,7 @@ no requests.
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
 from itertools import takewhile
@@ -41,6 +42,7 @@ RETRY_S = 2.0
 # Numbers of copies to search the list for. A file whose copies are not counted has -1.
 UNKNOWN = range(-1, 0)
 ANY = range(-1, 1 << 62)
+_SURROGATES = range(0xD800, 0xE000)  # no message can contain these characters
 
 
 class Sweep(IntEnum):
@@ -63,6 +65,12 @@ def reachable_nodes(report: NodeStatus) -> frozenset[tuple[str, str]]:
     """Return the id and the role of each node whose copies count, as the reporting node sees them."""
     up = (peer for peer in report.peers if peer.liveness in ("self", "up"))
     return frozenset((peer.node, peer.role) for peer in up if peer.storage != "failed")
+
+
+def _just_before(key: str) -> str:
+    """Return a name that sorts before `key`, with hardly any possible key between them."""
+    previous = ord(key[-1]) - 1
+    return key[:-1] + chr(_SURROGATES.start - 1 if previous in _SURROGATES else previous) + chr(sys.maxunicode)
 
 
 class CopyCounter:
@@ -228,7 +236,7 @@ class CopyCounter:
                 counted += page.entries
                 if not page.after:  # the end of all keys
                     break
-                after = page.after
+                after = self._start_after(page.after)
                 limit = min(max(limit, GAP_KEYS), BATCH_KEYS)  # a short span would otherwise need many tiny pages
         if counted and resets_before == self._resets:  # otherwise a node has come or gone during the request
             bridge.receive(CopiesCounted(tuple(counted)))
@@ -302,4 +310,15 @@ class CopyCounter:
         """Return the request for the keys at `positions`."""
         table = self._bridge.keys.entries
         after = table.name(positions[0] - 1) if positions[0] else ""
-        return Span(after, table.name(positions[-1]), len(positions))
+        return Span(self._start_after(after), table.name(positions[-1]), len(positions))
+
+    def _start_after(self, key: str) -> str:
+        """Return the cursor of a request for the listed files after `key`.
+
+        While the list is loading, a million keys that it lacks may come first. They must not be counted.
+        """
+        keys = self._bridge.keys
+        following = keys.entries.position_after(key)
+        if not keys.loading or following == len(keys.entries):
+            return key
+        return max(key, _just_before(keys.entries.name(following)))

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
 from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
-from dfs_tui.cluster.events import KeyEvent, KeyRemoved, KeysListed, KeysRestarted, KeyStored
+from dfs_tui.cluster.events import FolderListed, KeyEvent, KeyRemoved, KeysListed, KeysRestarted, KeyStored
 from dfs_tui.files.key_index import end_of, row_in
 
 
@@ -29,7 +29,12 @@ class FolderEntries:
             case KeysRestarted():
                 self._is_listing, self._versions = True, {}
             case KeysListed():
-                return self._extract_page(event)
+                files = self._extract_entries(event.entries)
+                if event.complete and self._is_listing:
+                    self._finish_listing()
+                return replace(event, entries=files)
+            case FolderListed():
+                return replace(event, entries=self._extract_entries(event.entries))
             case KeyStored(entry=entry) if is_folder_key(entry.key):
                 self._set(entry.key, entry.version, exists=True)
                 return None
@@ -38,18 +43,19 @@ class FolderEntries:
                 return None
         return event
 
-    def _extract_page(self, page: KeysListed) -> KeysListed:
+    def _extract_entries(self, entries: Iterable[KeyEntry]) -> tuple[KeyEntry, ...]:
         files: list[KeyEntry] = []
-        for entry in page.entries:
+        for entry in entries:
             if entry.key.endswith(FOLDER_PART) and is_folder_key(entry.key):
                 self._set(entry.key, entry.version, exists=True)
             else:
                 files.append(entry)
-        if page.complete and self._is_listing:
-            for folder in self._folders - self._versions.keys():
-                self._set(folder + FOLDER_PART, 0, exists=False)
-            self._is_listing, self._versions = False, {}
-        return replace(page, entries=tuple(files))
+        return tuple(files)
+
+    def _finish_listing(self) -> None:
+        for folder in self._folders - self._versions.keys():
+            self._set(folder + FOLDER_PART, 0, exists=False)
+        self._is_listing, self._versions = False, {}
 
     def _set(self, key: str, version: int, *, exists: bool) -> None:
         """Record a version of the folder entry `key`."""

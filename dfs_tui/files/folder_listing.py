@@ -92,15 +92,15 @@ class FolderList:
     def _update_rows(self, index: KeyIndex, order: Order) -> None:
         # New counts of copies arrive often, and affect the rows only if they are sorted by copies.
         file_changes = index.changes if order.column == "copies" else index.key_changes
-        basis = (index, file_changes, index.folders.changes, self.path, order)
+        basis = (index, file_changes, index.folder_changes, self.path, order)
         if basis == self._rows_basis:
             return
         self._rows_basis = basis
         with index.computing():  # only measures the time
             level = Level(index.entries, self.path)
             self.all = Totals(len(level.keys), index.entries.aggregate(sum, "size", level.keys))
-            empty_folders = [row for row in index.folders.subfolders(self.path) if not index.entries.below(row)]
-            self._rows = _sorted(level, order, empty_folders)
+            empty_folders = {row for row in index.named_subfolders(self.path) if not index.entries.below(row)}
+            self._rows = _sorted(level, order, sorted(empty_folders))
 
     @property
     def row_count(self) -> int:
@@ -183,8 +183,17 @@ FOLDER_COLUMNS = (
 )
 
 
-def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *, stale: bool, width: int = 0) -> Row:
-    """Return the cells of a file or subfolder in the open folder."""
+def folder_cells(
+    row: str,
+    folders: FolderList,
+    wall_s: float,
+    glyphs: Glyphs,
+    *,
+    stale: bool,
+    width: int = 0,
+    has_totals: bool = True,
+) -> Row:
+    """Return the cells of a file or subfolder in the open folder. Without `has_totals`, its figures are left out."""
     if row == PARENT:
         return {"key": cell("../", "dim")}
     totals = folders.totals[row]
@@ -195,6 +204,8 @@ def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *
         name = fmt.clip_middle(name, width - len(slash), glyphs.ellipsis)
     # The cell "=key" is not drawn; it has the whole text, for filters.
     name_cells = {"key": cell(name + slash, "dim" if stale else tone_of(row)), "=key": cell(fmt.printable(row))}
+    if not has_totals:
+        return {**name_cells, "size": cell(glyphs.ellipsis, "dim")}
     if not totals.keys:
         return {**name_cells, "size": cell("empty", "dim")}
     return {
@@ -213,25 +224,30 @@ def _copies_cell(totals: Totals, glyphs: Glyphs, *, stale: bool) -> Cell:
 
 
 def folder_summary(
-    row: str, folders: FolderList, glyphs: Glyphs, *, stale: bool, working_key: Callable[[str], str]
+    row: str, index: KeyIndex, folders: FolderList, glyphs: Glyphs, *, stale: bool, working_key: Callable[[str], str]
 ) -> list[Cell]:
     """Return the lines below the preview of the folder `row`: its number of files, size, newest file and copies."""
     totals = folders.totals[row]
     targets = folders.target_copies
     share = fmt.percent(totals.size_bytes, folders.all.size_bytes, ended=totals.keys == folders.all.keys)
     where = f"of {fmt.printable(leaf_of(folders.path))}/" if folders.path else "of all"
+    of_open_folder = f"  {share} {where}" if index.has_totals(folders.path) else ""
     figures: list[Cell] = [
         (("files   ", "dim"), (fmt.count(totals.keys), "")),
-        (("size    ", "dim"), (fmt.size(totals.size_bytes), ""), (f"  {share} {where}", "dim")),
+        (("size    ", "dim"), (fmt.size(totals.size_bytes), ""), (of_open_folder, "dim")),
         (("changed ", "dim"), (fmt.when(totals.stored_s), "")),
         (("copies  ", "dim"), *_copies_cell(totals, glyphs, stale=stale)),
     ]
+    if not index.has_totals(row):
+        figures = [(("files   ", "dim"), ("still being listed", "dim"))]
+    elif not totals.keys:
+        figures = []
     hints: Cell = (("enter", "accent"), (" open", "dim"))
     for action, label in (("retrieve", "retrieve"), ("file_actions", "actions")):
         if key := working_key(action):
             hints += ((f"  {key}", "accent"), (f" {label}", "dim"))
     return [
-        *(figures if totals.keys else []),
+        *figures,
         (("target  ", "dim"), (str(targets.of(row)), ""), (f"  {fmt.printable(targets.reason(row))}", "dim")),
         hints,
     ]

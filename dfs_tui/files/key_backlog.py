@@ -7,7 +7,7 @@ that it is behind.
 
 from __future__ import annotations
 
-from dfs_tui.cluster.events import CopiesCounted, KeyEvent
+from dfs_tui.cluster.events import CopiesCounted, FolderListed, KeyEvent
 from dfs_tui.files.state import KeyIndex
 
 KEYS_MIN = 5000  # changes to a shorter list never wait
@@ -16,6 +16,11 @@ TOTALS_S_PER_KEY = 3e-8  # the cost of the totals, which the views compute while
 WAIT_S_MAX = 10.0
 NOTICEABLE_S = 2.0
 HURRY_S = 1.0  # the events of a change may arrive this long after the node has confirmed it
+
+
+def is_awaited(event: object) -> bool:
+    """Return whether `event` is the first or the last page of a folder that the screen or an action needs."""
+    return isinstance(event, FolderListed) and not (event.after and event.last)
 
 
 class KeyBacklog:
@@ -41,6 +46,8 @@ class KeyBacklog:
         if not self._events:
             self._oldest_at = now
         self._events += arrived
+        if any(map(is_awaited, arrived)):
+            self._taken_at = float("-inf")
         wait_s = min(WAIT_FACTOR * (index.computing_s + TOTALS_S_PER_KEY * keys), WAIT_S_MAX) if keys > KEYS_MIN else 0
         if not self._events or self._hurried_until <= now < self._taken_at + wait_s:
             index.behind = bool(self._events) and now - self._oldest_at >= NOTICEABLE_S

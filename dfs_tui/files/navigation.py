@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.cluster.shared_value_types import Level, Scope
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import KeyIndex, Order, PastListing, parent_of
 from dfs_tui.key_names import KEY_OF
@@ -26,6 +26,8 @@ class FolderNavigation(Controller):
         folders = self.bridge.folders
         self.app.local_pane.follow_cluster(folders.path, folder)
         folders.path = folder
+        if not self.bridge.listed.is_listed(Scope(folder)):
+            self.app.keys.pane.select_when_listed(PARENT)
         self._select(self._first_entry())
 
     def _first_entry(self) -> str:

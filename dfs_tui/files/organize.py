@@ -6,12 +6,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 
 from dfs_core.client import InvalidInput
 from dfs_core.client.filename_key_mapping import FOLDER_PART, check_key, folder_key
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.cluster.shared_value_types import Level, Scope
 from dfs_tui.files import folder_rows
+from dfs_tui.files.listing_waits import contents_of, places_of
 from dfs_tui.files.move_task import MovePlan, target_of
 from dfs_tui.files.state import describe_rows, leaf_of, parent_of
 from dfs_tui.key_names import KEY_OF
@@ -49,7 +51,7 @@ class OrganizeActions(Controller):
         rows = self._selection("rename")
         if len(rows) > 1:
             self.show_message(f"Rename works on one file or folder; {KEY_OF['back']} clears the marks.", Level.WARNING)
-        elif rows:
+        elif rows and not self.app.listing.postpones(places_of(rows), self.do_new_name):
             (row,), folder = rows, parent_of(rows[0])
             dialog = ask_file_name(
                 "Rename",
@@ -70,7 +72,7 @@ class OrganizeActions(Controller):
         return self.bridge.past is None and self.bridge.folders.is_shown(self.bridge.keys)
 
     def do_new_folder(self) -> None:
-        if (folder := self._open_folder()) is None:
+        if (folder := self._open_folder()) is None or self.app.listing.postpones([Scope(folder)], self.do_new_folder):
             return
 
         def problem(name: str) -> str:
@@ -104,6 +106,8 @@ class OrganizeActions(Controller):
         if (folder := self._open_folder()) is None:
             return
         rows = self.bridge.keys.existing(self.bridge.cut)
+        if self.app.listing.postpones(places_of(self.bridge.cut.difference(rows)), self.do_paste):
+            return
         moving = [row for row in rows if parent_of(row) != folder]
         if moving:
             self._begin_into(folder, moving, moves=True)
@@ -123,6 +127,8 @@ class OrganizeActions(Controller):
 
     def _ask_destination(self, verb: str, *, moves: bool) -> None:
         if not (rows := self._selection("move or copy")):
+            return
+        if not moves and self.app.listing.postpones(places_of(rows[:1]), self.do_duplicate):  # for a free name
             return
         if len(rows) == 1:
             start, ending = self._proposed_path(rows[0], moves=moves)
@@ -151,6 +157,8 @@ class OrganizeActions(Controller):
         name = target.strip("/")
         if problem := _invalid_path(target):
             self.show_message(problem, Level.WARNING)
+        elif self.app.listing.postpones(places_of([name]), partial(self._send_to, target, rows, moves=moves)):
+            return
         elif len(rows) == 1 and rows[0].endswith("/") and name:
             self._begin({name: rows[0]}, moves=moves)
         elif target.endswith("/") or self.bridge.keys.has(f"{name}/"):
@@ -195,10 +203,8 @@ class OrganizeActions(Controller):
         if len(names) == 1:  # several names always share their parent
             return names
         level = folder_rows.Level(index.entries, parent)
-        return {
-            row[:-1]
-            for row in (*(level.row_at(each.start) for each in level.subfolders), *index.folders.subfolders(parent))
-        }
+        with_keys = (level.row_at(each.start) for each in level.subfolders)
+        return {row[:-1] for row in (*with_keys, *index.named_subfolders(parent))}
 
     def _destination_problem(self, named: Mapping[str, str]) -> str:
         """Return why a row in `named` cannot get its new name, or "" if all can."""
@@ -223,7 +229,8 @@ class OrganizeActions(Controller):
         """Move or copy each row in `named` to its new name, which is its key in the mapping."""
         index = self.bridge.keys
         folders = {f"{new}/": row for new, row in named.items() if row.endswith("/")}
-        if self.app.keys.refuse_incomplete([*folders, *folders.values()]):
+        scopes = contents_of([*folders, *folders.values()]) | places_of(named)
+        if self.app.listing.postpones(scopes, partial(self._begin, named, moves=moves)):
             return
         plan = {new: (row, index.below(row) if row.endswith("/") else [row]) for new, row in named.items()}
         taken = self._taken(plan, moves=moves)

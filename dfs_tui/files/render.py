@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dfs_tui.cluster.empty_view_placeholders import how_to_store, why_empty
+from dfs_tui.cluster.shared_value_types import Scope
 from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.state import LOOKUPS_MAX
@@ -66,7 +67,7 @@ def keys_empty(view_model: ViewModel) -> list[Cell]:
             found.append(cell(f"{where}: only the first {LOOKUPS_MAX} are looked up.", "warn"))
         if uncounted := view_model.listed.uncounted_for_filter:
             found.append(cell(f"The copies of {fmt.plural(uncounted, 'file')} have not been counted.", "warn"))
-        if view_model.listed.loading:
+        if not view_model.listed.is_listed(Scope(view_model.listed.filter.folder or "", is_recursive=not here)):
             found.append(cell("More files are still being listed.", "warn"))
         return [*found, (), cell(f"{KEY_OF['back']} clears the filter", "dim")]
     if view_model.past is not None:

@@ -14,6 +14,7 @@ from rich.cells import cell_len
 from textual import events
 
 from dfs_core.natural_order import sorted_naturally
+from dfs_tui.cluster.shared_value_types import Scope
 from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.folder_listing import folders_first
 from dfs_tui.files.key_index import row_in
@@ -32,6 +33,7 @@ class ShortListing(NamedTuple):
 
     rows: Sequence[str] = ()
     complete: bool = True
+    is_loading: bool = False  # a node has not listed all of its rows yet
 
 
 class ShortListingCache:
@@ -44,7 +46,7 @@ class ShortListingCache:
 
     def get(self, index: KeyIndex, folder: str, including: str = "") -> ShortListing:
         """Return the listing of `folder`. It has the row `including`, even if that is not among the first."""
-        changes = index.key_changes, index.folders.changes
+        changes = index.key_changes, index.folder_changes
         is_throttled = len(self._listing.rows) > THROTTLE_ROWS and time.monotonic() < self._read_at + THROTTLE_S
         if self._of != (index, folder, including) or (self._changes != changes and not is_throttled):
             self._listing = _read(index, folder, including)
@@ -59,11 +61,12 @@ def _read(index: KeyIndex, folder: str, including: str) -> ShortListing:
         row = row_in(folder, entries.name(at))
         rows.add(row)
         at = entries.below(row).stop if row.endswith("/") else at + 1
-    with_entries = [*islice(index.folders.subfolders(folder), ROWS_MAX)]
-    rows.update(with_entries, filter(None, [including]))
-    complete = at >= positions.stop and len(with_entries) < ROWS_MAX
+    named = [*islice(index.named_subfolders(folder), ROWS_MAX)]
+    rows.update(named, filter(None, [including]))
+    complete = at >= positions.stop and len(named) < ROWS_MAX
+    is_loading = not index.listings and not index.is_listed(Scope(folder))
     # The rows were read in byte order, so a part of them would have gaps in natural order.
-    return ShortListing(folders_first(sorted_naturally(rows) if complete else sorted(rows)), complete)
+    return ShortListing(folders_first(sorted_naturally(rows) if complete else sorted(rows)), complete, is_loading)
 
 
 class ParentColumn(Lines):
@@ -107,11 +110,13 @@ def _name(row: str, width: int, glyphs: Glyphs) -> str:
 
 def content_lines(listing: ShortListing, index: KeyIndex, width: int, height: int, glyphs: Glyphs) -> list[Cell]:
     """Return at most `height` lines that preview a folder: files with their sizes, and subfolders with their counts."""
-    fits = listing.complete and len(listing.rows) <= height
+    fits = listing.complete and not listing.is_loading and len(listing.rows) <= height
     shown = listing.rows if fits else listing.rows[: max(height - 1, 0)]
     lines: list[Cell] = []
     for row in shown:
-        if row.endswith("/"):
+        if not index.has_totals(row):
+            figure = glyphs.ellipsis
+        elif row.endswith("/"):
             count = len(index.entries.below(row))
             figure = fmt.plural(count, "file") if count else "empty"
         else:
@@ -120,5 +125,5 @@ def content_lines(listing: ShortListing, index: KeyIndex, width: int, height: in
         lines.append(((name, tone_of(row)), (figure.rjust(width - cell_len(name)), "dim")))
     if not fits:
         more = f"{fmt.count(len(listing.rows) - len(shown))} more" if listing.complete else "and many more"
-        lines.append(cell(f"{glyphs.ellipsis} {more}", "dim"))
+        lines.append(cell(f"{glyphs.ellipsis} {'loading' if listing.is_loading else more}", "dim"))
     return lines or [cell("This folder is empty.", "dim")]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
@@ -13,16 +14,20 @@ from dfs_core.client import KeyEntry
 from dfs_tui.cluster.events import (
     CopiesCounted,
     CopiesReset,
+    FolderListed,
     KeyEvent,
     KeyRemoved,
     KeysListed,
     KeysRestarted,
     KeyStored,
+    NewestListed,
 )
+from dfs_tui.cluster.shared_value_types import Scope
 from dfs_tui.files.folder_entries import FolderEntries
-from dfs_tui.files.key_index import KeyEntryTable, KeySequence, end_of
+from dfs_tui.files.key_index import KeyEntryTable, KeySequence
 from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.lazy_order import sorted_by
+from dfs_tui.files.listing_progress import ListingProgress
 from dfs_tui.files.newest_keys import NewestKeys
 from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 from dfs_tui.widgets import format as fmt
@@ -144,8 +149,8 @@ TOMBSTONES_MAX = 10_000  # removals to remember, so that a page that was read ea
 class KeyIndex:
     """All known keys, and the filtered, sorted subset that the list shows (`visible`).
 
-    `loading` is true while the listing is being fetched from a node. The `copies` of an entry are -1 while they are
-    unknown; `CopyCounter` keeps them current.
+    `loading` is true while the listing is being fetched from a node. A missing key may then exist, unless its folder
+    `is_listed`. The `copies` of an entry are -1 while they are unknown; `CopyCounter` keeps them current.
     """
 
     def __init__(self) -> None:
@@ -170,7 +175,8 @@ class KeyIndex:
         self._all: Sequence[int] = ()  # the positions of all keys in the current order
         self._needs_sort = False  # `_all` must be sorted again before it is used
         self._needs_filter = False  # `visible` must be filtered again
-        self._listed_to: str | None = None  # during a listing: the last key that it has reached
+        self._progress: ListingProgress | None = None  # of the running listing, if that is in key order
+        self._progress_changes = 0
         self._stored_meanwhile: set[str] = set()  # during a listing: keys that may be newer than its next page
         self._tombstones: dict[str, int] = {}  # the tombstone version of each recently removed key
 
@@ -202,38 +208,75 @@ class KeyIndex:
     def apply(self, events: Iterable[KeyEvent], wall_s: float) -> bool:
         """Apply `events` and return whether the screen may need a redraw. Call `refresh` before reading `visible`."""
         changed = False
-        for event in map(self.folders.extract, events):
+        for event in events:
             changed = True
-            match event:
+            match self.folders.extract(event):
                 case KeysRestarted():
-                    self.loading, self._listed_to = True, ""
+                    self.loading, self._progress = True, ListingProgress()
                     # Version numbers start again at a lower value after a restore from the vaults.
                     self._stored_meanwhile, self._tombstones = set(), {}
-                case KeysListed():
-                    self._add_page(event.entries)
-                    if event.complete:
-                        self._finish_list()
-                case KeyStored():
-                    self._store(event.entry)
-                case KeyRemoved():
-                    self._apply_removal(event)
-                case CopiesCounted():
-                    self._record_copies(event.entries)
-                case CopiesReset():
-                    self._reset_copies(event)
+                    self._progress_changes += 1
+                case KeysListed(entries=files):
+                    assert isinstance(event, KeysListed)
+                    self._add_page(event, files)
+                case FolderListed() as page:
+                    self._add_folder_page(page)
+                case NewestListed(entries=entries):
+                    for entry in entries:
+                        self._put(KeyRow.of(entry))
+                case KeyStored(entry=entry):
+                    self._store(entry)
+                case KeyRemoved() as removal:
+                    self._apply_removal(removal)
+                case CopiesCounted(entries=entries):
+                    self._record_copies(entries)
+                case CopiesReset() as reset:
+                    self._reset_copies(reset)
         return changed
 
-    def _add_page(self, entries: Sequence[KeyEntry]) -> None:
-        """Add one page of a listing, and remove the known keys that the listing has passed without naming them."""
+    def _add_page(self, page: KeysListed, files: Sequence[KeyEntry]) -> None:
+        """Add the `files` of a page of the listing in key order. `page` also has the folder entries."""
+        names, progress = [entry.key for entry in page.entries], self._progress
+        if progress is not None:
+            progress.last_key = max(progress.last_key, page.after)
+        if names and progress is not None and progress.last_key < names[0] and names == sorted(names):
+            known = range(self.entries.position_after(progress.last_key), self.entries.position_after(names[-1]))
+            self._replace(known, files)
+            progress.last_key = names[-1]
+        else:
+            self._add(files)
+        if page.complete:
+            self._finish_list()
+
+    def _add_folder_page(self, page: FolderListed) -> None:
+        """Add a page that was listed ahead. It says nothing about the keys in its subfolders."""
+        if (progress := self._progress) is None:
+            return
+        table, names = self.entries, [entry.key for entry in page.entries]
+        for start, end in progress.gaps(page):
+            files = page.entries[bisect_left(names, start) : bisect_left(names, end)]
+            self._replace(range(table.position(start), table.position(end)), files)
+        progress.add(page)
+        self._progress_changes += 1
+
+    def _replace(self, known: range, listed: Sequence[KeyEntry]) -> None:
+        """Replace the keys at the positions `known` with those that a node has `listed` for this part of the keys."""
+        if len(known) == len(listed) and self._is_unchanged(known, listed):
+            return
+        table, versions = self.entries, {entry.key: entry.version for entry in listed} if known else {}
+        present = zip(table.names(known), table.column("version", known), strict=True)
+        # A row may have its number of copies already, or be newer than the page.
+        kept = [table[key] for key, version in present if versions.get(key) == version or key in self._stored_meanwhile]
+        table.remove(known)  # so that the page can be added in bulk
+        self._note_keys_changed()
+        self._add(listed)
+        for row in kept:
+            self._put(row)
+
+    def _add(self, entries: Sequence[KeyEntry]) -> None:
         if not entries:
             return
         names, table = [entry.key for entry in entries], self.entries
-        if self._listed_to is not None and self._listed_to < names[0] and names == sorted(names):
-            known = range(table.position_after(self._listed_to), table.position_after(names[-1]))
-            self._listed_to = names[-1]
-            if len(known) == len(names) and self._is_unchanged(known, names, entries):
-                return
-            self._drop_unlisted(known, {entry.key: entry.version for entry in entries})
         if not self._tombstones.keys().isdisjoint(names) or not table.try_add(entries):
             for entry in entries:
                 self._put(KeyRow.of(entry))
@@ -243,31 +286,21 @@ class KeyIndex:
             table.fill_copies(range(begin, begin + len(names)), inline_copies=self._inline_copies, chunked_copies=-1)
         self._note_keys_changed()
 
-    def _is_unchanged(self, known: range, names: list[str], entries: Sequence[KeyEntry]) -> bool:
+    def _is_unchanged(self, known: range, entries: Sequence[KeyEntry]) -> bool:
+        names = [entry.key for entry in entries]
         versions = [entry.version for entry in entries if entry.copies < 0]
         return self.entries.names(known) == names and list(self.entries.column("version", known)) == versions
 
-    def _drop_unlisted(self, known: range, listed: Mapping[str, int]) -> None:
-        """Remove the keys at `known` that are not `listed` with their version, unless they were stored meanwhile."""
-        table, end = self.entries, known.stop
-        present = zip(known, table.names(known), table.column("version", known), strict=True)
-        kept = [at for at, key, version in present if listed.get(key) == version or key in self._stored_meanwhile]
-        if len(kept) == len(known):
-            return
-        for at in reversed([known.start - 1, *kept]):  # from the end, because a removal shifts later positions
-            table.remove(range(at + 1, end))
-            end = at
-        self._note_keys_changed()
-
     def _finish_list(self) -> None:
-        if self._listed_to is not None:
-            self._drop_unlisted(range(self.entries.position_after(self._listed_to), len(self.entries)), {})
-        self._listed_to, self._stored_meanwhile = None, set()
+        if self._progress is not None:
+            self._replace(range(self.entries.position_after(self._progress.last_key), len(self.entries)), ())
+        self._progress, self._stored_meanwhile = None, set()
+        self._progress_changes += 1
         self.loading = False
         self.listings += 1
 
     def _store(self, entry: KeyEntry) -> None:
-        if self._listed_to is not None and entry.key > self._listed_to:
+        if self._progress is not None and entry.key > self._progress.last_key:
             self._stored_meanwhile.add(entry.key)
         self._put(KeyRow.of(entry))
 
@@ -392,8 +425,31 @@ class KeyIndex:
     def has(self, row: str) -> bool:
         """Return whether the file `row` exists, or the folder if `row` ends in a slash."""
         if row.endswith("/"):
-            return bool(self.entries.below(row)) or row in self.folders
+            return self.has_content(row) or row in self.folders
         return row in self.entries
+
+    def has_content(self, folder: str) -> bool:
+        """Return whether there are files below `folder`, or it exists and they are not listed yet."""
+        return bool(self.entries.below(folder)) or (folder in self._named_in(parent_of(folder)) and self._lacks(folder))
+
+    def named_subfolders(self, folder: str) -> Iterator[str]:
+        """Yield the subfolders of `folder` that have a folder entry, or whose content is not listed yet.
+
+        `entries` may have no key below them. A subfolder may be yielded twice.
+        """
+        yield from self.folders.subfolders(folder)
+        yield from filter(self._lacks, self._named_in(folder))
+
+    @property
+    def folder_changes(self) -> int:
+        """A count of the changes that affect `named_subfolders`, other than `key_changes`."""
+        return self.folders.changes + self._progress_changes
+
+    def _named_in(self, folder: str) -> Collection[str]:
+        return () if self._progress is None else self._progress.named_in(folder)
+
+    def _lacks(self, folder: str) -> bool:
+        return not self.is_listed(Scope(folder, is_recursive=True))
 
     def existing(self, rows: Collection[str]) -> list[str]:
         """Return those files and folders in `rows` that exist, sorted."""
@@ -407,9 +463,15 @@ class KeyIndex:
             found += self.below(row) if row.endswith("/") else [row] if row in files else []
         return list(dict.fromkeys(found))  # a key may be marked together with its folder
 
-    def is_complete(self, folder: str) -> bool:
-        """Return whether the listing has passed all keys below `folder`, which ends in a slash or is ""."""
-        return not self.loading or (bool(folder) and (self._listed_to or "") >= end_of(folder))
+    def is_listed(self, scope: Scope) -> bool:
+        """Return whether all of `scope` is known."""
+        return not self.loading or (self._progress is not None and self._progress.has(scope))
+
+    def has_totals(self, row: str) -> bool:
+        """Return whether `entries` has all of the file or folder `row`, at least as of an earlier listing."""
+        if row and not row.endswith("/"):
+            return True
+        return not self._lacks(row) or (self.listings > 0 and bool(self.entries.below(row)))
 
     def below(self, folder: str) -> list[str]:
         """Return the sorted keys below `folder`, which ends in a slash, or all keys if `folder` is ""."""

@@ -12,6 +12,7 @@ from rich.cells import cell_len
 from textual.binding import Binding, BindingType
 
 from dfs_tui.cluster.pane_base import Pane
+from dfs_tui.cluster.shared_value_types import Scope
 from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.files.detail import key_detail, key_preview, settings_lines, stacked
 from dfs_tui.files.folder_listing import FOLDER_COLUMNS, PARENT, folder_cells, folder_summary
@@ -111,18 +112,24 @@ class KeysPane(Pane):
         return (self.table,), (self.detail,)
 
     def select_when_listed(self, row: str) -> None:
-        """Move the cursor to `row` as soon as the list has it, unless the user presses a key before that."""
+        """Move the cursor to `row` as soon as the list has it, unless the user presses a key before that.
+
+        PARENT stands for the first row after it, once the open folder is listed.
+        """
         self._awaited_row = row
         self._last_key_before_wait = self.app.last_key_at
 
-    def _select_awaited_row(self, index: KeyIndex) -> None:
+    def _select_awaited_row(self, index: KeyIndex, folder: str) -> None:
         row = self._awaited_row
         if not row:
             return
         if self.app.last_key_at != self._last_key_before_wait:  # the user has gone on, so the cursor must not jump
             self._awaited_row = ""
             return
-        if index.has(row) and self.table.select(row):
+        if row == PARENT and index.is_listed(Scope(folder)):
+            self._awaited_row = ""
+            self.table.select(next((each for each in self.table.ids[:2] if each != PARENT), PARENT))
+        elif index.has(row) and self.table.select(row):
             self._awaited_row = ""
 
     def _arrange(self, *, one_folder: bool) -> None:
@@ -177,7 +184,7 @@ class KeysPane(Pane):
         heading = _heading(view_model, one_folder=one_folder)
         self.table.set_title(heading, self._subtitle(view_model, one_folder=one_folder))
         self.table.set_rows(rows, cells, empty=keys_empty(view_model))
-        self._select_awaited_row(index)
+        self._select_awaited_row(index, folders.path)
 
         if self.parent_column.display:
             self.parent_column.show(index, folders.path)
@@ -238,7 +245,9 @@ class KeysPane(Pane):
         index, glyphs = view_model.listed, view_model.glyphs
         stale = view_model.view.connection is not ConnectionState.LIVE
         free_height = height - 1  # a rule separates the content from the summary
-        summary = folder_summary(row, view_model.folders, glyphs, stale=stale, working_key=view_model.working_key)
+        summary = folder_summary(
+            row, index, view_model.folders, glyphs, stale=stale, working_key=view_model.working_key
+        )
         settings = settings_lines(view_model.folder_settings, width, free_height - len(summary), glyphs)
         *figures, key_hints = summary
         summary = [*figures, *settings, key_hints]
@@ -257,7 +266,7 @@ class KeysPane(Pane):
                 parts.append(hint)
         elif not index.entries:
             return ""
-        elif index.loading:
+        elif not index.is_listed(Scope(folders.path if one_folder else "", is_recursive=True)):
             parts = [f"loading, {fmt.count(len(index.entries))} so far"]
         elif one_folder:
             parts = [fmt.plural(folders.all.keys, "file"), fmt.size(folders.all.size_bytes)]
@@ -270,8 +279,9 @@ class KeysPane(Pane):
         notes = []
         if len(marks):
             notes.append(f"{fmt.count(len(marks))} marked")
-            self._update_marks(view_model.listed, marks)
-            notes.append(fmt.size(self._marked_bytes))
+            if all(map(view_model.listed.has_totals, marks.marked if view_model.listed.loading else ())):
+                self._update_marks(view_model.listed, marks)
+                notes.append(fmt.size(self._marked_bytes))
         if view_model.cut:
             notes.append(f"{fmt.count(len(view_model.cut))} cut: {KEY_OF['paste']} pastes")
         if marks.anchor:
@@ -332,7 +342,8 @@ def _row_cells(
 ) -> Row:
     wall_s, glyphs = view_model.wall_s, view_model.glyphs
     if one_folder:
-        cells = folder_cells(row, view_model.folders, wall_s, glyphs, stale=stale, width=name_width)
+        known = view_model.listed.has_totals(row)
+        cells = folder_cells(row, view_model.folders, wall_s, glyphs, stale=stale, width=name_width, has_totals=known)
     else:
         entry = view_model.listed.entries[row]
         cells = key_cells(entry, targets.of_file(entry), wall_s, glyphs, stale=stale, width=name_width)
@@ -359,20 +370,18 @@ def _heading(view_model: ViewModel, *, one_folder: bool) -> str:
 
 
 def _filter_figures(view_model: ViewModel, *, one_folder: bool) -> list[str]:
-    """Return the number of matches, the text of the filter, and the number of files that it cannot judge yet."""
+    """Return the number of matches, the number of files that the filter cannot judge, and its text."""
     index, folders = view_model.listed, view_model.folders
     if one_folder:
         matches = f"{fmt.count(len(folders.rows(index)))} of {fmt.count(folders.row_count)}"
     else:
         matches = f"{fmt.count(len(index.visible))} of {fmt.count(len(index.entries))}"
-    if index.loading:
+    if not index.is_listed(Scope(folders.path) if one_folder else Scope("", is_recursive=True)):
         matches += " so far"
     text = fmt.clip(fmt.printable(index.filter.text), _SUBTITLE_FILTER_WIDTH_MAX, view_model.glyphs.ellipsis)
-    figures = [matches, f"/{text}"]
-    undecided = len(index.unlocated) + index.uncounted_for_filter
-    if undecided:
-        figures.append(f"{fmt.count(undecided)} unknown")
-    return figures
+    # The warning precedes the text, because a narrow box cuts off the end.
+    unchecked = len(index.unlocated) + index.uncounted_for_filter
+    return [matches, *([f"{fmt.plural(unchecked, 'file')} not checked"] if unchecked else []), f"/{text}"]
 
 
 def _filter_hint(view_model: ViewModel, *, one_folder: bool) -> str:

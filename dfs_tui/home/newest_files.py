@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from rich.cells import cell_len
 
 from dfs_tui.cluster.empty_view_placeholders import brief, how_to_store
+from dfs_tui.cluster.key_listing import NEWEST_MAX
 from dfs_tui.cluster.state import ConnectionState
 from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.render import CHANGED_COLUMN, key_cells
@@ -19,7 +20,6 @@ from dfs_tui.widgets.table import VirtualTable
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
-NEWEST_MAX = 100
 _COLUMNS = (
     Column("key", "NAME", 14, flex=1),
     Column("size", "SIZE", 9, align="right", priority=2),

@@ -231,7 +231,7 @@ class LocalPaneActions(Controller):
         found, folders = self.comparison, self.bridge.folders
         if found is not None and found.key_for(left) == folders.path:
             opened = found.key_for(self.folder.path)
-            if opened is not None and self.bridge.keys.entries.below(opened):
+            if opened is not None and self.bridge.keys.has_content(opened):
                 self.app.folders.open(opened)
 
     def follow_cluster(self, left: str, opened: str) -> None:
@@ -300,8 +300,8 @@ class LocalPaneActions(Controller):
         key, path = self.bridge.folders.path, self.folder.path
         if not key:
             row, own = self.app.pane.main_table().cursor_id, f"{key_part(Path(path).name)}/"
-            on_both = row in self.folder.index.entries and bool(self.bridge.keys.entries.below(row))
-            if not on_both and self.bridge.keys.entries.below(own) and (self.app.list_name == MACHINE or row == own):
+            on_both = row in self.folder.index.entries and self.bridge.keys.has_content(row)
+            if not on_both and self.bridge.keys.has_content(own) and (self.app.list_name == MACHINE or row == own):
                 return tasks.FolderPair(path, own)
             if not row.endswith("/"):
                 return "To compare or sync, open a cluster folder or select one that both panes list."

@@ -77,9 +77,7 @@ class PaneCopy(Controller):
     async def _scan(self, bridge: Bridge, paths: Sequence[str], folder: str) -> None:
         """Scan the local `paths` and upload them to `folder`. If any of their keys exist, ask the user first."""
         with self.app.local_pane.notify_if_slow(paths[0]):
-            found = await bridge.result_or_error(
-                bridge.own_transfers.preview(Preview(PlannedUpload(tuple(paths), folder)))
-            )
+            found = await self.app.transfers.scan(bridge, Preview(PlannedUpload(tuple(paths), folder)))
         if isinstance(found, str):
             self.show_message(found, Level.ERROR)
             return
@@ -106,7 +104,7 @@ class PaneCopy(Controller):
         self.app.local_pane.compare_again()
 
     def _copy_to_local(self) -> None:
-        if self.app.keys.refuse_incomplete_selection():  # the question would name only some of the replaced files
+        if self.app.keys.postpones(self._copy_to_local):  # the question would name only some of the replaced files
             return
         entries, into = self.app.keys.selected_entries(), self.app.local_pane.folder.path
         if not entries or not into:

@@ -53,6 +53,7 @@ from dfs_tui.widgets.text_dialog import TextDialog
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.transfers.store_dialog import StoreDialog
+    from dfs_tui.transfers.upload_preview import Preview
 
 MODIFIED_POLL_S = 2.0  # interval between checks whether an opened file has been modified
 
@@ -105,10 +106,11 @@ class TransferActions(Controller):
 
         return StoreDialog(
             paths,
-            scan=lambda preview: self.bridge.result_or_error(self.bridge.own_transfers.preview(preview)),
+            scan=partial(self.scan, self.bridge),
             list_folder=local_fs.list_directory,
             dropped=partial(dropped_paths, self.bridge),
             existing=existing,
+            is_loading=lambda: self.bridge.keys.loading,
             room=self.room_for_files,
             glyphs=self.glyphs,
             folder=folder,
@@ -117,6 +119,13 @@ class TransferActions(Controller):
             warning=warning,
             outage=self._outage_statement,
         )
+
+    async def scan(self, bridge: Bridge, preview: Preview) -> Preview | str:
+        """Run `preview`, and return it or an error message. Its plan needs the listing of the destination too."""
+        found = await bridge.result_or_error(bridge.own_transfers.preview(preview))
+        if not isinstance(found, str) and not found.problem():
+            await self.app.listing.wait_for_destination(bridge, found.plan().keys)
+        return found
 
     def why_not_store(self) -> str:
         """Return a message that explains why uploads are not possible now, or "" if they are."""
@@ -186,6 +195,8 @@ class TransferActions(Controller):
 
         A single key starts immediately. For several keys, or if `place` is empty, a dialog first shows their size.
         """
+        if self.app.keys.postpones(partial(self.retrieve_to, place, if_exists)):
+            return
         entries = self.app.keys.selected_entries()
         if len(entries) == 1 and place:
             self.retrieve((DownloadRequest(entries[0].key, entries[0].size, place, if_exists=if_exists),))
@@ -209,6 +220,8 @@ class TransferActions(Controller):
             self.app.enter("keys")
             self.show_message(f"Choose a file, then press {KEY_OF['retrieve']}.")
             return
+        if self.app.keys.postpones(self.do_retrieve):
+            return
         entries = self.app.keys.selected_entries()
         if not entries:
             self.show_message("There is no file to retrieve.", Level.WARNING)
@@ -216,7 +229,7 @@ class TransferActions(Controller):
             self.show_message(f"First restore this folder ({KEY_OF['restore']}), then retrieve it.", Level.WARNING)
         elif not self.app.is_web:
             self.ask_destination(entries, self.download_dir)
-        elif not self.app.keys.refuse_incomplete_selection():  # a browser gets the listed files one by one
+        else:  # a browser gets the listed files one by one
             keys = [self.bridge.listed.entries[key] for key in self.app.keys.selected()]
             self.retrieve(tuple(DownloadRequest(entry.key, entry.size, "") for entry in keys))
 

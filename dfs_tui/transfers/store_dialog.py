@@ -80,6 +80,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     - `warning` is given if the user has edited a file that has also changed in the cluster. It is shown, and makes
       renaming the default.
     - `outage` returns why the cluster cannot take files now, or "".
+    - `is_loading` returns whether `existing` may lack keys. It then has those of a destination only after its scan.
     """
 
     heading = "Store"
@@ -106,6 +107,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         make_samples: Callable[[], Path] | None = None,
         warning: str = "",
         outage: Callable[[], str] = lambda: "",
+        is_loading: Callable[[], bool] = lambda: False,
     ) -> None:
         super().__init__(glyphs)
         self._make_samples = make_samples
@@ -120,6 +122,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._room_shown = room()
         self._warning = warning
         self._outage = outage
+        self._is_loading = is_loading
         self._conflict = Conflict.RENAME if warning else Conflict.SAME
         self._left_out: frozenset[str] = frozenset()  # the files that the user has deselected in the file list
         self._complete_scan: Preview | None = None  # the last scan that has succeeded
@@ -345,6 +348,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         event.stop()
         # A recount changes neither the files nor their size, so the upload need not wait for it.
         can_skip_scan = self._is_recount and self._complete_scan is not None and self._complete_scan.listed_count > 0
+        can_skip_scan = can_skip_scan and not self._is_loading()
         if event.input is self._patterns_field:
             self.action_exclude()  # applies the patterns
         elif self._is_list_requested:
@@ -396,7 +400,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
             if isinstance(preview, str):  # the scan has failed
                 return preview
             # If the user has changed the destination during the scan, a problem may belong to the previous one.
-            if preview.choices.typed != typed and preview.problem():
+            if preview.choices.typed != typed and (preview.problem() or self._is_loading()):
                 preview = await self._scan_paths(Preview(replace(preview.choices, typed=typed), preview.excluded))
                 if isinstance(preview, str):
                     return preview
@@ -472,7 +476,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         lines = self.paragraphs([cell(outage, "warn") if outage else cell("reading ...", "accent")], LINE_WIDTH)
         if self._warning:
             lines.append(cell(self._warning, "warn"))
-        elif self._cluster_keys:  # enter may be pressed before the plan shows which files exist
+        elif self._cluster_keys or self._is_loading():  # enter may be pressed before the plan shows which files exist
             lines += [
                 cell("Existing files get a new version, unless you choose rename:", "dim"),
                 self._conflict_choice(),

@@ -20,7 +20,7 @@ from dfs_core.client import Client, EventsDropped, KeyChanged
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.limits import EVENTS_PENDING_MAX, INLINE_BYTES_MAX, SMALL_FILES_MAX
 from dfs_core.local import LocalCluster
-from dfs_tui.cluster import key_feed
+from dfs_tui.cluster import key_listing
 from dfs_tui.cluster.events import NodeReported
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.shared_value_types import TransferState
@@ -39,7 +39,13 @@ from tests.tui.cluster.watched import hearing
 from tests.tui.worlds import tracker_of
 
 FIRST, _, LAST = os.environ.get("DFS_DASHBOARD_SEEDS", "1-1").partition("-")
-LIMITS = (state.TOMBSTONES_MAX, state.LOCATIONS_MAX, key_backlog.KEYS_MIN, key_feed.PAGE_KEYS, copy_counter.BATCH_KEYS)
+LIMITS = (
+    state.TOMBSTONES_MAX,
+    state.LOCATIONS_MAX,
+    key_backlog.KEYS_MIN,
+    key_listing.PAGE_KEYS,
+    copy_counter.BATCH_KEYS,
+)
 FILES = max(LIMITS) + 100
 PATIENCE_S = 120.0
 COPIES = 3

@@ -203,12 +203,18 @@ async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_a
     unknown = sum("photos" in key for key in drive.cluster.keys)
     assert "No file matches node:n9 photos." in drive.text
     assert f"The locations of {unknown} files are not known" in drive.text
+    with monkeypatch.context() as patch:
+        patch.setattr(inspector, "LOOKUPS_MAX", 10)
+        drive.app.lists.filter_by("node:n3")
+        await drive.until(lambda: drive.app.bridge.keys.visible)
+        await drive.pass_time(1)
+    assert f"of 40 · {len(drive.app.bridge.keys.unlocated)} files not checked · /node:n3" in drive.text
     wanted = {key for key, found in drive.cluster.keys.items() if "n3" in found.holders}
     assert 0 < len(wanted) < 40
     drive.app.lists.filter_by("node:n3")
     await drive.until(lambda: set(drive.app.bridge.keys.visible) == wanted)
     assert f"{len(wanted)} of 40 · /node:n3" in drive.text
-    assert "unknown" not in drive.text
+    assert "not checked" not in drive.text
     await drive.press("escape")
     assert "40 files" in drive.text
 
@@ -513,15 +519,14 @@ async def test_a_folder_is_not_deleted_or_copied_until_the_listing_has_passed_it
         for event in (KeysRestarted(), KeysListed((first,), complete=False)):
             drive.app.bridge.receive(event)
         await drive.press("4", "delete")
-        assert "still being listed" in drive.message
+        assert "Waiting until a/ is listed" in drive.message
         await drive.press("m")
         await drive.sees("This machine")
         await drive.press("tab", "Z", "c")
-        assert "still being listed" in drive.message
+        assert "Waiting until a/ is listed" in drive.message
+        await drive.press("Z", "delete")
         drive.app.bridge.receive(KeysListed((rest,), complete=False))
-        await drive.look()
-        await drive.press("delete")
-        assert len(drive.app.screen_stack) == 2, drive.text
+        await drive.sees("Delete 1 file")
 
 
 @pytest.mark.parametrize("since", ["time", "action"])

@@ -21,8 +21,8 @@ def entry(key: str, size: int = 10, copies: int = 3, age_s: float = 60.0) -> Key
     return entry_of(key, 1, size, WALL_S - age_s, copies)
 
 
-def summary(row, folders):
-    return folder_summary(row, folders, ASCII, stale=False, working_key=KEY_OF.get)
+def summary(row, index, folders):
+    return folder_summary(row, index, folders, ASCII, stale=False, working_key=KEY_OF.get)
 
 
 def made() -> tuple[FolderList, KeyIndex]:
@@ -88,7 +88,7 @@ def test_a_row_shows_the_name_in_the_folder_and_the_detail_says_what_is_in_it():
     row = folder_cells("a/y/", folders, WALL_S, ASCII, stale=False, width=20)
     assert [text_of(row[name]) for name in ("key", "size", "keys", "age")] == ["y/", "101 B", "2", "9 s"]
     assert text_of(folder_cells(PARENT, folders, WALL_S, ASCII, stale=False)["key"]) == "../"
-    said = "\n".join(text_of(line) for line in summary("a/y/", folders))
+    said = "\n".join(text_of(line) for line in summary("a/y/", index, folders))
     assert "95% of a/" in said
     assert "enter open" in said
 
@@ -109,12 +109,12 @@ def test_copies_are_compared_with_the_target_of_the_nearest_folder():
     assert shown(a=2, a_y_1=3)["a/"] == "##.", "a single file"
     assert shown(a0=1) == {"a/": "##.", "a0": "#", "b/": "###"}
     folders.target_copies = TargetCopiesLookup(3, {"a": 2})
-    said = ["".join(map(text_of, summary(row, folders))) for row in ("a/", "b/")]
+    said = ["".join(map(text_of, summary(row, index, folders))) for row in ("a/", "b/")]
     assert "target  2  set here" in said[0]
     assert "target  3  cluster setting" in said[1]
     folders.path = "a/"
     folders.rows(index)
-    assert "target  2  from a/" in "".join(map(text_of, summary("a/y/", folders)))
+    assert "target  2  from a/" in "".join(map(text_of, summary("a/y/", index, folders)))
 
 
 @pytest.mark.parametrize("order", [Order(), Order("key", reverse=True), Order("size"), Order("age", reverse=True)])

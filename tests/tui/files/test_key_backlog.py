@@ -1,6 +1,7 @@
 """Changes to a large list wait, and a list that has silently become wrong is noticed."""
 
-from dfs_tui.cluster.events import CopiesCounted, KeyRemoved
+from dfs_tui.cluster.events import CopiesCounted, FolderListed, KeyRemoved
+from dfs_tui.cluster.shared_value_types import Scope
 from dfs_tui.files.key_backlog import KEYS_MIN, KeyBacklog
 from dfs_tui.files.list_check import GRACE_S, ListCheck
 from tests.tui.values import entry_of
@@ -19,6 +20,8 @@ def test_changes_wait_after_an_expensive_sort_and_the_list_says_so():
     index.computing_s = 0.2
     backlog.hurry(10.1)
     assert backlog.take_due([first], 10.2) == [first], "the user is waiting for this change"
+    index.computing_s, page = 0.2, FolderListed(Scope("a/"), ())
+    assert backlog.take_due([second, page], 12.0) == [second, page], "and for this folder"
 
 
 def test_a_list_that_keeps_differing_from_the_leaders_total_is_listed_again_once():
