@@ -30,7 +30,7 @@ from dfs_core.encoding.commands import ManifestPage, Outcome, Recount, SetCopies
 from dfs_core.errors import Refused
 from dfs_core.limits import COPIES_DEFAULT, COPIES_MAX, PAGE_CHUNKS_MAX
 from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES, LEVEL_MOVES, LEVEL_QUORUM_AFTER_PURGE
-from dfs_core.model.ids import UPLOADS, check_key, split_addresses
+from dfs_core.model.ids import UPLOADS, check_key, shared_length, split_addresses
 
 AFTER_SLASH = "0"  # the character after "/": `folder` + AFTER_SLASH sorts after all keys in the folder
 MOVED_INTO = "/"  # precedes the path of a row in `recount` that visits the moves into a folder; no key starts with it
@@ -42,7 +42,7 @@ NEXT = (
     " WHERE (key, number) >= (?, ?) AND key < ? AND page_count > 0 ORDER BY key, number LIMIT 1"
 )
 _ADDRESSES = "SELECT addresses FROM page WHERE version_id = ? AND number = ?"
-_OVERRIDE = "SELECT copies FROM folder_copies WHERE path = ?"
+_NEAREST_OVERRIDE = "SELECT path, copies FROM folder_copies WHERE path <= ? ORDER BY path DESC LIMIT 1"
 # For each chunk: its address, its largest override, and whether it also has references without an override.
 NUMBERS = (
     "SELECT address, max(copies), sum(chunk_copies.count) < reference.count"
@@ -175,10 +175,12 @@ def copies_for(execute: Callable[[str, tuple[str]], Cursor], key: str) -> int:
     """
     if key.startswith(UPLOADS):
         key = key.removeprefix(UPLOADS).partition("/")[0].rpartition("~")[0]
-    while key:
-        if (row := execute(_OVERRIDE, (key,)).fetchone()) is not None:
-            return int(row[0])
-        key = key.rpartition("/")[0]
+    while key and (row := execute(_NEAREST_OVERRIDE, (key,)).fetchone()) is not None:
+        path, copies = row
+        if f"{key}/".startswith(f"{path}/"):
+            return int(copies)
+        # A folder above `key` that has a number sorts before `path`, so `path` begins with its name too.
+        key = key[: max(key.rfind("/", 0, shared_length(key, path) + 1), 0)]
     return 0
 
 

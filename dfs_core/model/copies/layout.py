@@ -194,6 +194,7 @@ LEVEL_LINKS = 12  # the drive's links, among the access keys
 LEVEL_QUOTAS = 13  # folders with a quota
 LEVEL_LINK_STATES = 14  # the catalog tracks which links are paused
 LEVEL_SHARED_ADDRESS = 15  # the shared address and its authorities
+LEVEL_LONG_HISTORIES = 16  # `Expire` takes more versions, and judges a branch of a history with a sample
 LEVEL_CLUSTER_LOCK = 16  # `SetClusterLock`, which raises the level itself
 LEVEL_AUTHORS = 17  # versions and tombstones name their author
 LEVEL_OPERATOR_FOLDERS = 17  # operators that are limited to folders
