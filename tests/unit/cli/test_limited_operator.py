@@ -38,6 +38,7 @@ async def run(world, laptop):
         (["ls", "--folders"], ["family/", "home/"]),
         (["tree"], ["family/", "one/", "new/"]),
         (["du"], ["family/", "home/"]),
+        (["du", "--depth", "3"], ["family/d/", "home/one/"]),
         (["find", "/"], OWN),
         (["find", "*"], OWN),
         (["history"], [*OWN, "family/0out"]),

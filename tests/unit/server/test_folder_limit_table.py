@@ -76,7 +76,7 @@ ALLOWED = [
     trash_messages.ListDeleted("family/"),
     admin_messages.ListChanges("family/", 1),
     admin_messages.SumFolders("family/"),
-    space_messages.MeasureFolders("family/"),
+    space_messages.MeasureFolders("family/", depth=3),
     batch_lookup_messages.FindFiles([OWN], size_max=1000),
     control_messages.StatKey(OWN),
     control_messages.GetHistory(OWN, hashes=True, latest_keys=True),
