@@ -23,7 +23,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from itertools import compress
+from itertools import compress, groupby
 
 from dfs_core.clock import Clock
 from dfs_core.crypto.recovery import ROOT_MARKER
@@ -80,23 +80,30 @@ class DeletionHoldStore(ChunkStore):
 
     async def delete_many(self, addresses: Sequence[Address]) -> list[bool]:
         await self._store.settle(addresses)  # include chunks that are just being written
-        found: dict[Address, int] = {}
-        existed = []
-        for address in addresses:
-            size_bytes = None if address in found else await self._size_of(address)
-            existed.append(size_bytes is not None)
-            if size_bytes is not None:
-                found[address] = size_bytes
+        stored: list[tuple[Address, int]] = []
+        for _, together in groupby(sorted(set(addresses)), lambda address: address.partition):
+            stored += await self._with_sizes([*together])
+        found = dict(await self._without_held(stored))
         if found:
             await self.index.write_using_reserve(self.index.hold, found, self.up_s)
-        return existed
+        left = dict(found)  # an address that is named twice existed only the first time
+        return [left.pop(address, None) is not None for address in addresses]
 
-    async def _size_of(self, address: Address) -> int | None:
-        """Return the chunk's size, or None if it is not stored or is already held."""
-        before = int.from_bytes(address.digest, "big") - 1
+    async def _with_sizes(self, addresses: Sequence[Address]) -> list[tuple[Address, int]]:
+        """Return those of the sorted `addresses` of one partition whose bytes are here, with their sizes.
+
+        A listing may sort the whole partition, so they share one.
+        """
+        before = int.from_bytes(addresses[0].digest, "big") - 1
         after = Address(before.to_bytes(Address.size, "big")) if before >= 0 else None
-        page = await self.list_bucket(address.partition, after, 1)
-        return page[0][1] if page and page[0][0] == address else None
+        limit = HELD_PAGE if len(addresses) > 1 else 1
+        sizes: dict[Address, int] = {}
+        while page := await self._store.list_bucket(addresses[0].partition, after, limit):
+            sizes.update(page)
+            after = page[-1][0]
+            if after >= addresses[-1]:
+                break
+        return [(address, sizes[address]) for address in addresses if address in sizes]
 
     async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
         async with self._recording_roots([(address, data)]):

@@ -438,3 +438,16 @@ async def test_a_vault_where_nothing_happens_writes_rarely_and_a_kill_loses_litt
     assert not vault.chunks.chunks, "a hold ends at its time, however rare the writes are"
     running.cancel()
     await asyncio.wait({running})
+
+
+async def test_the_deletions_in_one_partition_share_a_listing(vault, store):
+    vault.chunks.set_capacity(1000)
+    addresses = [Address(number.to_bytes(Address.size, "big")) for number in range(60)]
+    for address in addresses[:50]:
+        await store.put(address, b"x", verify=False)
+    await store.delete(addresses[10])
+    with patch.object(vault.chunks, "list_bucket", wraps=vault.chunks.list_bucket) as listing:
+        existed = await store.delete_many([*addresses[::2], addresses[0]])
+    assert existed == [number < 50 and number != 10 for number in range(0, 60, 2)] + [False]
+    assert [address for address, _ in await store.list(None, 100)] == addresses[1:50:2]
+    assert listing.call_count <= 2
