@@ -743,9 +743,7 @@ class DfsApp(BaseApp):
             case "nodes":
                 self.nodes.edit_failed_node(message.row)
             case "newest":
-                self.enter("keys")
-                self.folders.return_to_now()
-                self.folders.show(message.row)
+                self.lists.show_newest_history(message.row)
             case "home-transfers":
                 self.enter("transfers", self.pane.selected_transfer())
             case "home-log":

@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 # These events are rare and the user is waiting for them, so they trigger an immediate redraw.
-URGENT = (events.LocalNodesListed, events.LinkOpened, events.LinkLost, events.SourceFailed, events.NewestListed)
+URGENT = (events.LocalNodesListed, events.LinkOpened, events.LinkLost, events.SourceFailed, events.NewestChangesListed)
 PROGRESS_STEP_MAX = 100  # an action reports its progress after every percent, or after this many files
 FROZEN_MAX = 200_000  # events that may queue up while the screen is frozen: forty seconds of a very busy cluster
 

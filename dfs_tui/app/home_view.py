@@ -136,7 +136,7 @@ class ClusterPane(Pane):
         return (), (self.table, self.weak, self.files, self.storage)
 
     def shown_files(self) -> Sequence[str]:
-        return [*self.files.ids_on_screen, *(self.weak.ids_on_screen if self.weak.display else ())]
+        return [*self.files.keys_on_screen, *(self.weak.ids_on_screen if self.weak.display else ())]
 
     def main_table(self) -> VirtualTable:
         """Return the list of files if it has the focus, otherwise the map of nodes."""

@@ -15,6 +15,7 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.folder_listing import FOLDER_SORTS, PARENT
 from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.state import COLUMNS, Order
+from dfs_tui.home.newest_files import NewestFiles
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.keymap import MACHINE, NEWEST
 from dfs_tui.local_pane.state import SORTS
@@ -69,10 +70,19 @@ class ListActions(Controller):
         return marked or ([table.cursor_id] if table.cursor_id else [])
 
     def selected_newest(self) -> list[KeyRow]:
-        """Return the marked files of the Home view's list of the newest files, or else the one under its cursor."""
-        table, entries = self.app.main_widget(VirtualTable, f"#{NEWEST}-table"), self.bridge.keys.entries
-        keys = sorted(self.bridge.row_marks[NEWEST].marked) or [table.cursor_id]
-        return [entries[key] for key in keys if key in entries]
+        """Return the current versions of the files that are marked in Home's list, or else of that under its cursor."""
+        table, entries = self._newest_table(), self.bridge.keys.entries
+        rows = self.bridge.row_marks[NEWEST].marked or [table.cursor_id]
+        keys = {table.changes[row].key for row in rows if row in table.changes}
+        return [entries[key] for key in sorted(keys) if key in entries]
+
+    def show_newest_history(self, row: str) -> None:
+        """Open the history of the file in a row of Home's list, with the cursor on that change."""
+        if change := self._newest_table().changes.get(row):
+            self.app.keys.show_history(change.key, change.version)
+
+    def _newest_table(self) -> NewestFiles:
+        return self.app.main_widget(NewestFiles, f"#{NEWEST}-table")
 
     def select_only(self, row: str) -> None:
         """Make `row` the selection of the main table, whatever was marked or filtered."""
@@ -377,12 +387,18 @@ class ListActions(Controller):
         # Even a stopped one: without an option, the command would act on this machine's real cluster.
         return ("--control", max(nodes, key=lambda node: bool(node.pid)).control) if nodes else ()
 
+    def _copyable_change(self, row: str) -> Copyable | None:
+        """Return the change in a row of Home's list. Only a current version has a hash that can be asked for."""
+        change = self._newest_table().changes.get(row)
+        current = self.bridge.keys.entries.get(change.key) if change else None
+        return current if current and str(current.version) == row else change
+
     def _copyable(self) -> Copyable | None:
         """Return the object that the row under the cursor represents, or None if there is none."""
         bridge, row = self.bridge, self.app.pane.main_table().cursor_id
         match self.app.pane.part:
             case "cluster" if self.app.list_name == NEWEST:
-                return bridge.keys.entries.get(row)
+                return self._copyable_change(row)
             case "keys":
                 detail = bridge.key_detail  # preferred, because it includes the hash
                 if isinstance(detail, KeyDetail) and detail.entry.key == row:

@@ -112,6 +112,12 @@ class SpaceMeasured(msgspec.Struct, frozen=True):
     wall_s: float
 
 
+class NewestChangesListed(msgspec.Struct, frozen=True):
+    """The newest changes of all files, newest first, or the reason why they could not be listed."""
+
+    changes: tuple[KeyEntry, ...] | str
+
+
 class OperatorsListed(msgspec.Struct, frozen=True):
     """The cluster's operators were listed. Each entry identifies the inviter by name."""
 
@@ -205,6 +211,7 @@ ClusterEvent = (
     | DrainsReported
     | RepairLimitAsked
     | AccessListed
+    | NewestChangesListed
     | OperatorsListed
     | OperatorNamed
     | SpaceMeasured
@@ -244,7 +251,7 @@ class FolderListed(msgspec.Struct, frozen=True):
 
 
 class NewestListed(msgspec.Struct, frozen=True):
-    """The files that were stored last, ahead of the key listing."""
+    """The files that were stored last, ahead of the key listing, so that Home has their copies."""
 
     entries: tuple[KeyEntry, ...]
 

@@ -34,9 +34,10 @@ class KeyFeed:
         self._stale = False  # no leader confirmed the last listing
         self._wake = asyncio.Event()
 
-    def follows(self, name: str) -> bool:
-        """Return whether the changes that the connection `name` reports apply to the list."""
-        return name == self._name
+    @property
+    def followed_name(self) -> str:
+        """The name of the connection whose changes apply to the list, or "" before the first listing."""
+        return self._name
 
     def links_changed(self) -> None:
         """Check the followed connection, because one has opened or closed, or its node has gained or lost a leader."""
@@ -44,7 +45,7 @@ class KeyFeed:
 
     def events_dropped(self, name: str) -> None:
         """List the keys again if the connection `name`, which has missed events, is the followed one."""
-        if self.follows(name):
+        if name == self._name:
             self.list_again()
 
     def list_again(self) -> None:

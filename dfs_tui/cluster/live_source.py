@@ -29,6 +29,7 @@ from dfs_core.local import LocalCluster
 from dfs_core.util.format import short_id
 from dfs_tui.cluster import events
 from dfs_tui.cluster.key_feed import KeyFeed
+from dfs_tui.cluster.newest_feed import NewestFeed
 from dfs_tui.cluster.node_link import NodeLink
 from dfs_tui.cluster.node_processes import Supervisor
 from dfs_tui.cluster.shared_value_types import DrainReport, Level, LocalNode, ProcessState, Scope
@@ -178,7 +179,8 @@ class LiveSource(ClusterSource):
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._attached_name = ""
         self._names: dict[str, str] = {}  # node names by id
-        self._keys = KeyFeed(self._links, clock, self.call, lambda event: self._emit(event))  # noqa: PLW0108
+        self._keys = KeyFeed(self._links, clock, self.call, self._emit_listing)
+        self._newest = NewestFeed(lambda use: self.call(use, self._keys.followed_name), clock)
         self._targets_due = asyncio.Event()
         self._applied_index = 0  # the highest position in the log that a node has reported
         self._folder_copies: dict[str, int] = {}
@@ -199,6 +201,7 @@ class LiveSource(ClusterSource):
         async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
             stack.push_async_callback(self._work.close)
             group.create_task(self._keys.run(), name="keys")
+            group.create_task(self._newest.run(emit), name="newest")
             group.create_task(self._keep_targets(), name="copies")
             group.create_task(self._drains.run(emit), name="drains")
             if self._supervisor is None:
@@ -279,13 +282,21 @@ class LiveSource(ClusterSource):
         self._links[name] = link
         self._tasks[name] = group.create_task(link.run(), name=f"link {name}")
 
+    def _emit_listing(self, event: events.SourceEvent) -> None:
+        if isinstance(event, events.KeysRestarted):
+            self._newest.fetch_again()
+        self._emit(event)
+
     def _handle_event(self, name: str, event: events.SourceEvent) -> None:
-        if isinstance(event, (events.KeyStored, events.KeyRemoved)) and not self._keys.follows(name):
-            return
+        if isinstance(event, (events.KeyStored, events.KeyRemoved)):
+            if name != self._keys.followed_name:
+                return
+            self._newest.fetch_again()
         self._drains.observe(event)
         if isinstance(event, events.NodeReported) and event.report.applied_index > self._applied_index:
             self._applied_index = event.report.applied_index
             self._targets_due.set()
+            self._newest.fetch_again()  # no event reports an expiry, or the new name of an author
         match event:
             case events.NodeReported(link=link, report=report) if link == ATTACHED:
                 self._attached_name = report.name

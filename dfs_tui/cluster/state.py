@@ -14,7 +14,7 @@ from functools import cached_property
 import msgspec
 from msgspec.structs import replace
 
-from dfs_core.client import AccessEntry, LinkEntry, NodeStatus, OperatorStatus, WorkerStatus
+from dfs_core.client import AccessEntry, KeyEntry, LinkEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_core.problems.suggestion_kinds import NO_CLUSTER_LOCK
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, DrainReport, LocalNode, ProcessState
@@ -147,6 +147,7 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
     requested_limit: RequestedLimit = RequestedLimit()
     access: tuple[AccessEntry, ...] | str | None = None  # S3 access keys, or an error message
     shared_links: tuple[LinkEntry, ...] = ()
+    newest_changes: tuple[KeyEntry, ...] | str | None = None  # or an error message
     operators: tuple[OperatorStatus, ...] = ()
     space: events.SpaceMeasured | None = None
     copies_chosen: Mapping[str, int] = {}  # number of copies by folder or key, where it overrides the setting
@@ -328,6 +329,8 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
             return replace(view, access=event.keys, shared_links=event.links)
         case events.SpaceMeasured():
             return replace(view, space=event)
+        case events.NewestChangesListed():
+            return replace(view, newest_changes=event.changes)
         case events.OperatorsListed():
             return replace(view, operators=event.operators)
         case events.OperatorNamed():

@@ -11,7 +11,6 @@ from dfs_core.client.texts.change_preview_text import survival
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.state import node_names
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.listing_waits import contents_of, destinations
@@ -314,7 +313,7 @@ class KeyActions(Controller):
             return
         from dfs_tui.files.versions_dialog import VersionsDialog  # imported on first use, for a faster start
 
-        dialog = VersionsDialog(key, versions, node_names(self.bridge.view), self.glyphs, chosen=chosen)
+        dialog = VersionsDialog(key, versions, self.glyphs, chosen=chosen)
         self.ask(dialog, lambda request: self._handle_version_request(key, request))
 
     def _handle_version_request(self, key: str, request: VersionRequest) -> None:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from rich.cells import cell_len
 
 from dfs_core.client import KeyDetail, KeyEntry
+from dfs_core.client.texts.author_text import author_text
 from dfs_core.client.texts.rename_text import rename_note
 from dfs_core.natural_order import natural_key
 from dfs_tui.cluster.state import node_names
@@ -149,11 +150,10 @@ def key_detail(entry: KeyRow, view_model: ViewModel, width: int, height: int) ->
 def _facts(entry: KeyRow, detail: KeyDetail | None, view_model: ViewModel) -> list[Cell]:
     size = "a symlink; its content is its target" if entry.is_symlink else fmt.size(entry.size)
     age = fmt.age(view_model.wall_s - entry.stored_ms / 1000)
-    node_name = node_names(view_model.view).get(entry.stored_by) or fmt.short_id(entry.stored_by)
-    on_node = f" on {fmt.printable(node_name)}" if node_name else ""
+    by_author = f" by {fmt.printable(entry.author)}" if entry.author else ""
     lines: list[Cell] = [
         (("size    ", "dim"), (size, "")),
-        (("changed ", "dim"), (fmt.when(entry.stored_ms / 1000), ""), (f"  {age} ago{on_node}", "dim")),
+        (("changed ", "dim"), (fmt.when(entry.stored_ms / 1000), ""), (f"  {age} ago{by_author}", "dim")),
     ]
     if content_time := _content_time(detail):
         lines.append(content_time)
@@ -271,7 +271,8 @@ def _history(key: str, history: Sequence[KeyEntry]) -> list[Cell]:
     for version in history[:_VERSIONS_SHOWN]:
         when = fmt.when(version.stored_ms / 1000)
         tone: Tone = "warn" if version.removed else ""
-        lines.append(((f"  {when}  ", "dim"), (f"{_size_or_fate(version):<10}", tone), (f" #{version.version}", "dim")))
+        number_and_author = f" #{version.version}  {fmt.printable(author_text(version))}"
+        lines.append(((f"  {when}  ", "dim"), (f"{_size_or_fate(version):<10}", tone), (number_and_author, "dim")))
         if version.renamed_from or version.renamed_to:
             lines.append(cell(f"    {fmt.printable(rename_note(version, key))}", "dim"))
     return lines

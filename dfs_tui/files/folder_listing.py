@@ -10,7 +10,7 @@ from dfs_tui.files.folder_rows import PARENT as PARENT
 from dfs_tui.files.folder_rows import Level, LevelRows, RowTotals, Totals
 from dfs_tui.files.key_index import KeyEntryTable
 from dfs_tui.files.lazy_order import sorted_by
-from dfs_tui.files.render import CHANGED_COLUMN
+from dfs_tui.files.render import MODIFIED_COLUMN
 from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
 from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 from dfs_tui.widgets import charts
@@ -25,7 +25,7 @@ _DESCENDING_COLUMNS = ("size", "keys", "age")  # unless the order is reversed, t
 _AGGREGATES: dict[str, tuple[Callable[[Iterable[int]], int], str]] = {
     "size": (sum, "size"),
     "copies": (min, "copies"),
-    "age": (max, "stored_ms"),
+    "age": (max, "mtime_ns"),
 }
 
 
@@ -179,7 +179,7 @@ FOLDER_COLUMNS = (
     Column("size", "SIZE", 9, align="right"),
     Column("keys", "FILES", 7, align="right", priority=4),
     Column("copies", "COPIES", 7, priority=1),
-    CHANGED_COLUMN,
+    MODIFIED_COLUMN,
 )
 
 
@@ -213,7 +213,7 @@ def folder_cells(
         "size": cell(fmt.size(totals.size_bytes), "dim" if stale else ""),
         "keys": cell(fmt.count(totals.keys) if is_folder else "", "dim"),
         "copies": _copies_cell(totals, glyphs, stale=stale),
-        "age": cell(fmt.age(wall_s - totals.stored_s), "dim"),
+        "age": cell(fmt.age(wall_s - totals.modified_s), "dim"),
     }
 
 
@@ -235,7 +235,7 @@ def folder_summary(
     figures: list[Cell] = [
         (("files   ", "dim"), (fmt.count(totals.keys), "")),
         (("size    ", "dim"), (fmt.size(totals.size_bytes), ""), (of_open_folder, "dim")),
-        (("changed ", "dim"), (fmt.when(totals.stored_s), "")),
+        (("newest  ", "dim"), (fmt.when(totals.modified_s), "")),
         (("copies  ", "dim"), *_copies_cell(totals, glyphs, stale=stale)),
     ]
     if not index.has_totals(row):

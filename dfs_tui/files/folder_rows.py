@@ -22,13 +22,13 @@ class Totals(NamedTuple):
     """Aggregate figures for all keys below a folder, or for a single key.
 
     `copies` and `wanted` are the actual and the target number of copies of the most under-replicated key; `copies` is
-    -1 while any key is uncounted. `stored_s` is the time at which the newest key was stored.
+    -1 while any key is uncounted. `modified_s` is the latest modification time.
     """
 
     keys: int = 0
     size_bytes: int = 0
     copies: int = -1
-    stored_s: float = 0.0
+    modified_s: float = 0.0
     wanted: int = 3
 
 
@@ -58,8 +58,8 @@ class RowTotals:
         weakest_of_parts = (self._targets.weakest(table, part, target) for part, target in parts)
         copies, wanted = min(weakest_of_parts, key=_weakest_first)
         size = table.aggregate(sum, "size", positions)
-        newest_ms = table.aggregate(max, "stored_ms", positions)
-        return Totals(len(positions), size, copies, newest_ms / 1000, wanted)
+        modified_ns = table.aggregate(max, "mtime_ns", positions)
+        return Totals(len(positions), size, copies, modified_ns / 1e9, wanted)
 
 
 def _weakest_first(copies_and_target: tuple[int, int]) -> tuple[bool, int]:

@@ -19,7 +19,6 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequence
-from heapq import heappush, heappushpop
 from itertools import accumulate, chain
 from operator import attrgetter
 from typing import Any, NamedTuple, overload
@@ -29,11 +28,11 @@ from dfs_tui.files.key_row import KeyRow
 from dfs_tui.widgets.filter import search_form
 
 PAGE_KEYS = 256  # kept small: changing a name rebuilds the page's string, and a lookup splits it into names
-NUMBERS = tuple(field for field in KeyRow.__struct_fields__ if field not in ("key", "stored_by"))
+NUMBERS = tuple(field for field in KeyRow.__struct_fields__ if field not in ("key", "author"))
 _INT64_MAX = (1 << 63) - 1  # the largest value that fits an array; only a malicious node reports larger ones
 Aggregate = Callable[[Iterable[int]], int]  # sum, min or max
 _KEY_OF_ENTRY = attrgetter("key")
-_WRITER_OF_ENTRY = attrgetter("stored_by")
+_WRITER_OF_ENTRY = attrgetter("author")
 _WRITERS_OF_PAGE = attrgetter("writers")
 
 
@@ -72,7 +71,7 @@ class _EntryPage:
     def __init__(self, text: str, numbers: dict[str, array[int]], writers: list[str]) -> None:
         self.text = text
         self.numbers = numbers  # a column for each field in NUMBERS
-        self.writers = writers  # who has stored each key
+        self.writers = writers  # the author of each key
         self.aggregates = _Aggregates(numbers)  # a cache, which every change must clear
         self.counts: Counter[tuple[int, bool]] | None = None  # likewise: the result of `count` for all keys
 
@@ -183,12 +182,12 @@ class KeyEntryTable(MutableMapping[str, KeyRow]):
         if offset < len(names) and names[offset] == key:  # the key exists
             for field, column in page.numbers.items():
                 column[offset] = min(getattr(entry, field), _INT64_MAX)
-            page.writers[offset] = sys.intern(entry.stored_by)
+            page.writers[offset] = sys.intern(entry.author)
             return
         names.insert(offset, key)
         for field, column in page.numbers.items():
             column.insert(offset, min(getattr(entry, field), _INT64_MAX))
-        page.writers.insert(offset, sys.intern(entry.stored_by))
+        page.writers.insert(offset, sys.intern(entry.author))
         self._write_back_names(page_number, names)
         if len(names) > 2 * PAGE_KEYS:
             self._split_page(page_number, PAGE_KEYS)
@@ -314,24 +313,6 @@ class KeyEntryTable(MutableMapping[str, KeyRow]):
         values = [page.aggregates[cache_key] for page in whole_pages]
         values += [function(edge.page.numbers[field][edge.start : edge.end]) for edge in edges]
         return function(values)
-
-    def newest(self, count: int) -> list[tuple[int, int, str]]:
-        """Return the time, the version and the name of the `count` keys that were stored last, newest first."""
-        if count <= 0:
-            return []
-        # For each page, a time and a version that none of its keys exceeds.
-        limits = [(page.aggregates[max, "stored_ms"], page.aggregates[max, "version"]) for page in self._pages]
-        heap: list[tuple[int, int, str]] = []  # the result so far, with its oldest key first
-        for page_number in sorted(range(len(limits)), key=limits.__getitem__, reverse=True):
-            if len(heap) == count and limits[page_number] < heap[0][:2]:
-                break  # neither this page nor a later one has a newer key
-            columns = self._pages[page_number].numbers
-            for candidate in zip(columns["stored_ms"], columns["version"], self._names(page_number), strict=True):
-                if len(heap) < count:
-                    heappush(heap, candidate)
-                else:
-                    heappushpop(heap, candidate)
-        return sorted(heap, reverse=True)
 
     # -- copies
 
@@ -500,7 +481,7 @@ class KeyEntryTable(MutableMapping[str, KeyRow]):
         page = self._pages[page_number]
         numbers: dict[str, Any] = {field: column[offset] for field, column in page.numbers.items()}
         key = self._names(page_number)[offset]
-        return KeyRow(key, stored_by=page.writers[offset], **numbers)
+        return KeyRow(key, author=page.writers[offset], **numbers)
 
 
 class KeySequence(Sequence[str]):

@@ -22,7 +22,8 @@ class KeyRow(msgspec.Struct, frozen=True):
     copies: int = 0
     mode: int = 0
     chunks: int = 0
-    stored_by: str = ""
+    mtime_ns: int = 0
+    author: str = ""
 
     @classmethod
     def of(cls, entry: KeyEntry) -> KeyRow:

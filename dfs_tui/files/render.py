@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
+
+from rich.cells import cell_len
 
 from dfs_tui.cluster.empty_view_placeholders import how_to_store, why_empty
 from dfs_tui.cluster.shared_value_types import Scope
@@ -18,14 +21,20 @@ from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
-# A rename, move or restore also makes a version, so the time of a version is not the age of its content.
-CHANGED_COLUMN = Column("age", "CHANGED", 7, align="right", priority=3)
+MODIFIED_COLUMN = Column("age", "MODIFIED", 8, align="right", priority=3)
+_AUTHOR_WIDTH_MAX = 16
 KEY_COLUMNS = (
     Column("key", "NAME", 24, flex=1),
     Column("size", "SIZE", 9, align="right"),
     Column("copies", "COPIES", 7, priority=1),
-    replace(CHANGED_COLUMN, priority=2),
+    replace(MODIFIED_COLUMN, priority=2),
 )
+
+
+def author_column(authors: Iterable[str]) -> Column:
+    """Return the column BY, with room for the longest of `authors`."""
+    width = max(map(cell_len, authors), default=0)
+    return Column("by", "BY", min(max(width, len("BY")), _AUTHOR_WIDTH_MAX), priority=1)
 
 
 def key_cells(entry: KeyRow, wanted: int, wall_s: float, glyphs: Glyphs, *, stale: bool, width: int = 0) -> Row:
@@ -42,7 +51,7 @@ def key_cells(entry: KeyRow, wanted: int, wall_s: float, glyphs: Glyphs, *, stal
         "key": ((folder + slash, "dim"), (leaf, quiet or tone_of(entry.key))),
         "size": cell("link", "dim") if entry.is_symlink else cell(fmt.size(entry.size), quiet),
         "copies": charts.old_copies(entry.copies) if stale else charts.copies(entry.copies, wanted, glyphs),
-        "age": cell(fmt.age(wall_s - entry.stored_ms / 1000), "dim"),
+        "age": cell(fmt.age(wall_s - entry.mtime_ns / 1e9), "dim"),
     }
 
 

@@ -28,14 +28,13 @@ from dfs_tui.files.key_index import KeyEntryTable, KeySequence
 from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.lazy_order import sorted_by
 from dfs_tui.files.listing_progress import ListingProgress
-from dfs_tui.files.newest_keys import NewestKeys
 from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.filter import Filter, Ordering
 
 COLUMNS = ("key", "size", "copies", "age")
 # For each sortable column: whether it sorts in descending order by default, and its field in `KeyEntryTable`.
-_VALUES = {"size": (True, "size"), "copies": (False, "copies"), "age": (True, "stored_ms")}
+_VALUES = {"size": (True, "size"), "copies": (False, "copies"), "age": (True, "mtime_ns")}
 
 
 def leaf_of(key: str) -> str:
@@ -171,7 +170,6 @@ class KeyIndex:
         self.listings = 0  # counts the listings that were completed
         self._inline_copies = -1  # of every file that is stored in the catalog
         self._by_copies: tuple[int, dict[int, int]] = (-1, {})  # a cache, with the value of `changes`
-        self._newest = NewestKeys(self.entries)
         self._all: Sequence[int] = ()  # the positions of all keys in the current order
         self._needs_sort = False  # `_all` must be sorted again before it is used
         self._needs_filter = False  # `visible` must be filtered again
@@ -198,10 +196,6 @@ class KeyIndex:
     def uncounted_for_filter(self) -> int:
         """The number of keys that a filter on copies hides because their copies are not known, if there is one."""
         return self.by_copies.get(-1, 0) if self.filter.tests_copies else 0
-
-    def newest(self, count: int) -> list[str]:
-        """Return the `count` keys that were stored last, newest first. While `loading`, newer ones may be missing."""
-        return self._newest.get(count)
 
     # -- changes
 
@@ -316,7 +310,6 @@ class KeyIndex:
         if entry.copies < 0 and not entry.chunks:
             entry = replace(entry, copies=self._inline_copies)
         self.entries[entry.key] = entry
-        self._newest.note_stored(entry)
         self.changes += 1
         self.key_changes += before is None or before.version != entry.version
         self._needs_sort = self._needs_sort or before is None or self.order.may_reorder(before, entry)
@@ -344,7 +337,6 @@ class KeyIndex:
         self.changes += 1
         self.key_changes += 1
         self._needs_sort = True
-        self._newest.forget()
 
     def _apply_removal(self, event: KeyRemoved) -> None:
         before = self.entries.get(event.key)

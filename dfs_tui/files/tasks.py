@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage, VersionPage
+from dfs_core.client import DeletedEntry, DeletedPage, KeyDetail, KeyEntry, KeyPage, VersionPage
 from dfs_core.client.connections.paged_listing import pages_after, pages_before
 from dfs_core.client.connections.read_scope import own_folders_only
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
@@ -155,17 +155,14 @@ class FileOperations:
             yield page.entries, is_last
 
     async def _deleted_pages(self) -> AsyncIterator[tuple[Sequence[KeyEntry], bool]]:
-        """Yield the pages of deleted files, most recent deletions first, each with a flag that marks the last page.
-
-        Each entry is a file's last version, with the time of its deletion in `stored_ms`.
-        """
+        """Yield the pages of deleted files, most recent deletions first, each with a flag that marks the last page."""
 
         async def fetch(before: int) -> DeletedPage:
             return await self.bridge.source.call(partial(_deleted_before, before=before), wait_s=PAST_TIMEOUT_S)
 
         async for page in pages_before(fetch):
             is_last = not page.before
-            entries = (replace(file.last, stored_ms=file.deleted_ms, copies=-1) for file in page.entries if file.last)
+            entries = (_as_deleted(file.last, file) for file in page.entries if file.last)
             yield sorted(entries, key=lambda entry: entry.key), is_last
 
     async def preview(
@@ -497,3 +494,8 @@ def _restore_commands(versions: Mapping[str, int], folders: Sequence[str], past:
             argument_lists.append(_restore_arguments(key, version))
     commands = [f"dfs-core restore {arguments}" for arguments in argument_lists[:_SHOWN_KEYS_MAX]]
     return "; ".join(commands) + _comment_on_rest(len(argument_lists))
+
+
+def _as_deleted(last: KeyEntry, file: DeletedEntry) -> KeyEntry:
+    """Return the last version of a deleted file, with the time and the author of its deletion in place of its own."""
+    return replace(last, stored_ms=file.deleted_ms, mtime_ns=file.deleted_ms * 10**6, author=file.author, copies=-1)

@@ -3,29 +3,31 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
 from dfs_core.client import KeyEntry
+from dfs_core.client.texts.author_text import author_text
 from dfs_core.client.texts.rename_text import rename_note
+from dfs_tui.files.render import author_column
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
 
-def version_columns(versions: Iterable[KeyEntry]) -> tuple[Column, ...]:
+def version_columns(versions: Sequence[KeyEntry]) -> tuple[Column, ...]:
     """Return the columns of the version list. The ID column fits the longest id; ids are long after a recovery."""
     return (
         Column("stored", "STORED", 19),
         Column("size", "SIZE", 9, align="right"),
-        Column("by", "VIA", 8, priority=1),
+        author_column(map(author_text, versions)),
         Column("what", "", 10, flex=1),
         Column("version", "ID", max([8, *(len(f"#{version.version}") for version in versions)]), align="right"),
     )
 
 
-def version_cells(key: str, version: KeyEntry, names: Mapping[str, str], glyphs: Glyphs, *, current: bool) -> Row:
-    """Return the cells of one row of the version list of `key`. `names` maps node ids to node names."""
+def version_cells(key: str, version: KeyEntry, glyphs: Glyphs, *, current: bool) -> Row:
+    """Return the cells of one row of the version list of `key`."""
     what: Cell = ()
     if version.removed:
         what = cell(f"{glyphs.down} {'renamed' if version.renamed_to else 'removed'}", "warn")
@@ -37,7 +39,7 @@ def version_cells(key: str, version: KeyEntry, names: Mapping[str, str], glyphs:
         "version": cell(f"#{version.version}", "dim"),
         "stored": cell(fmt.when_exactly(version.stored_ms / 1000)),
         "size": cell(glyphs.dash if version.removed else fmt.size(version.size)),
-        "by": cell(fmt.printable(names.get(version.stored_by) or fmt.short_id(version.stored_by)), "dim"),
+        "by": cell(fmt.printable(author_text(version)), "dim"),
         "what": what,
     }
 

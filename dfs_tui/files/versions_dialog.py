@@ -42,21 +42,19 @@ class VersionsDialog(ListDialog[VersionRequest]):
     ]
     kind = "-versions"
 
-    def __init__(
-        self, key: str, versions: Sequence[KeyEntry], names: dict[str, str], glyphs: Glyphs, *, chosen: int = 0
-    ) -> None:
+    def __init__(self, key: str, versions: Sequence[KeyEntry], glyphs: Glyphs, *, chosen: int = 0) -> None:
         self._below = Lines("versions-below")
         table = VirtualTable("versions", version_columns(versions))
         super().__init__(f"History of {key}", table, glyphs, below=self._below, keys="")
         self._versions = {str(version.version): version for version in versions}
-        self._key, self._names, self._chosen = key, names, str(chosen)
+        self._key, self._chosen = key, str(chosen)
         self._marked = table.marked = set[str]()  # holds at most one row
 
     def on_mount(self) -> None:
         current = next(iter(self._versions), "")
         self.table.set_rows(
             list(self._versions),
-            lambda row: version_cells(self._key, self._versions[row], self._names, self.glyphs, current=row == current),
+            lambda row: version_cells(self._key, self._versions[row], self.glyphs, current=row == current),
         )
         self.table.select(self._chosen)
         self.box.styles.height = len(self._versions) + _FRAME_LINES

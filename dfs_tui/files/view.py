@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 THREE_COLUMNS_WIDTH = 140
 _MEASURED_ROWS = 500  # the first rows of a list, whose names decide the width of their column
 _NO_SELECTION = (cell("No file is selected.", "dim"),)
+_DELETED_BY_COLUMN = Column("by", "BY", 12, priority=1)
 _HIDDEN_LAST = 1  # the priority of the columns that a narrow table hides last
 _SORT_SIGN_WIDTH = 2
 _TITLE_MARGINS = 4  # the cells of a box's upper border that its title cannot use
@@ -167,7 +168,7 @@ class KeysPane(Pane):
         columns = _with_sorted_column_shown(FOLDER_COLUMNS if one_folder else KEY_COLUMNS, order.column)
         columns = self._with_room_for_names(columns, rows, folders.path if one_folder else "")
         if _lists_deleted_files(view_model):
-            columns = [replace(column, title="DELETED") if column.name == "age" else column for column in columns]
+            columns = [_for_deleted_files(column) for column in columns]
         local_table = self._shown_local_table()
         self.table.set_columns(columns if local_table is None else local_table.cluster_columns(columns))
 
@@ -325,6 +326,13 @@ def _lists_deleted_files(view_model: ViewModel) -> bool:
     return view_model.past is not None and view_model.past.deleted
 
 
+def _for_deleted_files(column: Column) -> Column:
+    """Return the column that takes the place of `column` in the list of deleted files, whose copies are not counted."""
+    if column.name == "copies":
+        return _DELETED_BY_COLUMN
+    return replace(column, title="DELETED") if column.name == "age" else column
+
+
 def _name_of(row: str) -> str:
     name = fmt.printable(leaf_of(row))
     return f"{name}/" if row.endswith("/") else name
@@ -347,8 +355,8 @@ def _row_cells(
     else:
         entry = view_model.listed.entries[row]
         cells = key_cells(entry, targets.of_file(entry), wall_s, glyphs, stale=stale, width=name_width)
-    if _lists_deleted_files(view_model):  # their copies are not counted
-        cells = {**cells, "copies": ()}
+    if _lists_deleted_files(view_model) and (deleted := view_model.listed.entries.get(row)):
+        cells = {**cells, "by": cell(fmt.printable(deleted.author), "dim")}
     if row in view_model.cut and view_model.past is None:
         cells = {**cells, "key": cell(text_of(cells["key"]), "dim"), "size": cell("cut", "accent")}
     if local_table is not None:

@@ -15,7 +15,7 @@ from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Glyphs, Row, cell
 LOCAL_COLUMNS = (
     Column("key", "NAME", 20, flex=1),
     Column("size", "SIZE", 9, align="right"),
-    Column("age", "CHANGED", 7, align="right", priority=2),
+    Column("age", "MODIFIED", 8, align="right", priority=2),
 )
 _COMPARED = Column("like", "", 7)
 _NAME_WIDTH = 13  # minimum width of the name column while the comparison column is shown
@@ -63,7 +63,7 @@ def local_cells(
         "key": cell(shown + "/" * is_folder, tone_of(row)),
         "like": comparison_cell(like, machine=True),
         "size": EMPTY_CELL if is_folder else cell(fmt.size(entry.size)),
-        "age": cell(fmt.age(max(wall_s - entry.stored_ms / 1000, 0.0)), "dim"),
+        "age": cell(fmt.age(max(wall_s - entry.mtime_ns / 1e9, 0.0)), "dim"),
     }
 
 

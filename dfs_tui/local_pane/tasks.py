@@ -82,9 +82,8 @@ def _entries(listed: Iterator[os.DirEntry[str]]) -> Iterator[KeyEntry]:
             except OSError:  # the file has just been removed
                 continue
         size = 0 if is_folder else stat.st_size
-        at_ms = max(stat.st_mtime_ns, 0) // 10**6
         name = each.name if each.name.isascii() else key_part(each.name)  # fast path for large directories
-        yield KeyEntry(f"{name}/" if is_folder else name, 0, size, 0, 0, at_ms, 0, copies=-1)
+        yield KeyEntry(f"{name}/" if is_folder else name, 0, size, max(stat.st_mtime_ns, 0), 0, 0, 0, copies=-1)
 
 
 async def preview_file(path: str, entry: KeyRow, width: int, height: int, text_bytes: int) -> FilePreview | str:

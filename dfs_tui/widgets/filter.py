@@ -203,7 +203,7 @@ def _comparison(part: str) -> Test | None:
         return "size", lambda value, _: compare(value, size)
     if what == "age" and unit in _AGE_UNITS:
         age_s = value * _AGE_UNITS[unit]
-        return "stored_ms", lambda value, wall_s: compare(wall_s - value / 1000, age_s)
+        return "mtime_ns", lambda value, wall_s: compare(wall_s - value / 1e9, age_s)
     if what == "copies" and not unit:
         return "copies", lambda copies, _: copies >= 0 and compare(copies, value)
     return None

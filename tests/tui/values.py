@@ -47,9 +47,9 @@ def worker_of(name, state, **known):
     return with_defaults(api.WorkerStatus, name=name, state=state, **{"oldest_s": -1.0} | known)
 
 
-def version_of(version, size, stored_s, stored_by="", *, removed=False, digest=""):
+def version_of(version, size, stored_s, author="", *, removed=False, digest=""):
     """Return a `KeyEntry` for one version of the key "k"."""
-    return replace(entry_of("k", version, size, stored_s, stored_by=stored_by, removed=removed), hash=digest)
+    return replace(entry_of("k", version, size, stored_s, author=author, removed=removed), hash=digest)
 
 
 def transfer_of(name, direction, key, state, done, size, *, copied_bytes=0, elapsed_s=0.0, **known):

@@ -323,7 +323,7 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
         (written,) = tmp_path.iterdir()
         assert written.read_text() == content(key, old.version)
         await drive.press("1", "tab")
-        assert drive.app.pane.main_table().select(key)
+        assert drive.app.pane.main_table().select(str(newest.version))
         await drive.press("r")
         await drive.enter(f"{tmp_path}/now", instead=True)
         await drive.until((tmp_path / "now").exists)

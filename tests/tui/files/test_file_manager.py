@@ -159,7 +159,7 @@ async def test_a_renamed_file_is_not_in_the_trash_and_keeps_its_history(bridge, 
     past = PastListing(0.0, KeyIndex(), deleted=True)
     assert await bridge.files.load_past(past) == "" and old not in past.keys.entries
     renamed, _, first = await bridge.files.history(new)
-    assert (f"renamed from {old}", "dim") in version_cells(new, renamed, {}, UNICODE, current=False)["what"]
+    assert (f"renamed from {old}", "dim") in version_cells(new, renamed, UNICODE, current=False)["what"]
     assert (await bridge.files.compare(new, first, renamed)).text[-2:] == ("-first", "+second")
     assert await bridge.files.restore(new, first.version) and await world.client.retrieve(new) == b"first"
 

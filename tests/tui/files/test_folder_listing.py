@@ -34,7 +34,7 @@ def test_folders_come_before_files_and_have_totals_and_an_open_one_has_a_row_tha
     folders, index = made()
     assert list(folders.rows(index)) == ["a/", "b/", "a0"]
     found = folders.totals["a/"]
-    assert (found.keys, found.size_bytes, found.copies, found.stored_s) == (3, 106, 2, WALL_S - 9)
+    assert (found.keys, found.size_bytes, found.copies, found.modified_s) == (3, 106, 2, WALL_S - 9)
     assert (folders.all.keys, folders.all.size_bytes) == (5, 256)
     folders.path = "a/"
     assert list(folders.rows(index)) == [PARENT, "a/y/", "a/x"]

@@ -24,7 +24,7 @@ def _small_pages() -> object:
 
 
 def entry(key: str, size: int = 1) -> KeyRow:
-    return KeyRow(key, size + 1, size, 1000 * size, size % 4, stored_by=f"n{size % 3}")
+    return KeyRow(key, size + 1, size, 1000 * size, size % 4, author=f"n{size % 3}")
 
 
 def test_a_row_has_the_listed_value_of_each_field_that_it_has():

@@ -24,7 +24,7 @@ from tests.tui.worlds import N1, N2, N3, WALL_S, healthy, index_of, picture_of
 
 def rank(column: str, entry: KeyEntry) -> tuple[float, str]:
     """The order of a column: large keys, keys with few copies and new keys first, ties by name."""
-    return {"key": 0.0, "size": -entry.size, "copies": entry.copies, "age": -entry.stored_ms}[column], entry.key
+    return {"key": 0.0, "size": -entry.size, "copies": entry.copies, "age": -entry.mtime_ns}[column], entry.key
 
 
 def entry(key: str, version: int = 1, size: int = 10, copies: int = 3, age_s: float = 60.0) -> KeyEntry:
@@ -68,25 +68,6 @@ def test_a_new_listing_replaces_all_but_the_changes_that_came_after_its_start():
     apply(index, KeyRemoved("0700", 12), KeysRestarted(), KeyStored(entry("0300", 13)), KeyRemoved("0600", 14))
     apply(index, KeysListed((entry("0001", 9), entry("0600", 9), entry("0700", 2), entry("0800", 3)), complete=True))
     assert {key: one.version for key, one in index.entries.items()} == {"0001": 9, "0300": 13, "0700": 2, "0800": 3}
-
-
-def test_the_newest_keys_are_found_in_all_pages():
-    entries = [entry(f"{number:04}", number + 1, age_s=number * 7919 % 500) for number in range(1000)]
-    newest = sorted(entries, key=lambda one: (one.stored_ms, one.version), reverse=True)
-    assert index_of(*entries).newest(9) == [one.key for one in newest[:9]]
-
-
-def test_the_newest_keys_follow_every_change():
-    index = index_of(*(entry(key, age_s=age_s) for age_s, key in enumerate("abcd", 10)))
-    for change, newest in (
-        (KeyStored(entry("e", 2, age_s=20)), "ab"),
-        (KeyStored(entry("f", 3, age_s=5)), "fa"),
-        (KeyStored(entry("a", 4, age_s=1)), "af"),
-        (KeyStored(entry("f", 5, age_s=30)), "ab"),  # replaced by a version with an earlier time
-        (KeyRemoved("a", 6), "bc"),
-    ):
-        apply(index, change)
-        assert "".join(index.newest(2)) == newest
 
 
 operation = st.one_of(

@@ -7,6 +7,7 @@ an hour almost instantly.
 """
 
 import hashlib
+import heapq
 import itertools
 import random
 from dataclasses import dataclass, field, replace
@@ -18,6 +19,7 @@ from dfs_core.client import KeyEntry, LayoutPreviewed, NodeBytes
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.progress.job_progress import Job
 from dfs_tui.cluster import events
+from dfs_tui.cluster.key_listing import NEWEST_MAX
 from dfs_tui.cluster.shared_value_types import (
     Direction,
     Level,
@@ -61,13 +63,19 @@ class DemoHistory:
             for older in range(rng.randrange(OLDER_MAX) if entry.key.endswith(".md") else 0):
                 size = max(int(entry.size * rng.uniform(0.7, 1.1)), 1)
                 at_s = entry.stored_ms / 1000 - 86400 * (older + 1)
-                made.append(entry_of(key, -older - 1, size, at_s, stored_by=entry.stored_by))
+                made.append(entry_of(key, -older - 1, size, at_s, author=entry.author))
             numbers = sorted((rng.randrange(1, max(entry.version, 2)) for _ in made[1:]), reverse=True)
             self.versions[key] = [entry, *(changed(v, version=n) for v, n in zip(made[1:], numbers, strict=True))]
 
     def of(self, key):
         """Return the versions of a key, newest first. The list is empty if the key never existed."""
         return self.versions.get(key, [])
+
+    def newest(self):
+        """Return the event with the newest changes."""
+        changes = itertools.chain.from_iterable(self.versions.values())
+        newest = heapq.nlargest(NEWEST_MAX, changes, key=lambda change: (change.stored_ms, change.version))
+        return events.NewestChangesListed(tuple(newest))
 
     def add(self, entry):
         """Add a new current version, or a tombstone."""
@@ -183,8 +191,8 @@ class GeneratedCluster:
         if self.keys.pop(key, None) is None:
             return False
         self._serial += 1
-        self.past.add(entry_of(key, self._serial, 0, self.wall_s + self.now, removed=True))
-        self._events.append(events.KeyRemoved(key, self._serial))
+        self.past.add(entry_of(key, self._serial, 0, self.wall_s + self.now, author=self._first_up(), removed=True))
+        self._events += [events.KeyRemoved(key, self._serial), self.past.newest()]
         self._note(Level.INFO, f"removed {key}", self._first_up())
         return True
 
@@ -197,7 +205,7 @@ class GeneratedCluster:
         found = self.past.find(key, version)
         if found is None or found.removed:
             return 0
-        made = self.hold(key, found.size, found.stored_by)
+        made = self.hold(key, found.size, found.author)
         self._note(Level.INFO, f"restored {key}", self._first_up())
         return made
 
@@ -423,7 +431,7 @@ class GeneratedCluster:
         entry = entry_of(key, self._serial, size_bytes, self.wall_s + self.now, len(holders), via)
         self.keys[key] = GeneratedKey(entry, holders)
         self.past.add(entry)
-        self._events.append(events.KeyStored(entry))
+        self._events += [events.KeyStored(entry), self.past.newest()]
         return self._serial
 
     def _report(self, transfer, state, error=""):

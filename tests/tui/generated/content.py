@@ -114,11 +114,11 @@ def acknowledged(transfer, nodes):
     return durable, replicated, found if chunks else {}
 
 
-def entry_of(key, version, size, stored_s, copies=-1, stored_by="", *, removed=False):
+def entry_of(key, version, size, stored_s, copies=-1, author="", *, removed=False):
     """Return the `KeyEntry` for one version of a key."""
     chunks = 0 if removed else size // CHUNK_BYTES + 1
     stored_ms = round(stored_s * 1000)
-    return KeyEntry(key, version, size, 0, 0, stored_ms, chunks, removed, stored_by=stored_by, copies=copies)
+    return KeyEntry(key, version, size, stored_ms * 10**6, 0, stored_ms, chunks, removed, copies=copies, author=author)
 
 
 def generate_keys(rng, count, nodes, wall_s):

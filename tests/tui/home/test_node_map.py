@@ -130,7 +130,7 @@ async def test_cards_are_clicked_and_files_are_marked_retrieved_and_opened_on_th
         await drive.press("escape", "a")
         assert len(drive.app.screen_stack) == 1, "a key for nodes does nothing while a file is selected"
         await drive.press("enter")
-        assert (drive.app.view_name, drive.app.pane.main_table().cursor_id) == ("keys", newest[2])
+        await drive.sees(f"History of {newest[2]}")
 
 
 @pytest.mark.parametrize("view", ["1", "2"])

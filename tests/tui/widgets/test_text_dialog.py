@@ -57,14 +57,14 @@ async def test_the_start_of_a_text_comes_back_even_if_its_end_is_not_text():
 
 
 VERSIONS = (
-    version_of(18_429_384_721, 30, 3000.0, "a" * 64),
+    version_of(18_429_384_721, 30, 3000.0, "n1"),
     version_of(6, 20, 2000.0, removed=True),
     version_of(4, 10, 1000.0),
 )
 
 
 def dialog_of() -> VersionsDialog:
-    return VersionsDialog("a/\x1b[2Jb", VERSIONS, {"a" * 64: "n1"}, UNICODE)
+    return VersionsDialog("a/\x1b[2Jb", VERSIONS, UNICODE)
 
 
 async def test_versions_are_listed_without_control_characters_in_the_name():
