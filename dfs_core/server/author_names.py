@@ -22,12 +22,23 @@ class AuthorNames:
         self._context = context
         self._applier = applier
         self._members = members
+        self._cache: tuple[int, dict[bytes, str]] = (-1, {})  # with the count of changes for which it is valid
 
     def name_of(self, author: bytes) -> str:
         """Return the name for a version's `stored_by`, or "" if that is empty. May be called from any thread."""
-        if name := self._applier.author_names.get(author):
-            return name
-        return self._members.label(NodeId(author)) if author else ""  # the table is missing, or a moment behind
+        valid_for, names = self._cache
+        if valid_for != (changes := self._context.changes.count):
+            self._cache = changes, (names := {})
+        if author not in names:
+            names[author] = self._look_up(author) if author else ""
+        return names[author]
+
+    def _look_up(self, author: bytes) -> str:
+        """Prefer a member's present name, because the table follows a moment later, and older clusters have none."""
+        node, recorded = NodeId(author), self._applier.author_names.get(author, "")
+        member = self._context.members.member(node)
+        present = self._name_to_record(member) if member else ""
+        return present or recorded or node.short
 
     def unrecorded(self) -> list[NameAuthor]:
         """Return a command for each member whose present name the table lacks."""
@@ -37,15 +48,16 @@ class AuthorNames:
         commands = []
         for member in self._context.members.layout.members:
             author = member.node.digest
-            is_final = author in recorded and not member.listed
-            name = "" if is_final or member.role == "vault" else self._name_to_record(member)
+            name = self._name_to_record(member)
             if name and name != recorded.get(author):
                 commands.append(NameAuthor(self._context.token(16), author, name))
         return commands
 
     def _name_to_record(self, member: Member) -> str:
-        """Return the member's name as an author, or "" if this node has not learned its name."""
+        """Return the member's name as an author, or "" if it needs none, has its final one, or has announced none."""
         node = member.node
+        if member.role == "vault" or (not member.listed and node.digest in self._applier.author_names):
+            return ""
         name = self._members.label(node) if member.listed else self._members.labels_among([node])[str(node)]
         if name == node.short:
             return ""

@@ -191,9 +191,9 @@ class NameRegistry:
     def _by_short(self) -> dict[str, str]:
         revision = self._members.revision if self._members else 0
         if self._labels_revision != revision:
+            self._labels_revision = revision  # first, so that a name which arrives while a thread is here resets it
             labels = labels_of({node: self._name(node) for node in self._listed()})
             self._labels = {node.short: label for node, label in labels.items()}
-            self._labels_revision = revision
         return self._labels
 
     def _labelled(self) -> list[tuple[str, str]]:

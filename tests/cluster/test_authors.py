@@ -78,7 +78,6 @@ async def test_each_change_names_its_operator_its_access_key_or_its_node(own_wor
     await world.client.rename_node(str(world.node.node_id), "desk")
     await world.client.create_access("anna", all_buckets=True)
     await gateway_host.gather()
-    await advance(2)
     senders = {"laptop": (laptop, ""), "desk": (world.client, ""), "anna": (gateway_host, "anna")}
     for number, (name, change) in enumerate(CHANGES.items()):
         for author, (client, key) in senders.items():
@@ -101,7 +100,6 @@ async def test_a_machine_cannot_pass_for_an_access_key_or_another_machine(own_wo
     await world.client.create_access("anna", all_buckets=True)
     for place, name in enumerate(("anna", "twin", "twin")):
         await (await world.operator(name, folder=str(place))).store("file", b"x")
-    await advance(2)
     found = await authors(world.client, "file")
     assert [name[:5] for name in found] == ["anna-", "twin-", "twin-"] and len(set(found)) == 3
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from dfs_core.local import folder_service
-from tests.support.virtual_time import advance_until, virtual_time
+from tests.support.virtual_time import advance, advance_until, virtual_time
 from tests.world import World
 
 from .command import session
@@ -54,7 +54,9 @@ async def surroundings(place):
         chdir(place / "work"),
     ):
         async with World.running(place) as world:
+            await advance(2)  # each name takes a log entry, and some commands print log indexes
             await world.client.rename_node(str(world.node.node_id), "home")
+            await advance(2)
             await advance_until(world.client.health, lambda health: health.state == "HEALTHY")  # the first report
             yield world
 
