@@ -29,7 +29,7 @@ from dfs_core.encoding.space_messages import AnswerForClient, FreeSpace, Measure
 from dfs_core.encoding.trash_messages import ListDeleted, PlanRemoval
 from dfs_core.errors import NotAllowed
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.files.request_author import author_of
+from dfs_core.server.request_author import author_of
 from dfs_core.transport.exchange import Exchange
 
 FORWARDED = (

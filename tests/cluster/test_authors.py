@@ -63,7 +63,8 @@ async def authors_of_change(world, change, client: Client, folder: str, access_k
     before = (await world.client.page_history(f"{folder}/gone/b")).entries[0].version
 
     async def act() -> None:
-        act_for(access_key)
+        if access_key:
+            act_for(access_key)
         await change(client, folder)
 
     await asyncio.create_task(act())

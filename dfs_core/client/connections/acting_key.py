@@ -7,12 +7,17 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 
+from dfs_core.model.history.authors import ANYONE
+
 _name: ContextVar[str] = ContextVar("acting_key", default="")
 
 
 def act_for(access_key: str) -> None:
-    """Name the access key with this name as the author of all further changes of the current task."""
-    _name.set(access_key)
+    """Name the access key with this name as the author of all further changes of the current task.
+
+    An empty name stands for an unsigned request.
+    """
+    _name.set(access_key or ANYONE)
 
 
 def acting_key() -> str:

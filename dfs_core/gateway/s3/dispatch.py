@@ -30,7 +30,6 @@ from dfs_core.gateway.s3.quotas import EarlyQuotaCheck, disclose
 from dfs_core.gateway.s3.rclone_md5 import RcloneMd5s
 from dfs_core.gateway.s3.request import Operation, S3Request, S3Response, access_denied
 from dfs_core.gateway.s3.request_object_scope import Scope, scope_of, scoped_client, set_scope
-from dfs_core.model.history.authors import ANYONE
 
 _MINIO_HEADERS = ("x-minio-force-delete", "x-minio-extract")  # MinIO: recursive delete; read inside zip files
 _FROM_CACHE = ("", "delete", "location", "uploads", "versions")  # subresources that may use a cached bucket
@@ -119,7 +118,7 @@ class S3Dispatcher:
 
     async def execute(self, request: S3Request) -> S3Response:
         """Authorize and execute a request. Raises S3Error if it is denied, is not supported, or fails."""
-        act_for(request.access.name or ANYONE)
+        act_for(request.access.name)
         subresource, method = request.subresource, request.method
         if unsupported := [name for name in _MINIO_HEADERS if request.headers.get(name, "").lower() == "true"]:
             raise not_implemented(unsupported[0])

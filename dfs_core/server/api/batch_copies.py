@@ -22,7 +22,7 @@ from dfs_core.replication.files.version_operations import copy_request
 from dfs_core.server.dispatch import answers
 from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.server.files.key_lookup import Lookup
-from dfs_core.server.files.request_author import author_of
+from dfs_core.server.request_author import author_of
 from dfs_core.transport.exchange import Exchange
 
 

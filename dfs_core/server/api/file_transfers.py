@@ -90,10 +90,10 @@ from dfs_core.server.dispatch import answers
 from dfs_core.server.files.delta_downloads import DeltaTarget, encode_batch
 from dfs_core.server.files.key_describer import KeyDescriber
 from dfs_core.server.files.key_lookup import Lookup
-from dfs_core.server.files.request_author import author_of
 from dfs_core.server.files.transfer_places import TransferPlaces
 from dfs_core.server.files.upload_receipts import Receipts
 from dfs_core.server.files.version_admission import VersionAdmission
+from dfs_core.server.request_author import author_of
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.fd_passing import OFFSET_BYTES, TOKEN_BYTES, PassedFile, PassedFiles
 from dfs_core.transport.link import Link

@@ -26,8 +26,8 @@ from dfs_core.server.catching_up import catch_up_or_fail
 from dfs_core.server.dispatch import answers
 from dfs_core.server.files.bucket_renames import BucketRenames
 from dfs_core.server.files.bucket_settings import BucketSettings
-from dfs_core.server.files.request_author import author_of
 from dfs_core.server.files.unfinished_moves import MOVES_MAX, move_id
+from dfs_core.server.request_author import author_of
 from dfs_core.server.space.copy_space import CopySpace
 from dfs_core.server.space.quota_moves import QuotaMoves
 from dfs_core.transport.exchange import Exchange

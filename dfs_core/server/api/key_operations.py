@@ -39,7 +39,7 @@ from dfs_core.server.files.bucket_renames import BucketRenames
 from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.server.files.key_describer import KeyDescriber
 from dfs_core.server.files.key_lookup import Lookup
-from dfs_core.server.files.request_author import author_of
+from dfs_core.server.request_author import author_of
 from dfs_core.transport.exchange import Exchange
 
 RETRY_WINDOW_S = 600  # a client retries an unanswered request for a few minutes at most

@@ -30,7 +30,7 @@ from dfs_core.server.files.bucket_renames import BucketRenames
 from dfs_core.server.files.bucket_settings import BucketSettings
 from dfs_core.server.files.key_lookup import Lookup
 from dfs_core.server.files.object_lock import ObjectLockApi
-from dfs_core.server.files.request_author import author_of
+from dfs_core.server.request_author import author_of
 from dfs_core.transport.exchange import Exchange
 
 

@@ -20,9 +20,9 @@ from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.members.member import require_permission
 from dfs_core.replication.log.member_list import MemberList
-from dfs_core.server.files.request_author import names_access_key
 from dfs_core.server.folder_limits.gate import FolderGate
 from dfs_core.server.node_info import NodeInfo
+from dfs_core.server.request_author import names_access_key
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.saved_document import SavedDocument
 from dfs_core.transport.exchange import Exchange
