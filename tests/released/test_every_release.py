@@ -15,7 +15,7 @@ import pytest
 
 from dfs_core.client import SyncClient
 from dfs_core.local import LocalCluster
-from dfs_core.model.copies.layout import FEATURE_LEVEL
+from dfs_core.model.copies.layout import BASE_LEVEL, FEATURE_LEVEL
 from dfs_core.reader import read_dfs
 from tests.reader.stored_cluster import files_in
 from tests.support.cli import Cli, draw_base_port
@@ -152,7 +152,7 @@ def test_a_killed_cluster_with_a_lagging_node_is_upgraded(killed):
         for name in ("n3", "n2"):
             asyncio.run(cluster.start(name))
         of_n3 = stack.enter_context(SyncClient.connect(cluster.node("n3").control))
-        eventually_sync(lambda: catalog_state(cluster.node("n3").data_dir).level == FEATURE_LEVEL)
+        eventually_sync(lambda: catalog_state(cluster.node("n3").data_dir).level == BASE_LEVEL)
         asyncio.run(cluster.start("n1"))
         stack.enter_context(node_running(Cli(home), home / "vault", listen=killed.vault_address))
         asyncio.run(cluster.wait_ready())
