@@ -21,6 +21,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from os.path import commonprefix
 
 from dfs_core.catalog.apply_context import ApplyContext, CopiesLowered, require, require_level, require_valid
 from dfs_core.catalog.moves import Moves
@@ -30,7 +31,7 @@ from dfs_core.encoding.commands import ManifestPage, Outcome, Recount, SetCopies
 from dfs_core.errors import Refused
 from dfs_core.limits import COPIES_DEFAULT, COPIES_MAX, PAGE_CHUNKS_MAX
 from dfs_core.model.copies.layout import LEVEL_FOLDER_COPIES, LEVEL_MOVES, LEVEL_QUORUM_AFTER_PURGE
-from dfs_core.model.ids import UPLOADS, check_key, shared_length, split_addresses
+from dfs_core.model.ids import UPLOADS, check_key, split_addresses
 
 AFTER_SLASH = "0"  # the character after "/": `folder` + AFTER_SLASH sorts after all keys in the folder
 MOVED_INTO = "/"  # precedes the path of a row in `recount` that visits the moves into a folder; no key starts with it
@@ -180,7 +181,8 @@ def copies_for(execute: Callable[[str, tuple[str]], Cursor], key: str) -> int:
         if f"{key}/".startswith(f"{path}/"):
             return int(copies)
         # A folder above `key` that has a number sorts before `path`, so `path` begins with its name too.
-        key = key[: max(key.rfind("/", 0, shared_length(key, path) + 1), 0)]
+        shared = commonprefix((key, path))  # noqa: RUF071 - the result is cut at a slash
+        key = key[: max(key.rfind("/", 0, len(shared) + 1), 0)]
     return 0
 
 

@@ -137,12 +137,6 @@ def check_key(text: str) -> str:
     return text
 
 
-def shared_length(one: str, other: str) -> int:
-    """Return the number of characters with which both keys begin."""
-    differing = (at for at, (mine, theirs) in enumerate(zip(one, other, strict=False)) if mine != theirs)
-    return next(differing, min(len(one), len(other)))
-
-
 def is_hidden(key: str) -> bool:
     """Return whether `key` is a part of an unfinished multipart upload, which listings hide."""
     return key.startswith(UPLOADS)

@@ -27,7 +27,6 @@ from dfs_core.client.connections import connection
 from dfs_core.client.connections.paged_listing import pages_before
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.transfers.upload import new_upload_id
-from dfs_core.encoding.commands import RaiseLevel
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.encoding.delta_messages import FindBases
 from dfs_core.gateway.s3 import key_mapping
@@ -385,7 +384,7 @@ async def measure_histories(meter, folder, length):
     costs = {}
     async with World.running(folder) as world, Household.serving(world) as home:
         full = world.node.full
-        await full.writer.consensus.propose(RaiseLevel(bytes(16), FEATURE_LEVEL, full.catalog.layout().revision))
+        await advance_until(full.catalog.level, lambda level: level == FEATURE_LEVEL)
         cases = [Case(home, shape) for shape in SHAPES]
         for case in cases:
             await case.begin()

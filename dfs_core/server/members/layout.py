@@ -107,7 +107,7 @@ class LayoutApi:
         self._last_shares: _Shares | None = None
 
     @answers(GetLayout)
-    async def _get(self, exchange: Exchange, _: GetLayout) -> None:
+    async def _get(self, exchange: Exchange, _request: GetLayout) -> None:
         stale = not await self._consensus.catch_up()
         layout = await asyncio.to_thread(self._catalog.layout)
         _, placed_bytes, stored_bytes = await self._shares(layout)
