@@ -12,7 +12,7 @@ from dfs_core.problems.cluster_kinds import SNAPSHOT_STUCK
 from dfs_core.problems.kinds import kind_of
 from dfs_core.problems.problem import Problem, condensed
 from dfs_core.problems.wordings import snapshot_lag, stuck_snapshot
-from dfs_core.util.format import format_duration, format_size, short_id
+from dfs_core.util.format import folder_list, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
     from dfs_core.client import NodeStatus
@@ -23,6 +23,9 @@ def report_cluster(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[
     of_files = [each for each in problems if each.in_health and kind_of(each).check == "files"]
     yield passed("node", f"{status.name}, {status.role}, running for {format_duration(status.up_s)}")
     yield _files(status, of_files)
+    if status.limited_to:  # the rest of the status is empty
+        yield passed("folders", f"this operator is limited to {folder_list(status.limited_to)}")
+        return
     yield from _disks(status)
     yield from _snapshots(status, problems)
     failed_checks = {kind_of(each).check for each in problems}
@@ -34,7 +37,9 @@ def report_cluster(status: NodeStatus, settings: Mapping[str, int]) -> Iterator[
 def _files(status: NodeStatus, problems: list[Problem]) -> Finding:
     """Return the one line for the health state, which scripts look for."""
     steps = [each.remedy.text for each in problems if each.remedy.text]
-    if status.under_chunks and status.role == "full":
+    if status.limited_to and status.health != "HEALTHY":
+        steps.append("the cluster's owner sees why")
+    elif status.under_chunks and status.role == "full":
         steps.append(SEE_HEALTH_ITEMS())
     text = "; ".join((status.health, *(each.statement for each in problems)))
     advice = "; ".join(dict.fromkeys(steps))

@@ -8,7 +8,8 @@ Every CLI command imports this module, so messages that short commands do not ne
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Mapping
+from typing import Any, ClassVar
 
 import msgspec
 
@@ -39,12 +40,13 @@ class KeyEntry(msgspec.Struct, frozen=True):
     chunks: int
     removed: bool = False
     hash: str = ""
-    stored_by: str = ""  # node id in hex
+    stored_by: str = ""  # id of the author in hex: an operator, an access key, or the node of a local program
     copies: int = 0  # copies of its least replicated chunk; -1 if unknown
     attributes: dict[str, str] = {}  # set only if `hash` is set
     log_ms: int = -1  # log time at which it was stored; -1 if unknown
     renamed_from: str = ""  # in a history: the key from which a move brought this version
     renamed_to: str = ""  # in a history or a listing of removed keys: the current key of the file that moved away
+    author: str = ""  # name of the author; empty if unknown
 
 
 class FileStored(Message, frozen=True, tag="file_stored"):
@@ -73,6 +75,8 @@ class StoreFile(ClientRequest, frozen=True, tag="store_file"):
     `lent` is the token of a passed file descriptor (`transport/fd_passing.py`). The node then reads the first `size`
     bytes itself and reports progress with `FileMoved`. The stream is empty, and its end confirms that the file did not
     change while it was read.
+
+    With `access_key`, a gateway names the access key that is the author. Such a request needs the permission `manage`.
     """
 
     key: str
@@ -82,6 +86,7 @@ class StoreFile(ClientRequest, frozen=True, tag="store_file"):
     mode: int
     min_copies: int = 0
     lent: bytes = b""
+    access_key: str = ""
     reply = FileStored
     right = "store"
 
@@ -143,6 +148,7 @@ class SmallFile(msgspec.Struct, frozen=True):
     content: bytes
     expects: int = -1
     attributes: dict[str, str] = {}
+    access_key: str = ""  # as in `StoreFile`
 
 
 class SmallFileOutcome(msgspec.Struct, frozen=True):
@@ -286,6 +292,7 @@ class ComposeFile(ClientRequest, frozen=True, tag="compose_file"):
     attributes: dict[str, str] = msgspec.field(default_factory=dict)
     hash: bytes = b""
     lock: VersionLock | None = None
+    access_key: str = ""  # as in `StoreFile`
     reply = FileStored
     right = "store"
 
@@ -443,7 +450,7 @@ class StatKey(ClientRequest, frozen=True, tag="stat_key"):
 
 
 class VersionPage(Message, frozen=True, tag="version_page"):
-    """One page of a key's versions, including tombstones, newest first.
+    """One page of versions, including tombstones, newest first.
 
     `before` is where the next page begins, and is 0 on the last page.
     """
@@ -472,6 +479,21 @@ class GetHistory(ClientRequest, frozen=True, tag="get_history"):
     right = "read"
 
 
+class ListNewest(ClientRequest, frozen=True, tag="list_newest"):
+    """A request for the newest changes of all files, limited to those older than version `before` if that is set.
+
+    A change is a version, a deletion, or a rename, which is one entry with `renamed_from`. With `current`, only the
+    current versions are listed. A page may be short or empty although more follow.
+    """
+
+    before: int = 0
+    limit: int = 100
+    current: bool = False
+    reply = VersionPage
+    right = "read"
+    protocol = 20
+
+
 class KeysRemoved(Message, frozen=True, tag="keys_removed"):
     """The result of removing keys: those that were `removed`, and those that did not exist (`missing`).
 
@@ -498,6 +520,7 @@ class RemoveKeys(ClientRequest, frozen=True, tag="remove_keys"):
     prefix: bool = False
     purge: bool = False
     up_to: int = 0
+    access_key: str = ""  # as in `StoreFile`
     reply = KeysRemoved
     right = "store"
 
@@ -514,6 +537,7 @@ class CopyKey(ClientRequest, frozen=True, tag="copy_key"):
     version: int = 0
     id: bytes = b""
     expects: int = -1
+    access_key: str = ""  # as in `StoreFile`
     reply = FileStored
     right = "store"
 
@@ -785,6 +809,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     lock_obstacles: list[LockObstacle] | None = None  # [] if it qualifies; None from a vault, and from 0.17.0
     shared_address: SharedAddress = SharedAddress()  # empty from a vault
     cluster_lock: ClusterLock = ClusterLock()  # "none" from a vault
+    limited_to: list[str] = []  # the folders of the operator that has asked, if it is limited; empty from a vault
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):
@@ -807,6 +832,7 @@ class OperatorStatus(msgspec.Struct, frozen=True):
     invited_by: str
     seen_s: float
     too_old: bool = False  # its release is too old to connect
+    folders: list[str] = []  # those to which it is limited; empty if it may use all, or if a vault responds
 
 
 class PeersListed(Message, frozen=True, tag="peers_listed"):
@@ -852,8 +878,20 @@ class Invite(Message, frozen=True, tag="invite"):
     expires_s: float = 3600.0
     addresses: bool = True  # False gives a shorter invitation, for a machine on the same local network
     can: str = ""  # an operator's permission: read, store or manage; empty means manage
+    folders: list[str] = []  # limits an operator with read or store to these folders
     reply = Invited
+    field_protocols: ClassVar[Mapping[str, int]] = {"folders": 20}
     senders = CLIENTS | RECOVERY
+
+
+class AddOperatorFolders(ClientRequest, frozen=True, tag="add_operator_folders"):
+    """A request to let an operator that is limited to folders use these too. `operator` is its name or id."""
+
+    operator: str
+    folders: list[str]
+    reply = Done
+    idempotent = True
+    protocol = 20
 
 
 class RemoveMember(ClientRequest, frozen=True, tag="remove_member"):

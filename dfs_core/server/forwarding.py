@@ -19,6 +19,7 @@ from dfs_core.encoding.control_messages import (
     GetHistory,
     ListKeys,
     ListLevel,
+    ListNewest,
     RemoveKeys,
     StatKey,
 )
@@ -28,6 +29,7 @@ from dfs_core.encoding.space_messages import AnswerForClient, FreeSpace, Measure
 from dfs_core.encoding.trash_messages import ListDeleted, PlanRemoval
 from dfs_core.errors import NotAllowed
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.request_author import author_of
 from dfs_core.transport.exchange import Exchange
 
 FORWARDED = (
@@ -35,6 +37,7 @@ FORWARDED = (
     ListLevel,
     FindKeys,
     GetHistory,
+    ListNewest,
     ListDeleted,
     StatKey,
     FindFiles,
@@ -67,10 +70,10 @@ class Forwarding:
             return True
         if not isinstance(request, FORWARDED) or not self._is_stalled() or not self._may_do_everything(exchange):
             return False
-        if (leader := consensus.leader) is None or consensus.leads or not peers.is_linked(leader):
+        if (leader := consensus.leader) is None or consensus.leads or not peers.supports(leader, type(request)):
             return False
         # It declares no reply, because it gets that of the request inside it.
-        packed = cast("RequestFor[Message]", AnswerForClient(_CODEC.encode(request)))
+        packed = cast("RequestFor[Message]", AnswerForClient(_CODEC.encode(request), author_of(exchange)))
         await exchange.respond(await peers.call(leader, packed, timeout_s=TIMEOUT_S))
         return True
 

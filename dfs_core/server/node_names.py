@@ -191,9 +191,9 @@ class NameRegistry:
     def _by_short(self) -> dict[str, str]:
         revision = self._members.revision if self._members else 0
         if self._labels_revision != revision:
+            self._labels_revision = revision  # first, so that a name which arrives while a thread is here resets it
             labels = labels_of({node: self._name(node) for node in self._listed()})
             self._labels = {node.short: label for node, label in labels.items()}
-            self._labels_revision = revision
         return self._labels
 
     def _labelled(self) -> list[tuple[str, str]]:
@@ -225,6 +225,7 @@ class NamesApi:
         """`broadcast(record)` sends a name record to all peers."""
         self._peers = context.peers
         self._events = context.events
+        self._changes = context.changes
         self._identity = identity
         self._names = names
         self._state = state
@@ -265,6 +266,7 @@ class NamesApi:
         await asyncio.to_thread(choose_name, self._state, name, self._configured)
         self._names.sign_own(self._identity, name, self._boot)
         self._broadcast(self._names.own)
+        self._changes.notify()  # a leader then records the name in the catalog
         self._events.record("info", f"{before} was renamed to {name}")
 
 

@@ -99,6 +99,7 @@ class NodeLink:
         self._retries_stopped = asyncio.Event()
         self._has_history = False  # the first watch also fetches the events from before the dashboard started
         self._dropped_noted_at = float("-inf")
+        self._limited_to: list[str] = []
         self._dial = dial or (lambda: Client.connect(self.control, timeout_s=DIAL_S))
 
     async def run(self) -> None:
@@ -190,7 +191,8 @@ class NodeLink:
                     self._emit(Noted(Level.INFO, text, self.name, message.at_ms / 1000, news=""))
 
     async def _watch(self, client: Client) -> None:
-        events = client.watch(WATCH_S, QUIET_S, recorded=not self._has_history, jobs=True)
+        sees_all = not client.is_limited  # the event log, jobs, workers and alerts may name any file
+        events = client.watch(WATCH_S, QUIET_S, recorded=sees_all and not self._has_history, jobs=sees_all)
         missed = True  # worker changes may have been missed before the first event, or when events were dropped
         try:
             while True:
@@ -201,7 +203,7 @@ class NodeLink:
                 if self.client is None:
                     self._open(client)
                 self._handle_event(event)
-                if missed or isinstance(event, EventsDropped):
+                if sees_all and (missed or isinstance(event, EventsDropped)):
                     await self._fetch_workers(client)
                     await self._fetch_alerts(client)
                     missed = False
@@ -226,6 +228,9 @@ class NodeLink:
             case StatusReported(status=status):
                 self._emit(NodeReported(self.name, with_names(status, self._resolve_names), event.traffic))
                 self.has_catalog, self.leads = status.role != "vault", status.leader == status.node
+                if self._limited_to and self._limited_to != status.limited_to:
+                    self._events_dropped()  # no event has announced the files of an added folder
+                self._limited_to = status.limited_to
                 if self.has_leader != bool(status.leader):
                     self.has_leader = bool(status.leader)
                     self._nodes_changed()

@@ -10,7 +10,7 @@ from dfs_tui.files.folder_rows import PARENT as PARENT
 from dfs_tui.files.folder_rows import Level, LevelRows, RowTotals, Totals
 from dfs_tui.files.key_index import KeyEntryTable
 from dfs_tui.files.lazy_order import sorted_by
-from dfs_tui.files.render import CHANGED_COLUMN
+from dfs_tui.files.render import MODIFIED_COLUMN
 from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
 from dfs_tui.files.target_copies_lookup import TargetCopiesLookup
 from dfs_tui.widgets import charts
@@ -25,7 +25,7 @@ _DESCENDING_COLUMNS = ("size", "keys", "age")  # unless the order is reversed, t
 _AGGREGATES: dict[str, tuple[Callable[[Iterable[int]], int], str]] = {
     "size": (sum, "size"),
     "copies": (min, "copies"),
-    "age": (max, "stored_ms"),
+    "age": (max, "mtime_ns"),
 }
 
 
@@ -92,15 +92,15 @@ class FolderList:
     def _update_rows(self, index: KeyIndex, order: Order) -> None:
         # New counts of copies arrive often, and affect the rows only if they are sorted by copies.
         file_changes = index.changes if order.column == "copies" else index.key_changes
-        basis = (index, file_changes, index.folders.changes, self.path, order)
+        basis = (index, file_changes, index.folder_changes, self.path, order)
         if basis == self._rows_basis:
             return
         self._rows_basis = basis
         with index.computing():  # only measures the time
             level = Level(index.entries, self.path)
             self.all = Totals(len(level.keys), index.entries.aggregate(sum, "size", level.keys))
-            empty_folders = [row for row in index.folders.subfolders(self.path) if not index.entries.below(row)]
-            self._rows = _sorted(level, order, empty_folders)
+            empty_folders = {row for row in index.named_subfolders(self.path) if not index.entries.below(row)}
+            self._rows = _sorted(level, order, sorted(empty_folders))
 
     @property
     def row_count(self) -> int:
@@ -179,12 +179,21 @@ FOLDER_COLUMNS = (
     Column("size", "SIZE", 9, align="right"),
     Column("keys", "FILES", 7, align="right", priority=4),
     Column("copies", "COPIES", 7, priority=1),
-    CHANGED_COLUMN,
+    MODIFIED_COLUMN,
 )
 
 
-def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *, stale: bool, width: int = 0) -> Row:
-    """Return the cells of a file or subfolder in the open folder."""
+def folder_cells(
+    row: str,
+    folders: FolderList,
+    wall_s: float,
+    glyphs: Glyphs,
+    *,
+    stale: bool,
+    width: int = 0,
+    has_totals: bool = True,
+) -> Row:
+    """Return the cells of a file or subfolder in the open folder. Without `has_totals`, its figures are left out."""
     if row == PARENT:
         return {"key": cell("../", "dim")}
     totals = folders.totals[row]
@@ -195,6 +204,8 @@ def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *
         name = fmt.clip_middle(name, width - len(slash), glyphs.ellipsis)
     # The cell "=key" is not drawn; it has the whole text, for filters.
     name_cells = {"key": cell(name + slash, "dim" if stale else tone_of(row)), "=key": cell(fmt.printable(row))}
+    if not has_totals:
+        return {**name_cells, "size": cell(glyphs.ellipsis, "dim")}
     if not totals.keys:
         return {**name_cells, "size": cell("empty", "dim")}
     return {
@@ -202,7 +213,7 @@ def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *
         "size": cell(fmt.size(totals.size_bytes), "dim" if stale else ""),
         "keys": cell(fmt.count(totals.keys) if is_folder else "", "dim"),
         "copies": _copies_cell(totals, glyphs, stale=stale),
-        "age": cell(fmt.age(wall_s - totals.stored_s), "dim"),
+        "age": cell(fmt.age(wall_s - totals.modified_s), "dim"),
     }
 
 
@@ -213,25 +224,30 @@ def _copies_cell(totals: Totals, glyphs: Glyphs, *, stale: bool) -> Cell:
 
 
 def folder_summary(
-    row: str, folders: FolderList, glyphs: Glyphs, *, stale: bool, working_key: Callable[[str], str]
+    row: str, index: KeyIndex, folders: FolderList, glyphs: Glyphs, *, stale: bool, working_key: Callable[[str], str]
 ) -> list[Cell]:
     """Return the lines below the preview of the folder `row`: its number of files, size, newest file and copies."""
     totals = folders.totals[row]
     targets = folders.target_copies
     share = fmt.percent(totals.size_bytes, folders.all.size_bytes, ended=totals.keys == folders.all.keys)
     where = f"of {fmt.printable(leaf_of(folders.path))}/" if folders.path else "of all"
+    of_open_folder = f"  {share} {where}" if index.has_totals(folders.path) else ""
     figures: list[Cell] = [
         (("files   ", "dim"), (fmt.count(totals.keys), "")),
-        (("size    ", "dim"), (fmt.size(totals.size_bytes), ""), (f"  {share} {where}", "dim")),
-        (("changed ", "dim"), (fmt.when(totals.stored_s), "")),
+        (("size    ", "dim"), (fmt.size(totals.size_bytes), ""), (of_open_folder, "dim")),
+        (("newest  ", "dim"), (fmt.when(totals.modified_s), "")),
         (("copies  ", "dim"), *_copies_cell(totals, glyphs, stale=stale)),
     ]
+    if not index.has_totals(row):
+        figures = [(("files   ", "dim"), ("still being listed", "dim"))]
+    elif not totals.keys:
+        figures = []
     hints: Cell = (("enter", "accent"), (" open", "dim"))
     for action, label in (("retrieve", "retrieve"), ("file_actions", "actions")):
         if key := working_key(action):
             hints += ((f"  {key}", "accent"), (f" {label}", "dim"))
     return [
-        *(figures if totals.keys else []),
+        *figures,
         (("target  ", "dim"), (str(targets.of(row)), ""), (f"  {fmt.printable(targets.reason(row))}", "dim")),
         hints,
     ]

@@ -134,7 +134,10 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         ),
         "removed": "whether this version is a tombstone, which marks the key as removed",
         "hash": "BLAKE3 hash of the file in hex; empty for `find` and `history`",
-        "stored_by": "id of the node that stored the version",
+        "stored_by": (
+            "id of the author: an operator, an access key, or the node of a local program; empty for a tombstone that"
+            " is older than the upgrade to 0.18.0"
+        ),
         "copies": "the lowest number of copies that any chunk of the file has; -1 if the copies were not counted",
         "attributes": "names and values that a program stored with the version; empty in listings",
         "log_ms": (
@@ -144,6 +147,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "in `history`, the file's previous key if this version was created by a rename; otherwise empty"
         ),
         "renamed_to": "in `history`, the file's current key if the file was renamed away from `key`; otherwise empty",
+        "author": "name of the author; empty if it is not known",
     },
     FolderTotal: {
         "folder": "the folder, ending in a slash; empty for the whole cluster",
@@ -183,6 +187,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "size": "size of the file, or total size of the folder's deleted files",
         "files": "number of deleted files in the folder; 1 for a file",
         "last": "the file's last version (fields as for `ls`); null for a folder",
+        "deleted_by": "id of the author of that deletion, like `stored_by`",
+        "author": "name of the author of that deletion; empty if it is not known",
     },
     KeyDetail: {
         "entry": "the version (fields as for `ls`)",
@@ -215,6 +221,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "lock_obstacles": "why the cluster lock is not offered (fields in a separate table); null on a vault",
         "shared_address": "as printed by `shared-address --json`; empty on a vault",
         "cluster_lock": "the state of the cluster lock; `none` on a vault",
+        "limited_to": "for an operator that is limited to folders, these folders; it gets most other fields empty",
         "node": "id of the responding node",
         "cluster": "id of the node's cluster",
         "name": "name of the node",
@@ -490,6 +497,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "can": "the operator's permission: `read`, `store` or `manage`",
         "seen_s": "seconds since the operator's last request to any node; -1 if none is known",
         "too_old": "whether the operator's release was too old when it last tried to connect",
+        "folders": "the folders to which the operator is limited; empty if it may use all, and on a vault",
     },
     Invited: {
         "line": "the invitation; keep it secret until it is used",

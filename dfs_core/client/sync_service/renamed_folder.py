@@ -32,6 +32,7 @@ from dfs_core.client.sync_service.state import Question
 from dfs_core.client.sync_service.status_text import deletes_here
 from dfs_core.encoding.control_messages import NodeStatus, UnfinishedMove
 from dfs_core.errors import FileUnusable, InvalidInput
+from dfs_core.model.members.folder_limit import OTHER_FOLDER
 from dfs_core.problems.advice import Explanation
 from dfs_core.util.format import shell_line
 
@@ -68,8 +69,9 @@ class RenameGuard:
             return
         status = await self._client.status()
         may_search = status.keys <= _SMALL_CLUSTER_KEYS or len(lost) >= MASS_DELETION_MIN
+        was_emptied = False
         if self._unfinished_move(status) or await self._may_be_leaving(lost, may_search=may_search):
-            await self._wait_until_quiet()
+            was_emptied = await self._wait_until_quiet()
             status = await self._client.status()
         if move := self._unfinished_move(status):
             raise self._unfinished_error(move)
@@ -77,6 +79,9 @@ class RenameGuard:
             if seen.checkpoint.is_verified:  # later, the versions could not be looked up under their new keys
                 await advance_checkpoint(self._client, await asyncio.to_thread(sync_base.base_id))
             raise FolderRenamed(question)
+        if was_emptied and self._client.is_limited:
+            # The files may have been copied to where it cannot look. The next pass sees the whole deletion, and asks.
+            raise MoveUnfinished(self._folder.path, "is compared again, because most files have left it in the cluster")
 
     async def question(self, sync_base: SyncBase) -> Question | None:
         """Return the question about a rename that the user has not declined, or None."""
@@ -85,6 +90,9 @@ class RenameGuard:
             return None
         text = f"{self._folder.key}/ was renamed to {rename.target}/ in the cluster. Nothing is synced until you answer"
         wish = f"sync it with {rename.target}/ from now on, with the changes made here meanwhile"
+        if rename.target == OTHER_FOLDER:
+            text = f"{self._folder.key}/ was moved out of your folders. Nothing is synced until you answer"
+            wish = "follow it, once the cluster's owner has added its new name to your folders"
         about = await asyncio.to_thread(keys_digest, [key for key in rename.gone if not is_folder_key(key)])
         return Question(
             self._folder.path, text, wish, len(rename.gone), about, renamed_to=rename.target, rename_id=rename.id
@@ -98,6 +106,8 @@ class RenameGuard:
         problem = f"is not synced until the move of {move.source}/ to {move.target}/ has ended"
         command = shell_line(("dfs-core", "mv", "-r", "--", move.source, move.target))
         advice = "" if move.running else f"It was interrupted; to finish it, run: {command}"
+        if advice and move.target == OTHER_FOLDER:
+            advice = "It was interrupted; the cluster's owner can finish it"
         return MoveUnfinished(self._folder.path, Explanation(problem, advice, ". "))
 
     async def _may_be_leaving(self, lost: Sequence[str], *, may_search: bool) -> bool:
@@ -111,11 +121,14 @@ class RenameGuard:
                 return True
         return False
 
-    async def _wait_until_quiet(self) -> None:
-        before, count = None, await self._file_count()
+    async def _wait_until_quiet(self) -> bool:
+        """Wait until the folder loses no more files. Return whether it has lost most of them meanwhile."""
+        first = count = await self._file_count()
+        before = None
         while count and (before is None or count < before):
             await asyncio.sleep(QUIET_S)
             before, count = count, await self._file_count()
+        return 2 * count < first
 
     async def _file_count(self) -> int:
         listing = pages_after(partial(self._client.page_names, f"{self._folder.key}/"))
@@ -129,6 +142,8 @@ async def follow(folder: SyncedFolder, target: str, config_dir: Path | None = No
     """
     async with await connect(folder.reach, folder.cluster) as client:
         cluster, rename = await _current_rename(client, folder)
+    if rename is not None and rename.target == OTHER_FOLDER:
+        raise InvalidInput(f"{folder.key}/ was moved out of your folders: ask the cluster's owner to add its new name")
     if rename is None or rename.target != target:
         raise InvalidInput(f"{folder.key}/ or {target}/ has changed again; nothing was done")
     await asyncio.to_thread(_change_key, folder, cluster, rename, config_dir)

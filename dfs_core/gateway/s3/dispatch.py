@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from dfs_core.client import Client, QuotaExceeded
+from dfs_core.client.connections.acting_key import act_for
 from dfs_core.gateway.s3.acls import PUBLIC_READ, PUBLIC_WRITE, as_private, asks_for_grants, with_acl
 from dfs_core.gateway.s3.authorization import Authorizer
 from dfs_core.gateway.s3.bucket_stubs import BucketStubs
@@ -117,6 +118,7 @@ class S3Dispatcher:
 
     async def execute(self, request: S3Request) -> S3Response:
         """Authorize and execute a request. Raises S3Error if it is denied, is not supported, or fails."""
+        act_for(request.access.name)
         subresource, method = request.subresource, request.method
         if unsupported := [name for name in _MINIO_HEADERS if request.headers.get(name, "").lower() == "true"]:
             raise not_implemented(unsupported[0])

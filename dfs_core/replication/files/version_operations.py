@@ -18,15 +18,18 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
+from operator import itemgetter
 from typing import NamedTuple
 
 import msgspec
 from blake3 import blake3
 
+from dfs_core.catalog import deletion_costs
 from dfs_core.encoding.admin_messages import FileMended
 from dfs_core.encoding.commands import (
     AnyCommand,
     Commit,
+    EndVersion,
     Expire,
     ManifestPage,
     Outcome,
@@ -37,7 +40,7 @@ from dfs_core.encoding.commands import (
 )
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.errors import DfsError, NotFound, Refused
-from dfs_core.limits import ENTRY_COMMANDS_MAX, EXPIRE_VERSIONS_MAX, INLINE_BYTES_MAX, LIST_PAGE_MAX
+from dfs_core.limits import ENTRY_COMMANDS_MAX, INLINE_BYTES_MAX, LIST_PAGE_MAX
 from dfs_core.model.content.compression import make_delta
 from dfs_core.model.content.manifest import ChunkRef, Head, Part, check_parts, encode_page
 from dfs_core.model.history.version_note import GIVEN_UP
@@ -67,7 +70,9 @@ class _PendingPage(NamedTuple):
     recount: Callable[[], Awaitable[int]]
 
 
-def copy_request(source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int) -> WriteRequest:
+def copy_request(
+    source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int, author: bytes
+) -> WriteRequest:
     """Return the request for a copy of `source`. See `FileCopier.copy` for the arguments."""
     version = source.version
     return WriteRequest(
@@ -80,6 +85,7 @@ def copy_request(source: OpenVersion, target: str, version_id: VersionId, *, mov
         attributes=lambda: source.head.attributes,
         source=version,
         moved_from=version.key if move else "",
+        author=author,
     )
 
 
@@ -107,17 +113,24 @@ class FileCopier:
         self._reader, self._writer, self._added_copies, self._admit = reader, writer, added_copies, admit
 
     async def copy(
-        self, source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int = -1
+        self,
+        source: OpenVersion,
+        target: str,
+        version_id: VersionId,
+        *,
+        move: bool,
+        expects: int = -1,
+        author: bytes = b"",
     ) -> FileStored:
         """Commit a new version of the key `target` with the content of `source`.
 
         With `move`, the same log entry removes the source key. `expects` is the version number that `target` must
-        currently have (0 if it must not exist, -1 for no condition).
+        currently have (0 if it must not exist, -1 for no condition). `author` is as in `WriteRequest`.
 
         Raises Refused if the source version no longer exists or, for a move, is no longer current. Other errors are
         those of `FileWriter.store`.
         """
-        request = copy_request(source, target, version_id, move=move, expects=expects)
+        request = copy_request(source, target, version_id, move=move, expects=expects, author=author)
         if not (move and is_hidden(target)):  # that is a conditional deletion
             await self._admit_pages([source])
         return await self._commit(request, source.head, [source], partial(with_source, request))
@@ -326,23 +339,29 @@ class KeyRemover:
             return self._catalog.names_with_history(prefix, after, LIST_PAGE_MAX)
         return [version.key for version in self._catalog.list(prefix, after, LIST_PAGE_MAX)]
 
-    async def remove(self, keys: Sequence[str], *, purge: bool = False, up_to: int = 0) -> tuple[list[str], list[str]]:
+    async def remove(
+        self, keys: Sequence[str], *, purge: bool = False, up_to: int = 0, author: bytes = b""
+    ) -> tuple[list[str], list[str]]:
         """Remove `keys`, and return two lists: the keys that were removed and the keys that did not exist.
 
         Each key is a separate command, although many share a log entry, so some keys may already be removed when an
         error is raised. With `purge`, the whole history is deleted, even for keys that were removed earlier. `up_to`
-        is that of `RemoveKeys`.
+        is that of `RemoveKeys`, and `author` that of `WriteRequest`.
         """
         removed: list[str] = []
         missing: list[str] = []
         parts = [key for key in keys if purge and is_hidden(key)]
         part_chunks = await asyncio.to_thread(self._chunks_of, parts) if parts else {}
         id_ = self._writer.command_id
-        for start in range(0, len(keys), ENTRY_COMMANDS_MAX):
-            part = keys[start : start + ENTRY_COMMANDS_MAX]
+        by = self._writer.stored_by(author)
+        costs = await asyncio.to_thread(self._catalog.purge_costs, keys) if purge else [1] * len(keys)
+        for entry in deletion_costs.entries(costs, ENTRY_COMMANDS_MAX):
+            part = keys[entry]
+            if costs[entry.start] > deletion_costs.ENTRY_COST_MAX:
+                await self._shorten(part[0], up_to)
             wall_ms = int(self._clock.wall() * 1000)
             commands = [
-                PurgePlanned(id_(), key, up_to) if up_to > 0 else Remove(id_(), key, wall_ms, purge) for key in part
+                PurgePlanned(id_(), key, up_to) if up_to > 0 else Remove(id_(), key, wall_ms, purge, by) for key in part
             ]
             for key, outcome in zip(part, await self._writer.consensus.propose_all(commands), strict=True):
                 if outcome.reason not in ("", "missing"):
@@ -351,6 +370,25 @@ class KeyRemover:
         if part_chunks:  # or an aborted multipart upload would leave them for the grace period
             await self._writer.leftovers.released(part_chunks)
         return removed, missing
+
+    async def _shorten(self, key: str, up_to: int) -> None:
+        """Delete the oldest rows of the file at `key` in several log entries, before its purge.
+
+        If that is interrupted, the file is left with a shorter history. A refusal is left to the purge to report.
+        """
+        file = await asyncio.to_thread(self._catalog.stretches, key)
+        rows = sorted(((stretch.key, row.number) for stretch in file for row in stretch.rows), key=itemgetter(1))
+        if not rows or 0 < up_to < rows[-1][1]:
+            return
+        if await asyncio.to_thread(self._catalog.locked, [number for _, number in rows]):
+            return
+        older = [row for row in rows if row[1] < file[0].rows[-1].number]
+        costs = await asyncio.to_thread(self._catalog.deletion_costs, older)
+        for entry in deletion_costs.entries(costs, ENTRY_COMMANDS_MAX):
+            commands = [EndVersion(self._writer.command_id(), *row) for row in older[entry]]
+            outcomes = await self._writer.consensus.propose_all(commands)
+            if any(outcome.reason not in ("", "missing") for outcome in outcomes):
+                return
 
     def _chunks_of(self, keys: Sequence[str]) -> dict[bytes, int]:
         """Return the size by address of each chunk in the current versions of `keys`. Does blocking I/O."""
@@ -436,8 +474,10 @@ class FileRepairer:
         Raises Refused while garbage collection is paused after a forced recovery, until an operator lifts the pause.
         """
         requested = sorted(set(numbers))
-        for start in range(0, len(requested), EXPIRE_VERSIONS_MAX):
-            part = requested[start : start + EXPIRE_VERSIONS_MAX]
+        costs = await asyncio.to_thread(self._catalog.deletion_costs, [(key, number) for number in requested])
+        count_max = deletion_costs.expire_count_max(await asyncio.to_thread(self._catalog.level))
+        for entry in deletion_costs.entries(costs, count_max):
+            part = requested[entry]
             outcome = await self._expire(key, part)
             if outcome.reason == "kept" and await self._is_removed(key):
                 await self._clock.sleep(TOMBSTONE_AGE_S)

@@ -1,6 +1,6 @@
 """The leader's worker that raises the cluster's feature level and sets how many copies belong on vaults.
 
-It also drives the recount of chunk references after a folder's number of copies changes
+It also records the names of members, drives the recount of chunk references after a folder's number of copies changes
 (`catalog/folder_target_copies.py`), and brings a cluster that an older release has created up to date: its placement
 groups, the states of its links, and the derived tables of its catalog.
 """
@@ -8,12 +8,13 @@ groups, the states of its links, and the derived tables of its catalog.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import replace
 
 from dfs_core.catalog.apply import Applier
-from dfs_core.encoding.commands import PlaceGroups, PlaceOnVaults, Recount, Tick, TrackLink
+from dfs_core.encoding.commands import NameAuthor, PlaceGroups, PlaceOnVaults, RaiseLevel, Recount, Tick, TrackLink
 from dfs_core.model.copies.capacity import capacities, estimate_capacity
-from dfs_core.model.copies.layout import Layout
+from dfs_core.model.copies.layout import FEATURE_LEVEL, Layout
 from dfs_core.replication.files.link_reader import LinkReader
 from dfs_core.replication.log.base_level import reach_base_level
 from dfs_core.replication.log.node_context import FullContext
@@ -36,9 +37,13 @@ class FeatureLevelWorker:
 
     name = "level"
 
-    def __init__(self, context: FullContext, applier: Applier, links: LinkReader) -> None:
+    def __init__(
+        self, context: FullContext, applier: Applier, links: LinkReader, names: Callable[[], list[NameAuthor]]
+    ) -> None:
+        """`names()` returns the commands for the members whose names the catalog lacks."""
         self._context, self._consensus, self._applier = context, context.consensus, applier
         self._links = links
+        self._names = names
         self._watch = context.watch(CHECK_INTERVAL_S)
         self.stats = WorkerStats()
 
@@ -51,9 +56,12 @@ class FeatureLevelWorker:
         if not self._consensus.leads:
             return False
         await reach_base_level(self._context, self._applier)
+        if names := self._names():
+            await self._consensus.propose_all(names)
         layout = await asyncio.to_thread(self._context.catalog.layout)
         proposed = (
-            await self._place_groups(layout)
+            self._raise(layout)
+            or await self._place_groups(layout)
             or await self._place_on_vaults(layout)
             or await self._track_link()
             or await self._recount()
@@ -64,6 +72,11 @@ class FeatureLevelWorker:
         outcome = await self._consensus.propose(proposed)
         self.stats.done += not outcome.reason
         return not outcome.reason
+
+    def _raise(self, layout: Layout) -> RaiseLevel | None:
+        if self._applier.level >= FEATURE_LEVEL or self._context.nodes_to_upgrade(layout):
+            return None
+        return RaiseLevel(self._context.token(16), FEATURE_LEVEL, layout.revision)
 
     async def _place_groups(self, layout: Layout) -> PlaceGroups | None:
         """Return the switch to placement groups if the cluster's id asks for them, and little or no data moves."""

@@ -32,6 +32,7 @@ from dfs_core.encoding.control_messages import (
     LevelPage,
     ListKeys,
     ListLevel,
+    ListNewest,
     StatKey,
     VersionPage,
 )
@@ -78,6 +79,7 @@ HeadCache = dict[bytes, ListedHead]
 CACHED_HEADS_MAX = 8192  # an approximate limit, at which the cache takes 8 MiB
 CACHED_HEAD_BYTES_MAX = 512  # larger heads are not cached
 _MEASURED_FOLDER_BYTES = 16  # the size of a measured folder in a message, without its name
+_TREE_FOLDER_BYTES = 80  # the same with its totals
 FOLDERS_MAX = 100_000  # in one reply, since the protocol limits a list or map to 131,072 items
 
 
@@ -247,6 +249,12 @@ class KeyListings:
     @answers(MeasureFolders)
     async def _measure_folders(self, exchange: Exchange, request: MeasureFolders) -> None:
         await self._log.catch_up()
+        if request.depth > 1:
+            tree = await asyncio.to_thread(self._catalog.tree_sizes, request.folder, request.depth, request.at_ms)
+            tree_bytes = sum(len(folder.name.encode()) + _TREE_FOLDER_BYTES for folder in tree)
+            if 0 < len(tree) <= FOLDERS_MAX and tree_bytes <= PAGE_BYTES_MAX:
+                await exchange.respond(FoldersMeasured({}, tree))
+                return
         sizes: dict[str, int] = {}
         with contextlib.suppress(StoreFull):  # sorting very many files needs a temporary file
             sizes = await asyncio.to_thread(self._catalog.physical_folder_sizes, request.folder, request.at_ms)
@@ -289,7 +297,8 @@ class KeyListings:
         if not request.text:
             raise InvalidInput("enter some text to search for; 'dfs-core ls' lists all keys")
         stale = not await self._log.catch_up()
-        query = partial(self._catalog.find, request.text, at_ms=request.at_ms)
+        prefixes = exchange.folder_limit.spellings() if exchange.folder_limit else [""]
+        query = partial(self._catalog.find, request.text, at_ms=request.at_ms, prefixes=prefixes)
         matches = await asyncio.to_thread(_visible_page, query, request.after, request.limit)
         versions, more = _fitting_versions(matches, request.limit, {})
         entries = [self._describer.entry(version) for version in versions]
@@ -317,6 +326,20 @@ class KeyListings:
             entries = [msgspec.structs.replace(entry, key=key) for entry in entries]
         await exchange.respond(VersionPage(entries, versions[-1].number if more else 0, stale))
 
+    @answers(ListNewest)
+    async def _list_newest(self, exchange: Exchange, request: ListNewest) -> None:
+        _check_limit(request.limit)
+        if not 0 <= request.before <= VERSION_MAX:
+            raise InvalidInput("cannot continue the list of changes: `before` must be that of the previous page")
+        stale = not await self._log.catch_up()
+        is_shown = exchange.folder_limit.contains if exchange.folder_limit else bool
+        query = partial(self._catalog.newest_changes, current=request.current, is_shown=is_shown)
+        found, before = await asyncio.to_thread(query, request.before, request.limit)
+        versions, _ = _fitting_versions(found, request.limit, {})
+        if len(versions) < len(found):
+            before = versions[-1].number
+        await exchange.respond(VersionPage([self._describer.entry(version) for version in versions], before, stale))
+
     @answers(ListDeleted)
     async def _list_deleted(self, exchange: Exchange, request: ListDeleted) -> None:
         _check_limit(request.limit)
@@ -330,6 +353,7 @@ class KeyListings:
         rows = self._catalog.deleted(
             prefix, request.before, request.limit, flat=request.flat, by_subfolder=request.by_subfolder
         )
+        authors = self._catalog.authors_of_tombstones(row.number for row, _ in rows)
         entries: list[DeletedEntry] = []
         last_number = 0
         page_bytes = 0
@@ -339,7 +363,9 @@ class KeyListings:
                 return DeletedPage(entries, last_number, stale)
             last_number = row.number
             entry = self._describer.entry(last_version) if last_version else None
-            entries.append(DeletedEntry(row.key, row.deleted_ms, row.size, row.files, entry))
+            by = authors.get(row.number, b"")  # the tombstone may just have been purged
+            name = self._describer.author_name(by)
+            entries.append(DeletedEntry(row.key, row.deleted_ms, row.size, row.files, entry, by.hex(), name))
         more = len(rows) == request.limit
         return DeletedPage(entries, last_number if more else 0, stale)
 

@@ -6,7 +6,7 @@ import { download } from "./downloads.js";
 import { button, iconButton, make } from "./elements.js";
 import { openPreview } from "./preview.js";
 import * as server from "./server.js";
-import { exactTimeText, quoted, sizeText } from "./wording.js";
+import { byText, exactTimeText, quoted, sizeText } from "./wording.js";
 
 /** Return the action for an item {path, version, etag, time}. It replaces only the file with the ETag `current`. */
 const restoringOver = (current) => ({
@@ -34,7 +34,7 @@ export function showVersions(file, mayRestore) {
 
   const downloadOf = (version) => ({ label: "Download this version", icon: "download", run: () => download([version]) });
   const restoreOf = (version) => mayRestore && !version.current && { label: "Restore", icon: "restore", run: () => restore(version) };
-  const detail = (version) => `${version.current ? "Current version" : "Version"} of ${exactTimeText(version.time)}`;
+  const detail = (version) => `${version.current ? "Current version" : "Version"} of ${exactTimeText(version.time)}${byText(version)}`;
   const commands = (version) => [{ ...downloadOf(version), label: "Download" }, restoreOf(version)].filter(Boolean);
 
   function row(version, index, versions) {
@@ -42,7 +42,7 @@ export function showVersions(file, mayRestore) {
     const restoration = restoreOf(version);
     return make("li", {},
       make("button", { class: "plain lines", title: "Preview", onclick },
-        make("span", {}, exactTimeText(version.time)), make("small", {}, sizeText(version.size))),
+        make("span", {}, exactTimeText(version.time)), make("small", {}, sizeText(version.size) + byText(version))),
       iconButton(downloadOf(version)),
       restoration ? button({ ...restoration, icon: undefined }) : version.current && make("span", { class: "badge" }, "Current"));
   }
