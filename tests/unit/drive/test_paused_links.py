@@ -358,7 +358,7 @@ async def test_whoever_may_end_a_link_can_resume_it(world, visitor, dav, box, wh
 async def test_a_paused_link_ends_for_good(world, dav, box, expiring, how):
     story = Story(world, dav, box)
     await story.run(f"put {FILE} shared")
-    link = await new_link(dav, f"{box}/{FILE}", 3 if how == "expiry" else 3600)
+    link = await new_link(dav, f"{box}/{FILE}", 30 if how == "expiry" else 3600)  # the wall clock runs on
     guest = await opened(link, dav)
     await story.run(f"mv {FILE} moved")
     assert f"{box}/{FILE} (paused)" in (await world.run("access", "list", "--links"))[1]
@@ -368,6 +368,8 @@ async def test_a_paused_link_ends_for_good(world, dav, box, expiring, how):
         assert (await world.run("access", "revoke", link["id"]))[0] == 0
     elif how == "purge":
         await story.run("purge moved")
+    else:
+        await advance(30)
     await story.run(f"later; put {FILE} shared; later")
     assert await guest.status("GET", "plan") == 410
     assert (await world.run("access", "revoke", link["id"]))[0] != 0, "its record is deleted"
