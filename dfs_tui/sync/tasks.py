@@ -180,7 +180,7 @@ async def follow(bridge: Bridge, one: FolderWithState) -> None:
     line = f"dfs-core folder resume {operands(folder.key, options=' --accept')}"
     with bridge.track_action(line, folder.path) as action:
         try:
-            await renamed_folder.follow(folder, target)
+            target = await renamed_folder.follow(folder, target)
         except DfsError as error:
             raise SourceError(with_keys(error.explanation)) from error
         await _keep_running(action, f"{tilde(folder.path)} is now synced with {target}/")

@@ -333,7 +333,7 @@ def _follow_if_renamed(name: str) -> bool:
     folders = load_folders()
     synced = folders[find(folders, name)]
     if target := new_name(current_state(synced).questions):
-        run_async(follow(synced, target))
+        target = run_async(follow(synced, target))
         out(f"{printable(tilde(synced.path))} is now synced with {printable(target)}/")
     return bool(target)
 

@@ -135,18 +135,20 @@ class RenameGuard:
         return sum([len(page.names) async for page in listing])
 
 
-async def follow(folder: SyncedFolder, target: str, config_dir: Path | None = None) -> None:
+async def follow(folder: SyncedFolder, target: str, config_dir: Path | None = None) -> str:
     """Sync `folder` with `target`, the new name of its key prefix, from now on. It keeps its options and sync base.
 
+    Returns that name. If `target` is OTHER_FOLDER, the name must since have been added to the operator's folders.
     Raises InvalidInput if `target` is no longer that name, or if this user syncs it already.
     """
     async with await connect(folder.reach, folder.cluster) as client:
         cluster, rename = await _current_rename(client, folder)
     if rename is not None and rename.target == OTHER_FOLDER:
         raise InvalidInput(f"{folder.key}/ was moved out of your folders: ask the cluster's owner to add its new name")
-    if rename is None or rename.target != target:
+    if rename is None or target not in (rename.target, OTHER_FOLDER):
         raise InvalidInput(f"{folder.key}/ or {target}/ has changed again; nothing was done")
     await asyncio.to_thread(_change_key, folder, cluster, rename, config_dir)
+    return rename.target
 
 
 async def _current_rename(client: Client, folder: SyncedFolder) -> tuple[str, Rename | None]:

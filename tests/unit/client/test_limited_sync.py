@@ -3,7 +3,8 @@
 import pytest
 import pytest_asyncio
 
-from dfs_core.client.sync_service.config import NodeTarget
+from dfs_core.client.sync_service.add import examine
+from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder
 from dfs_core.client.sync_service.status_text import summary
 from dfs_core.errors import InvalidInput, NotAllowed
 from tests.support.sync_machines import Machine
@@ -61,7 +62,8 @@ async def test_a_folder_that_is_renamed_waits_until_it_may_follow(world, machine
             await follow(machine)
 
         await world.client.add_operator_folders(world.folder.replace(" ", ""), world.key(NEW))
-        await advance_until(machine.state, lambda state: world.key(NEW) in summary(state), pause_s=10)
+        if count == 1:  # the user need not wait until the question has the new name
+            await advance_until(machine.state, lambda state: world.key(NEW) in summary(state), pause_s=10)
         await follow(machine)
         await advance_until(machine.state, is_same)
     assert on_disk(folder) == await stored(world, NEW) == files and not await stored(world, OLD)
@@ -73,6 +75,12 @@ async def test_a_folder_that_an_s3_client_renames_file_by_file_asks_too(world, m
         await by_copy_and_deletion(world, None)
         await advance_until(machine.state, waits)
     assert on_disk(folder) == files
+
+
+async def test_a_folder_that_does_not_exist_yet_is_added_without_a_question(world, laptop, folder, tmp_path):
+    write(folder / "homework")
+    request = SyncedFolder("", str(folder), world.key("k"))
+    assert not (await examine(laptop, request, tmp_path / "list")).warning
 
 
 async def test_a_file_that_is_taken_out_does_not_come_back(world, laptop, folder):
