@@ -59,7 +59,7 @@ PERMISSION_NEEDED = dict.fromkeys(
 ) | dict.fromkeys(
     (
         *("copies", "drain", "remove_node", "rename_node", "disconnect", "ban", "free_space", "free_selected"),
-        *("share_folders", "add_access", "add_folders", "resume_link", "stolen", "new_secrets", "give_up_lost"),
+        *("share_folders", "add_access", "add_folders", "resume_link", "stolen", "new_secrets", "give_up_lost", "s3"),
     ),
     "manage",
 )

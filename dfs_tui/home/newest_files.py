@@ -64,7 +64,9 @@ def _cells(change: KeyEntry, view_model: ViewModel, name_width: int) -> Row:
     name, tone = fmt.printable(change.key), tone_of(change.key)
     sign: Cell = ()
     size = cell(fmt.size(change.size), "dim" if stale else "")
-    if change.removed:
+    if change.renamed_to:  # the file has left the folders of a limited operator
+        sign, size, tone = cell(f"{glyphs.into} ", "dim"), cell("moved out", "dim"), "dim"
+    elif change.removed:
         sign, size, tone = cell(f"{glyphs.down} ", "warn"), cell("deleted", "warn"), "dim"
     elif change.renamed_from:
         sign, size = cell(f"{glyphs.into} ", "dim"), cell("renamed", "dim")

@@ -17,7 +17,8 @@ ALL = "*"
 def ask_folders(title: str, text: str, glyphs: Glyphs, *, verb: str, offers_all: bool) -> AskDialog[tuple[str, ...]]:
     """Return a dialog whose result is the folders. With `offers_all`, ALL gives none, which means no limit.
 
-    An empty field gives no result, so that nobody gets all files by a mere enter.
+    Without `offers_all`, the folders are additions to a limit. An empty field gives no result, so that nobody gets all
+    files by a mere enter.
     """
 
     def named(typed: str) -> tuple[str, ...]:
@@ -42,7 +43,8 @@ def ask_folders(title: str, text: str, glyphs: Glyphs, *, verb: str, offers_all:
         except InvalidInput as error:
             effect = cell(fmt.sentence(str(error)), "warn" if typed.strip() else "dim")
         else:
-            effect = cell(f"It may use {fmt.printable(folder_list(folders)) or 'all folders, also later ones'}.")
+            names = fmt.printable(folder_list(folders)) or "all folders, also later ones"
+            effect = cell(f"It may use {names}." if offers_all else f"It may also use {names}.")
         return [effect, (), Dialog.buttons([("enter", verb), ("esc", "Cancel")])]
 
     field = Field(id="answer", compact=True, placeholder="such as family, home/anna")

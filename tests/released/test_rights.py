@@ -40,6 +40,7 @@ def test_rights_beside_the_last_release_and_after_its_upgrade(tmp_path):
         assert f"older dfs ({LAST_RELEASE})".encode() in new.run("access", "list", "--links", *as_laptop).stderr
 
         new.ok("put", "-", "--key", "scans/a", given=b"shared")
+        assert b" n1" in new.ok("history", "scans/a") and b" by n1" in new.ok("stat", "scans/a")
         gateway, address = start_endpoint(old)
         try:
             shared = eventually_sync(lambda: new.run("share", "scans/a", "--s3"), lambda ended: not ended.returncode)

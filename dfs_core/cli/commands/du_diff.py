@@ -272,6 +272,8 @@ def _describe(difference: Difference) -> str:
     name = printable(f"{difference.old_key} -> {difference.key}" if difference.old_key else difference.key)
     if difference.before is None or difference.now is None:
         return name
+    if not (difference.before.hash and difference.now.hash):  # a limited operator cannot compare a version elsewhere
+        return name
     if difference.before.hash == difference.now.hash:
         return name if difference.old_key else f"{name} (permissions)"
     return f"{name} ({format_size(difference.before.size)} -> {format_size(difference.now.size)})"

@@ -36,6 +36,6 @@ async def list_newest(client: Client, limit: int, *, as_json: bool) -> int:
 
 
 def _row(entry: KeyEntry) -> tuple[str, ...]:
-    size = "removed" if entry.removed else format_size(entry.size)
+    size = "renamed" if entry.renamed_to else "removed" if entry.removed else format_size(entry.size)
     note = rename_note(entry, entry.key)
     return str(entry.version), size, format_wall(entry.stored_ms), author_text(entry), entry.key, note

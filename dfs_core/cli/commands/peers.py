@@ -69,7 +69,7 @@ def peers(
     on other nodes. A ban is refused if it would cut the queried node off from a majority of the voters.
 
     'grant OPERATOR --folder FOLDER' adds a folder for an operator that is limited to folders. To take one away, remove
-    the operator and invite it again.
+    the operator, delete the operator directory on its machine, and invite it again.
 
     Columns that do not fit the terminal (80 columns in a pipe) are omitted; --json shows everything.
     """

@@ -11,5 +11,5 @@ if TYPE_CHECKING:
 
 
 def author_text(entry: KeyEntry) -> str:
-    """Return the author's name, or its short id if the node runs a release that sends no names."""
+    """Return the author's name, or its short id if the name is not known."""
     return entry.author or short_id(entry.stored_by)

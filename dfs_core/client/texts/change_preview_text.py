@@ -17,6 +17,7 @@ from dfs_core.model.s3.access_rules import (
     KeyPolicy,
     has_expired,
 )
+from dfs_core.model.shared_links import issuer_name
 from dfs_core.problems.advice import FREE_SPACE, explained, with_advice
 from dfs_core.problems.name_lists import some_names
 from dfs_core.util.format import counted, escaped, format_size, short_id
@@ -155,7 +156,9 @@ def describe_access(key: AccessEntry) -> tuple[str, str]:
     if key.public:
         return f"EVERYONE MAY {'READ' if key.read_only else 'WRITE'}", scope
     if key.read_only:
-        return "read", scope
+        # The key of an operator's links has no limit itself: the node checks the path of each link that it issues.
+        is_of_operator = key.made_by and key.name == issuer_name(key.made_by) and not key.bucket
+        return "read", "as its operator" if is_of_operator else scope
     limited_rights = {OBJECTS: "objects only", ADD: "read, add", WRITE_ONLY: "write only"}
     return limited_rights.get(key.can, "read, write"), scope
 

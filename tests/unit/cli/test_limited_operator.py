@@ -3,7 +3,7 @@
 import pytest
 import pytest_asyncio
 
-from dfs_core.client import NotAllowed
+from dfs_core.client import KeyNotFound, NotAllowed
 from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.connections.read_scope import confirmed_reads, own_folders_only
 from tests.support.virtual_time import advance
@@ -43,6 +43,10 @@ async def run(world, laptop):
         (["find", "*"], OWN),
         (["history"], [*OWN, "family/0out"]),
         (["history", "family/in"], ["renamed from (another folder)/"]),
+        (["history"], ["renamed  "]),
+        (["restore", "family/0out"], ["'family/0out' was moved out of your folders"]),
+        (["restore", "family/0out", "--at", "5s"], ["'family/0out' was moved out of your folders"]),
+        (["get", "family/0out", "-", "--at", "5s"], ["'family/0out' was moved out of your folders"]),
         (["stat", "family"], ["copies"]),
         (["status"], ["family/, home/one/, new/"]),
         (["verify", "family/a"], ["family/a"]),
@@ -73,6 +77,8 @@ async def test_a_command_works_within_the_folders(run, words, shown):
         ["mv", "-r", "home", "family/home"],
         ["rm", "-r", "--yes", "home"],
         ["access", "list"],
+        ["share", "secret/taken"],
+        ["share", "home"],
     ],
     ids=" ".join,
 )
@@ -92,6 +98,22 @@ async def test_files_go_there_and_back_and_out_of_the_trash(run, laptop, tmp_pat
     assert "new/copy/a" in deleted and "home/one/c" in deleted
     assert (await run("restore", "new/copy/a"))[0] == 0
     assert await laptop.retrieve("new/copy/a") == b"family/a"
+
+
+async def test_diff_claims_no_earlier_size_for_a_file_that_was_moved_in(run, world):
+    await world.client.move("home/two/secret", "family/given")
+    assert "R (another folder)/ -> family/given\n" in (await run("diff", "family", "--from", "5s"))[1]
+
+
+async def test_the_key_of_its_links_is_listed_with_its_limit_and_keeps_its_secret(run, world, laptop):
+    link = (await laptop.share_path("family/a", 60)).link
+    assert "as its operator" in (await world.run("access", "list"))[1]
+    with pytest.raises(NotAllowed):
+        await laptop.find_access(link.issuer_id)
+    with pytest.raises(NotAllowed):
+        await laptop.create_link(link.issuer_id, "secret/taken", 60)
+    with pytest.raises(KeyNotFound):  # the operator knows the link's secret, so the link must be no access key
+        await world.client.find_access(link.id)
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 100])
