@@ -18,6 +18,7 @@ __all__ = ("key", "link", "page", "shared_page")
 
 pytestmark = [pytest.mark.needs("chromium"), pytest.mark.timeout(TEST_TIMEOUT_S), pytest.mark.xdist_group("outcomes")]
 
+OF_ANOTHER_KEY = "Another access key has left an upload unfinished in this browser:"
 PANEL = "uploads.innerText"
 NAMED = "[...document.querySelectorAll('#upload-jobs .failed span')].map(name => name.textContent)"
 
@@ -77,7 +78,7 @@ async def test_a_folder_is_refused_beside_a_file_of_its_name(world, page, link, 
     await page.shows("A file has the name of the folder “notes”.")
 
 
-async def test_the_files_that_a_revoked_key_has_not_stored_are_named_to_the_next(world, page, key, tmp_path):
+async def test_the_files_that_a_revoked_key_has_not_stored_are_only_counted_for_the_next(world, page, key, tmp_path):
     names = [f"{number}.jpg" for number in range(8)]
     successor = await world.client.create_access(f"{key.name}-new", bucket=world.folder)
     async with scene_of(world, page, key) as scene:
@@ -89,12 +90,23 @@ async def test_the_files_that_a_revoked_key_has_not_stored_are_named_to_the_next
         await page.expect("fetch('/?session').then(answer => answer.status)", 401)
         scene.go_on.set()
         await page.sign_in(successor.name, successor.secret_access_key)
-        await page.shows("you have signed in with another access key")
-        await page.expect("uploads.className === 'failed' && !uploads.innerText.includes('perhaps')")
-        missing = sorted({*names} - {*await world.names()})
-        assert missing and await page.value(NAMED) == missing
-        await page.click("Retry")
-        await page.shows("8 files uploaded")
+        await page.shows(OF_ANOTHER_KEY)
+        assert await page.value("uploads.hidden") and ".jpg" not in await page.value("notice.textContent")
+
+
+async def test_refused_files_are_named_only_to_their_own_key(world, page, key, tmp_path):
+    other = await world.client.create_access(f"{key.name}-other", bucket="elsewhere")
+    await world.client.set_quota(world.folder, 1)
+    await page.load(login_link(page.url, key))
+    await page.choose(*local_files(tmp_path, "secret 1", "secret 2"))
+    await page.shows("2 files not uploaded")
+    await page.browser.call("Network.clearBrowserCookies")
+    await page.load(login_link(page.url, other))
+    await page.shows(f"{OF_ANOTHER_KEY} 2 files not uploaded.")
+    assert "secret 1" not in await page.value("document.body.textContent")
+    await page.click(f"Signed in as {other.name}", "Sign out")
+    await page.sign_in(key.name, key.secret_access_key)
+    await page.expect(NAMED, ["secret 1", "secret 2"])
 
 
 async def test_after_a_reload_the_unfinished_files_are_named_but_not_in_another_tab(world, page, link, tmp_path):

@@ -12,7 +12,7 @@ import { retryNow } from "./retries.js";
 import { watchSecondTaps } from "./second_taps.js";
 import * as server from "./server.js";
 import { clearSpace, showSpace } from "./space.js";
-import { adoptNotes, forgetNotes, keepNotes } from "./upload_notes.js";
+import { adoptNotes, beginNote, forgetNotes, keepNotes } from "./upload_notes.js";
 import { startUploadPanel } from "./upload_panel.js";
 import { forgetParts } from "./upload_parts.js";
 import { chosenSources, droppedSources } from "./upload_sources.js";
@@ -38,8 +38,9 @@ function showLogin(problem = "") {
 function showFiles({ name, folders }) {
   if (user !== undefined && name !== user) {
     clearNotice(); // it names the files of another access key
-    endUploads(new Error("The session ended during the upload, and you have signed in with another access key."));
+    endUploads(new Error("The session ended during the upload."));
   }
+  if (name !== user) beginNote(name);
   user = name;
   requests.actAs(name);
   form.reset();

@@ -1,12 +1,15 @@
 // Note the files that are not stored yet, so that the next page can name them after a reload or a crash.
 // A page holds a lock on its note for as long as it is open, so that other tabs leave running uploads alone.
+// A note belongs to one access key. Another key learns only the number of its files, because their names may be private.
 
+import { notify } from "./dialogs.js";
 import { untilEnded } from "./outcome.js";
 import { isFolder, parentOf } from "./paths.js";
 import { loginSignal, newRequestId } from "./requests.js";
 import { persistently } from "./retries.js";
 import * as server from "./server.js";
-import { forget, forgetAll, namesWith, store, stored } from "./storage.js";
+import { forget, namesWith, store, stored } from "./storage.js";
+import { unstoredText } from "./upload_panel.js";
 import { dateOf } from "./upload_requests.js";
 import { isPending, isUnstored, uploadStates } from "./upload_states.js";
 
@@ -16,7 +19,9 @@ const WRITE_MS = 1000;
 const LOCK_PATIENCE_MS = 3000; // the page before a reload may not have let go yet
 const CLOSED = new Error("The page was closed before the upload had ended. Choose the same files again.");
 
-const ownName = PREFIX + newRequestId();
+let owner; // the name of the access key
+let ownName;
+let unlock;
 let writeTimer;
 let hasNote = false;
 
@@ -33,20 +38,29 @@ function write() {
     // After a crash, a note is a moment old.
     mayHaveArrived: ["waiting", "sending", "unknown"].includes(state),
   }));
-  store(ownName, { named, unnamed: uploadStates.unnamed + jobs.length - named.length });
+  store(ownName, { owner, named, unnamed: uploadStates.unnamed + jobs.length - named.length });
 }
 
 export function keepNotes() {
-  navigator.locks?.request(ownName, () => new Promise(() => {}));
   uploadStates.addEventListener("change", () => (writeTimer ??= setTimeout(write, hasNote ? WRITE_MS : 0)));
   addEventListener("pagehide", write);
   document.addEventListener("visibilitychange", write);
 }
 
-/** Remove all notes, because they name files. */
-export const forgetNotes = () => forgetAll(PREFIX);
+/** Begin a note for the access key `user`. The jobs of the last key stay only in its note, as if its page had been closed. */
+export function beginNote(user) {
+  write();
+  unlock?.();
+  uploadStates.dismiss(uploadStates.jobs);
+  [owner, ownName] = [user, PREFIX + newRequestId()];
+  const ended = new Promise((resolve) => (unlock = resolve));
+  navigator.locks?.request(ownName, () => ended);
+}
 
-/** Take over the notes of pages that are closed. */
+/** Remove the notes of this access key, because they name files. */
+export const forgetNotes = () => namesWith(PREFIX).filter((name) => stored(name)?.owner === owner).forEach(forget);
+
+/** Take over this access key's notes of pages that are closed, and report those of other keys once. */
 export function adoptNotes() {
   for (const name of namesWith(PREFIX).filter((each) => each !== ownName)) {
     if (!navigator.locks) adopt(name);
@@ -59,6 +73,11 @@ function adopt(name) {
   if (!note) return;
   const jobs = note.named.map(({ mayHaveArrived, ...job }) =>
     ({ path: job.chosen, ...job, sent: 0, error: CLOSED, state: mayHaveArrived ? "unknown" : "failed" }));
+  if (note.owner !== owner) {
+    const text = `Another access key has left an upload unfinished in this browser: ${unstoredText(jobs, note.unnamed)}.`;
+    if (!note.isReported) notify(text, { problem: true, owner: note });
+    return store(name, { ...note, isReported: true });
+  }
   forget(name);
   uploadStates.adopt(jobs, note.unnamed);
   write();
@@ -70,7 +89,7 @@ async function settle(jobs) {
   const signal = loginSignal();
   const attempt = (request) => persistently(request, signal);
   for (const { requestId } of jobs) if (requestId) await untilEnded(requestId, attempt);
-  for (const folder of new Set(jobs.map((job) => job.folder))) await attempt(() => server.list(folder)); // this access key may not see it
+  for (const folder of new Set(jobs.map((job) => job.folder))) await attempt(() => server.list(folder)); // this access key may no longer see it
   const found = new Map();
   for (const folder of new Set(jobs.map((job) => parentOf(job.path)))) {
     for (const entry of await attempt(() => server.entriesIfAny(folder))) found.set(entry.path.normalize(), entry);

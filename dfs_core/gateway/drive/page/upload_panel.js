@@ -31,11 +31,8 @@ function draw() {
   }
   const { failed, unknown, done, skipped } = inState;
   const count = jobs.length + unnamed - skipped.length;
-  const noun = jobs.some((job) => isFolder(job.path)) ? "item" : "file";
-  const failures = [
-    failed.length + unnamed && `${counted(failed.length + unnamed, noun)} not uploaded`,
-    unknown.length && `${counted(unknown.length, noun)} perhaps not uploaded`,
-  ].filter(Boolean).join(", ");
+  const noun = nounFor(jobs);
+  const failures = unstoredText(jobs, unnamed);
   const doneOf = `${done.length.toLocaleString()} of ${count.toLocaleString()} done`;
   const outcome = count ? `${counted(done.length, noun)} uploaded` : "Nothing to upload";
   const reason = commonestReason(failed);
@@ -58,6 +55,17 @@ function draw() {
   drawJobs(shown, reason);
   drawRest(shown, jobs.length + unnamed, failed.length + unknown.length + unnamed);
   keepAwake();
+}
+
+const nounFor = (jobs) => (jobs.some((job) => isFolder(job.path)) ? "item" : "file");
+
+/** Return the numbers of the files that are not stored, without their names. */
+export function unstoredText(jobs, unnamed) {
+  const [failed, unknown] = ["failed", "unknown"].map((state) => jobs.filter((job) => job.state === state).length);
+  return [
+    failed + unnamed && `${counted(failed + unnamed, nounFor(jobs))} not uploaded`,
+    unknown && `${counted(unknown, nounFor(jobs))} perhaps not uploaded`,
+  ].filter(Boolean).join(", ");
 }
 
 /** Return the reason that most failures share. The summary gives it once, and their rows leave it out. */
@@ -130,7 +138,10 @@ function makeRow(job) {
 }
 
 export function startUploadPanel() {
-  uploadStates.addEventListener("change", () => (drawTimer ??= setTimeout(draw, panel.hidden ? 0 : DRAW_MS)));
+  uploadStates.addEventListener("change", () => {
+    if (uploadStates.jobs.length) drawTimer ??= setTimeout(draw, panel.hidden ? 0 : DRAW_MS);
+    else draw(); // at once, or the next access key would glimpse the names
+  });
   retryAll.onclick = retryUploads;
   fold.onclick = () => {
     unfolded = list.hidden;

@@ -40,7 +40,6 @@ function advance() {
 async function run(job) {
   const controller = new AbortController();
   const { signal } = controller;
-  const login = loginSignal();
   const attempt = (request) => persistently(request, signal, (obstacle) => uploadStates.set(job, { obstacle }));
   sending.set(job, controller);
   uploadStates.set(job, { state: "sending" });
@@ -49,7 +48,7 @@ async function run(job) {
     else uploadStates.set(job, { state: "skipped", reason: SAME_CONTENT });
   } catch (error) {
     if (!signal.aborted) uploadStates.fail(job, error);
-    else if (job.requestId) job.looked = lookAfterStop(job, signal.reason, login);
+    else if (job.requestId) job.looked = lookAfterStop(job, signal.reason);
     else uploadStates.fail(job, signal.reason);
   }
   sending.delete(job);
@@ -87,12 +86,11 @@ async function look(job, attempt) {
   return isStored;
 }
 
-/** Settle a job that was interrupted while the drive may have been storing it. `login` is the signal of its login. */
-async function lookAfterStop(job, error, login) {
+/** Settle a job that was interrupted while the drive may have been storing it. */
+async function lookAfterStop(job, error) {
   uploadStates.set(job, { state: "unknown", sent: 0, error });
   const attempt = (request) => persistently(request, loginSignal());
   try {
-    if (login.aborted) await attempt(() => server.list(job.folder)); // another access key may not see the folder
     const isStored = await look(job, attempt);
     if (job.state !== "unknown") return; // the user has retried it meanwhile
     if (isStored) markDone(job);
