@@ -94,7 +94,7 @@ async def test_the_files_that_a_revoked_key_has_not_stored_are_only_counted_for_
         assert await page.value("uploads.hidden") and ".jpg" not in await page.value("notice.textContent")
 
 
-async def test_refused_files_are_named_only_to_their_own_key(world, page, key, tmp_path):
+async def test_refused_files_are_named_with_their_reason_only_to_their_own_key(world, page, key, tmp_path):
     other = await world.client.create_access(f"{key.name}-other", bucket="elsewhere")
     await world.client.set_quota(world.folder, 1)
     await page.load(login_link(page.url, key))
@@ -107,6 +107,7 @@ async def test_refused_files_are_named_only_to_their_own_key(world, page, key, t
     await page.click(f"Signed in as {other.name}", "Sign out")
     await page.sign_in(key.name, key.secret_access_key)
     await page.expect(NAMED, ["secret 1", "secret 2"])
+    await page.shows("The folder is too full. Delete files, or ask for more space. · Choose the same files again.")
 
 
 async def test_after_a_reload_the_unfinished_files_are_named_but_not_in_another_tab(world, page, link, tmp_path):
@@ -130,7 +131,7 @@ async def test_after_a_reload_the_unfinished_files_are_named_but_not_in_another_
     for _ in range(2):
         await page.load(link.url)
         await page.expect(f"uploads.querySelector('strong').innerText + {NAMED}", "1 file not uploadedfilm.bin")
-        await page.shows("Choose the same files again.")
+        await page.shows("The page was closed before the upload had ended. · Choose the same files again.")
     await page.choose(film)
     await page.shows("1 file uploaded")
     await page.load(link.url)

@@ -23,6 +23,7 @@ import { startVisit } from "./visit_page.js";
 import { printable, quoted } from "./wording.js";
 
 const REFRESH_MS = 1000;
+const SESSION_ENDED = new Error("The session ended during the upload.");
 const form = document.querySelector("#login form");
 let user; // the name of the last login, whose uploads may still be in the queue
 
@@ -38,9 +39,9 @@ function showLogin(problem = "") {
 function showFiles({ name, folders }) {
   if (user !== undefined && name !== user) {
     clearNotice(); // it names the files of another access key
-    endUploads(new Error("The session ended during the upload."));
+    endUploads(SESSION_ENDED);
   }
-  if (name !== user) beginNote(name);
+  if (name !== user) beginNote(name, SESSION_ENDED);
   user = name;
   requests.actAs(name);
   form.reset();

@@ -17,7 +17,7 @@ const PREFIX = "unfinished ";
 const NAMED_MAX = 10_000; // a browser stores about 5 MB for a page
 const WRITE_MS = 1000;
 const LOCK_PATIENCE_MS = 3000; // the page before a reload may not have let go yet
-const CLOSED = new Error("The page was closed before the upload had ended. Choose the same files again.");
+const CLOSED = new Error("The page was closed before the upload had ended.");
 
 let owner; // the name of the access key
 let ownName;
@@ -25,16 +25,18 @@ let unlock;
 let writeTimer;
 let hasNote = false;
 
-function write() {
+/** `cut` is the error of the jobs that are still pending, in case this note is the last. */
+function write(cut = CLOSED) {
   clearTimeout(writeTimer);
   writeTimer = undefined;
   const jobs = uploadStates.jobs.filter((job) => isPending(job) || isUnstored(job));
   hasNote = jobs.length > 0;
   if (!hasNote) return forget(ownName);
-  const named = jobs.slice(0, NAMED_MAX).map(({ folder, chosen, path, size, etag, requestId, state, file, date }) => ({
+  const named = jobs.slice(0, NAMED_MAX).map(({ folder, chosen, path, size, etag, requestId, state, error, file, date }) => ({
     folder, chosen, size, etag, requestId,
     path: path === chosen ? undefined : path,
     date: file ? dateOf(file) : date,
+    reason: (isPending({ state }) ? cut : error).message,
     // After a crash, a note is a moment old.
     mayHaveArrived: ["waiting", "sending", "unknown"].includes(state),
   }));
@@ -43,13 +45,13 @@ function write() {
 
 export function keepNotes() {
   uploadStates.addEventListener("change", () => (writeTimer ??= setTimeout(write, hasNote ? WRITE_MS : 0)));
-  addEventListener("pagehide", write);
-  document.addEventListener("visibilitychange", write);
+  addEventListener("pagehide", () => write());
+  document.addEventListener("visibilitychange", () => write());
 }
 
 /** Begin a note for the access key `user`. The jobs of the last key stay only in its note, as if its page had been closed. */
-export function beginNote(user) {
-  write();
+export function beginNote(user, cut) {
+  write(cut);
   unlock?.();
   uploadStates.dismiss(uploadStates.jobs);
   [owner, ownName] = [user, PREFIX + newRequestId()];
@@ -71,8 +73,8 @@ export function adoptNotes() {
 function adopt(name) {
   const note = stored(name);
   if (!note) return;
-  const jobs = note.named.map(({ mayHaveArrived, ...job }) =>
-    ({ path: job.chosen, ...job, sent: 0, error: CLOSED, state: mayHaveArrived ? "unknown" : "failed" }));
+  const jobs = note.named.map(({ mayHaveArrived, reason, ...job }) =>
+    ({ path: job.chosen, ...job, sent: 0, error: new Error(reason), state: mayHaveArrived ? "unknown" : "failed" }));
   if (note.owner !== owner) {
     const text = `Another access key has left an upload unfinished in this browser: ${unstoredText(jobs, note.unnamed)}.`;
     if (!note.isReported) notify(text, { problem: true, owner: note });
@@ -100,5 +102,5 @@ async function settle(jobs) {
     return entry.size === size && entry.etag !== etag && (!date || Math.floor(date / 1000) === Math.floor(entry.time / 1000));
   };
   uploadStates.dismiss(jobs.filter(hasArrived));
-  for (const job of jobs) uploadStates.fail(job, CLOSED);
+  for (const job of jobs) uploadStates.fail(job, job.error);
 }

@@ -36,9 +36,10 @@ function draw() {
   const doneOf = `${done.length.toLocaleString()} of ${count.toLocaleString()} done`;
   const outcome = count ? `${counted(done.length, noun)} uploaded` : "Nothing to upload";
   const reason = commonestReason(failed);
+  const advice = !failed.every(canRetry) && "Choose the same files again."; // a reload has put them out of reach
   const details = isBusy
     ? [doneOf, ...skippedTexts(skipped), failures, reason, activity(jobs, sent, total)]
-    : [done.length && (failures ? doneOf : sizeText(total)), ...skippedTexts(skipped), reason];
+    : [done.length && (failures ? doneOf : sizeText(total)), ...skippedTexts(skipped), reason, advice];
   panel.hidden = !jobs.length;
   panel.className = isBusy ? "" : failures ? "failed" : "done";
   setText(byId("upload-state"), isBusy ? `Uploading ${counted(count, noun)}` : failures || outcome);
