@@ -25,9 +25,12 @@ async def test_a_folder_gets_its_latest_deletion_back_and_the_earlier_one_is_off
     await world.put("Proj/junk.txt", "Proj/a.txt", "Proj/b.txt")
     await world.client.remove(world.key("Proj/junk.txt"))
     world.node.context.clock.ahead_s += 61
-    await world.client.remove([world.key("Proj/a.txt"), world.key("Proj/b.txt")])
     await page.load(login_link(page.url, key))
-    await page.click("Deleted files", "Restore Proj")
+    await page.click("Actions for Proj", "Delete", "Delete")
+    await page.shows("This folder is empty")
+    await page.click("Dismiss", "Deleted files")
+    await page.shows(f"(last by {key.name})")
+    await page.click("Restore Proj")
     await page.shows("Restored “Proj” with 2 files. 1 file was deleted earlier.")
     assert await world.names() == ["Proj/a.txt", "Proj/b.txt"]
     await page.click("Restore it too")

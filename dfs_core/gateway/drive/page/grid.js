@@ -233,13 +233,15 @@ function makeRow(entry, index) {
   const cell = (style, ...content) => make("div", { role: "gridcell", class: style }, ...content);
   const box = make("input", { type: "checkbox", tabindex: -1, "aria-label": `Select ${label}` });
   const spoken = isFolder(entry.path) ? `${label}, folder` : label;
+  // A deleted folder counts the files of all its deletions, but has the time and the author of the latest.
+  const author = entry.author && entry.files > 1 ? ` (last${byText(entry)})` : byText(entry);
   return make("div", { role: "row", "aria-rowindex": index + 2 },
     cell("mark", make("label", { class: "pick" }, icon(kindOf(entry.path)), box)),
     // A long path is cut in its folders first, and then before its extension.
     cell("name", make("a", { href: entry.link, title: label, "aria-label": spoken, draggable: "false" },
       above && make("span", { class: "above" }, above), make("span", { class: "stem" }, stem), extension && make("span", {}, extension))),
     cell("size", entry.files !== undefined ? counted(entry.files, "file") : entry.size !== undefined && sizeText(entry.size)),
-    cell("time", entry.time && make("span", { title: exactTimeText(entry.time) + byText(entry) }, timeText(entry.time) + byText(entry))),
+    cell("time", entry.time && make("span", { title: exactTimeText(entry.time) + author }, timeText(entry.time) + author)),
     cell("more", entry.isDeleted
       ? make("button", { class: "plain", "aria-label": `Restore ${label}` }, make("span", {}, "Restore"))
       : make("button", { class: "plain", "aria-label": `Actions for ${label}`, "aria-haspopup": "dialog" }, icon("more"))));
