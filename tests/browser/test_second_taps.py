@@ -14,14 +14,14 @@ __all__ = ("key", "page", "shared_page")
 pytestmark = [pytest.mark.needs("chromium"), pytest.mark.timeout(TEST_TIMEOUT_S), pytest.mark.xdist_group("taps")]
 
 NAMES = [f"{number:02}.txt" for number in range(14)]  # so that a row lies under every button
-NOTICING_MS = 500  # for which the page ignores a second tap
+DOUBLE_TAP_MS = 400  # for which the page ignores a second tap on something else
 STATE = "[location.hash, document.querySelectorAll('dialog[open], [aria-selected=true]').length]"
 
 
 async def tap_again_and_again(page, label: str, result: str) -> None:
     """Tap a button twice, wait until the expression `result` holds, and check that a third tap changes nothing."""
     spot = await page.spot(label)
-    await page.value(f"void (window.usuallyEnds = ends, ends = (ms) => ms !== {NOTICING_MS} && usuallyEnds(ms))")
+    await page.value(f"void (window.usuallyEnds = ends, ends = (ms) => ms !== {DOUBLE_TAP_MS} && usuallyEnds(ms))")
     await page.tap(spot)
     await page.tap(spot)
     await page.expect(result)
@@ -60,6 +60,30 @@ async def test_deleting_undoing_and_restoring(world, page, key):
     await page.click("Select all")
     await tap_again_and_again(page, "Restore", says("No deleted files"))
     assert await world.names() == NAMES
+
+
+async def test_a_deliberate_tap_at_the_same_place_counts(world, page, key):
+    async def click_in_place() -> None:
+        for kind in ("mousePressed", "mouseReleased"):
+            await page.mouse(kind, **spot, button="left", clickCount=1)
+
+    await world.put(*NAMES[:3])
+    await world.client.remove([world.key(name) for name in NAMES[:2]])
+    await page.load(login_link(page.url, key))
+    spot = await page.spot("Actions for 02.txt")
+    for _ in range(2):
+        await click_in_place()
+        await page.spot("Rename")
+        await page.press("Escape")
+        await page.lists("02.txt")
+    await page.click("Deleted files")
+    await page.shows("2 items")
+    spot = await page.spot("Restore " + await page.value("document.querySelector('#rows a').title"))
+    await click_in_place()
+    await page.value(f"new Promise(resolve => setTimeout(resolve, {DOUBLE_TAP_MS}))")  # ends after the page's timer
+    await page.shows("1 item")
+    await click_in_place()
+    await page.shows("No deleted files")
 
 
 async def test_deleting_in_a_preview_and_closing_it(world, page, key):

@@ -1,44 +1,36 @@
-// Keep a second tap from acting on something else. A tap may close a dialog or remove a row, and the next tap at the
-// same place would hit whatever has appeared there. Such a tap counts only once the user could have seen the new control.
+// Keep the second half of a double tap from acting on something else. A tap may close a dialog or remove a row, and the
+// next tap at the same place would hit whatever has appeared there.
 
 const NEAR_PIXELS = 30;
-const NOTICING_MS = 500;
+const DOUBLE_TAP_MS = 400;
 const CONTROL = "button, label, [role=row], a, .stage";
 
-let last; // {x, y, control} of the last tap; the control is the one that is there now
-let unnoticed; // the timer that runs while that control is new
+let last; // {x, y, control} of a tap that may be the first half of a double tap
+let timer;
 
-const controlOf = (element) => element?.closest(CONTROL) ?? element;
 const isNear = ({ clientX, clientY }) => last && Math.hypot(clientX - last.x, clientY - last.y) < NEAR_PIXELS;
 
-function noteControl() {
-  const control = last && controlOf(document.elementFromPoint(last.x, last.y));
-  if (!last || control === last.control) return;
-  last.control = control;
-  clearTimeout(unnoticed);
-  unnoticed = setTimeout(() => (unnoticed = undefined), NOTICING_MS);
-}
-
 function forget() {
-  clearTimeout(unnoticed);
-  last = unnoticed = undefined;
+  clearTimeout(timer);
+  last = undefined;
 }
 
 function filterClick(event) {
   if (!event.detail || !event.isTrusted) return; // a key, or the page itself
-  noteControl();
-  if (isNear(event) && unnoticed !== undefined) {
+  const control = event.target.closest(CONTROL) ?? event.target;
+  if (isNear(event) && control !== last.control) {
     event.preventDefault();
     event.stopPropagation();
     return;
   }
   forget();
-  last = { x: event.clientX, y: event.clientY, control: controlOf(document.elementFromPoint(event.clientX, event.clientY)) };
+  last = { x: event.clientX, y: event.clientY, control };
+  timer = setTimeout(forget, DOUBLE_TAP_MS);
 }
 
 export function watchSecondTaps() {
   addEventListener("click", filterClick, { capture: true });
+  // Nobody moves away, scrolls or types in the middle of a double tap.
   addEventListener("pointermove", (event) => isNear(event) || forget(), { capture: true });
-  for (const kind of ["wheel", "pointercancel"]) addEventListener(kind, forget, { capture: true, passive: true }); // the user scrolls
-  new MutationObserver(noteControl).observe(document.body, { subtree: true, childList: true, attributeFilter: ["hidden", "open"] });
+  for (const kind of ["wheel", "pointercancel", "keydown"]) addEventListener(kind, forget, { capture: true, passive: true });
 }
