@@ -9,6 +9,7 @@ from dfs_core.encoding.control_messages import RemoveKeys
 from dfs_core.gateway.drive.login_token import login_link
 from dfs_core.model.ids import FOLDER_PART
 from tests.support.drive import basic
+from tests.support.pictures import photo
 from tests.support.waiting import TEST_TIMEOUT_S, eventually
 from tests.support.weak_link import weak_link
 
@@ -20,16 +21,24 @@ __all__ = ("key", "page", "shared_page")
 
 pytestmark = [pytest.mark.needs("chromium"), pytest.mark.timeout(TEST_TIMEOUT_S), pytest.mark.xdist_group("changes")]
 
+CUT_OFF = """[...front().querySelectorAll('#rows > :first-child :is(.time, .time *), .versions .lines > *')]
+    .filter(text => text.scrollWidth > text.clientWidth).map(text => text.textContent)"""
+
 
 async def test_a_folder_gets_its_latest_deletion_back_and_the_earlier_one_is_offered(world, page, key):
     await world.put("Proj/junk.txt", "Proj/a.txt", "Proj/b.txt")
-    await world.client.remove(world.key("Proj/junk.txt"))
+    await world.put("tile.jpg", data=photo())
+    await world.client.remove([world.key("Proj/junk.txt"), world.key("tile.jpg")])
     world.node.context.clock.ahead_s += 61
     await page.load(login_link(page.url, key))
     await page.click("Actions for Proj", "Delete", "Delete")
     await page.shows("This folder is empty")
     await page.click("Dismiss", "Deleted files")
     await page.shows(f"(last by {key.name})")
+    assert await page.value(CUT_OFF) == []
+    await page.click("Show as a list")
+    await page.expect("!document.querySelector('.tiles')")
+    assert await page.value(CUT_OFF) == []
     await page.click("Restore Proj")
     await page.shows("Restored “Proj” with 2 files. 1 file was deleted earlier.")
     assert await world.names() == ["Proj/a.txt", "Proj/b.txt"]
@@ -48,6 +57,7 @@ async def test_deleted_files_are_found_after_a_rename_of_their_folder_and_under_
     await page.write("New")
     await page.click("Rename", "New", "Actions for used.txt", "Versions")
     await page.shows("5 bytes")
+    assert await page.value(CUT_OFF) == []
     await page.click("Close", "Deleted files")
     await page.shows("If a new file has the name of a deleted one, look under its Versions.")
     await page.lists("Old/empty", "Old/gone.txt")

@@ -241,7 +241,7 @@ function makeRow(entry, index) {
     cell("name", make("a", { href: entry.link, title: label, "aria-label": spoken, draggable: "false" },
       above && make("span", { class: "above" }, above), make("span", { class: "stem" }, stem), extension && make("span", {}, extension))),
     cell("size", entry.files !== undefined ? counted(entry.files, "file") : entry.size !== undefined && sizeText(entry.size)),
-    cell("time", entry.time && make("span", { title: exactTimeText(entry.time) + author }, timeText(entry.time) + author)),
+    cell("time", entry.time && make("span", { title: exactTimeText(entry.time) + author }, timeText(entry.time), make("span", {}, author))),
     cell("more", entry.isDeleted
       ? make("button", { class: "plain", "aria-label": `Restore ${label}` }, make("span", {}, "Restore"))
       : make("button", { class: "plain", "aria-label": `Actions for ${label}`, "aria-haspopup": "dialog" }, icon("more"))));
