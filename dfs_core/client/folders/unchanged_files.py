@@ -34,8 +34,9 @@ class UnchangedFiles:
     """Compares the files of the directory `folder` with their stored versions. Does blocking I/O."""
 
     def __init__(self, cluster: str, folder: Path, prefix: str) -> None:
+        """Without the id of the `cluster`, there is no sync base, and all files are read."""
         self._without_ctime = devices_without_ctime(folder)
-        has_base = has_sync_base(cluster, folder, prefix)
+        has_base = cluster and has_sync_base(cluster, folder, prefix)
         self._sync_base = SyncBase(cluster, folder, prefix, for_transfer=True) if has_base else None
 
     def among(self, files: Sequence[LocalFile]) -> list[LocalFile]:
