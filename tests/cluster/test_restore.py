@@ -27,12 +27,12 @@ FILES = {"edited": FIRST[:100] + b"new" + FIRST[103:], "plain": Random("plain").
 
 
 def simulated(
-    folder: Path, scenario: Callable[[RecoveryCluster], Awaitable[None]], *, nodes=1, vaults=1, copies=2
+    folder: Path, scenario: Callable[[RecoveryCluster], Awaitable[None]], *, nodes=1, vaults=1, copies=2, hold_s=HOLD_S
 ) -> None:
     async def work() -> None:
         settings = {"grace_ms": 0, "compress": 1}
         options = {"nodes": nodes, "vaults": vaults, "copies": copies}
-        cluster = RecoveryCluster(1, folder, settings=settings, hold=f"{HOLD_S:g}s", **options)
+        cluster = RecoveryCluster(1, folder, settings=settings, hold=f"{hold_s:g}s", **options)
         await cluster.found()
         try:
             with cluster.sheet_connections():
@@ -277,7 +277,7 @@ def test_a_vault_that_rejoins_from_a_rival_restore_has_its_files_named(tmp_path,
         await cluster.ask(new, new.ready.store("new", b"draft 29"))
         assert await missing() == []
 
-    simulated(tmp_path, scenario, vaults=2, copies=3)
+    simulated(tmp_path, scenario, vaults=2, copies=3, hold_s=3600)  # the later snapshots outlast the usual hold
 
 
 def test_a_restore_has_the_newest_authority_of_the_shared_address(tmp_path):

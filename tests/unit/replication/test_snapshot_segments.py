@@ -164,7 +164,7 @@ async def test_a_snapshot_is_whole_without_a_suitable_base(cluster, monkeypatch,
 
 @pytest.mark.slow
 async def test_a_chain_of_segments_restores_stores_and_purges(cluster, monkeypatch):
-    monkeypatch.setattr(snapshot_base, "SEGMENT_BYTES_MIN", 6000)
+    monkeypatch.setattr(snapshot_base, "SEGMENT_BYTES_MIN", 9000)  # between the sizes of one round and of two
     for number in range(5):
         await cluster.full.store(f"more/{number}", bytes([number]) * 4000)
         await purge(cluster, f"notes/{number}")
