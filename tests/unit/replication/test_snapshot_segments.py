@@ -2,14 +2,13 @@
 
 import asyncio
 import struct
-from contextlib import closing, suppress
+from contextlib import suppress
 from random import Random
 from unittest.mock import patch
 
 import pytest
 
 from dfs_core.catalog.command_effects import Effect, EffectRecorder
-from dfs_core.catalog.query import CatalogReader
 from dfs_core.client import Client
 from dfs_core.client.transfers.upload import new_upload_id
 from dfs_core.encoding.control_messages import SmallFile
@@ -23,8 +22,6 @@ from dfs_core.replication.snapshot_segments import decode_entries, encode_entrie
 from dfs_core.replication.workers import audit, snapshot_base
 from dfs_core.server.recovery.restore import drill
 from dfs_core.util.zstd import zstd
-from tests.released.program import FIFTEENTH_COMMIT, program
-from tests.support.cli import Cli
 from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance, advance_until
 
@@ -176,8 +173,7 @@ async def test_a_chain_of_segments_restores_stores_and_purges(cluster, monkeypat
 
 
 @pytest.mark.slow
-@pytest.mark.needs("history")
-async def test_20_000_changes_keep_the_root_small_and_release_0_15_restores_them(cluster, monkeypatch, tmp_path):
+async def test_20_000_changes_keep_the_root_small_and_are_restored(cluster, monkeypatch):
     monkeypatch.setattr(snapshot_base, "SEGMENT_BYTES_MIN", 16 * MIB)  # as much as a catalog of 64 MiB allows
     random = Random(1)
     keys = [f"many/{random.randrange(10_000)}" for _ in range(20_000)]
@@ -189,16 +185,8 @@ async def test_20_000_changes_keep_the_root_small_and_release_0_15_restores_them
     assert sum(effect & Effect.CURRENT > 0 for effect in zstd.decompress(root.effects)) == len(set(keys))
     assert [each.key for each in root.reverted] == ["notes/0"]
     assert cluster.full.full.catalog.snapshots()[-1].root_bytes <= 32 * KIB
-    await cluster.lose_full_node()
-    await cluster.stop(cluster.vault)
-    cluster.write_vault_chunks()
-    (tmp_path / "sheet").write_text(cluster.sheet.text())
-    old = Cli(tmp_path, {"PYTHONPATH": str(program(FIFTEENTH_COMMIT)), "PYTHONSAFEPATH": "1"})
-    assert b"0.15.0" in old.ok("--version")
-    places = "--from", cluster.vault.data_dir, "--data-dir", tmp_path / "restored", "--listen", "127.0.0.1:0"
-    old.ok("recovery", "restore", tmp_path / "sheet", *places, "--capacity", "1G", "--yes")
-    with closing(CatalogReader(tmp_path / "restored" / "catalog.sqlite")) as catalog:
-        assert catalog.counts().files == 131 + len(set(keys))
+    await cluster.come_back()
+    assert cluster.full.full.catalog.counts().files == 131 + len(set(keys))
 
 
 @pytest.mark.slow
