@@ -61,6 +61,7 @@ class BaseExchange:
     """The attributes of a request in progress, whether it came over the main link or over a data connection (lane)."""
 
     forwarded_for = b""  # the id of the operator whose request another node has forwarded
+    folder_limit: FolderLimit | None = None  # of the operator that has sent the request
 
     def __init__(self, link: Link, request: msgspec.Struct) -> None:
         self.link = link
@@ -89,8 +90,7 @@ class Exchange(BaseExchange, Generic[Reply]):
         self._writable = Signal()
         self._message_arrived = Signal()
         self._wait_starts: list[float] = []  # since when each task has been waiting for the other side, oldest first
-        # The responder sets these two for an operator that is limited to folders (`server/folder_limits/`).
-        self.folder_limit: FolderLimit | None = None
+        # The responder sets this for an operator that is limited to folders (`server/folder_limits/`).
         self.narrowed: Callable[[Message], Awaitable[Message | None]] | None = None  # what to send instead, if any
         state.owner = self
 
