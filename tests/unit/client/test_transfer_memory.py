@@ -22,7 +22,8 @@ FILES = 120
 async def test_a_transfer_waits_for_a_slow_sync_base(world, folder, tmp_path, monkeypatch, transfer):
     fill(folder, *(f"{number:03}" for number in range(FILES)))
     await store_all(world.client, folder, world.key("k"))
-    saved, to_thread, versions = [], asyncio.to_thread, SyncBase.versions
+    method = "versions" if transfer == "put" else "add"  # a repeated upload only looks its files up
+    saved, to_thread, save = [], asyncio.to_thread, getattr(SyncBase, method)
 
     async def with_slow_saves(function, *arguments, **options):
         if getattr(function, "__module__", "") == transfer_base.__name__:
@@ -31,10 +32,10 @@ async def test_a_transfer_waits_for_a_slow_sync_base(world, folder, tmp_path, mo
 
     def counting(self, keys):
         saved.append(len(keys))
-        return versions(self, keys)
+        return save(self, keys)
 
     monkeypatch.setattr(asyncio, "to_thread", with_slow_saves)
-    monkeypatch.setattr(SyncBase, "versions", counting)
+    monkeypatch.setattr(SyncBase, method, counting)
     monkeypatch.setattr(transfer_base, "BATCH_FILES", 10)
     monkeypatch.setattr(merge_join, "LIST_PAGE_MAX", 10)
     for module in (folder_uploader, retrieve):  # or the batches in flight would have all these files
