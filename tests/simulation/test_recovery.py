@@ -14,5 +14,5 @@ def test_no_recovery_procedure_makes_a_readable_file_unreadable(seed):
 
 @pytest.mark.model
 def test_a_recovery_returns_or_names_every_file_on_the_surviving_disks():
-    steps, _ = simulate_recovery(3)
+    steps, _ = simulate_recovery(35)
     assert set(SITUATIONS) <= set(steps), "the seed has moved: choose an odd one that has all situations"
