@@ -21,7 +21,7 @@ PYTEST_WORKERS ?= $(shell wanted=$$(($(CORES) * $(WORKERS_PER_CORE))); echo $$((
 # With `make test JUNIT=FILE`, pytest writes the result and the duration of each test to that file.
 JUNIT =
 JUNIT_OPTION = $(if $(JUNIT),--junitxml="$(JUNIT)")
-# With `make scenarios WHOLE=1`, the tests that are marked `pairwise` run all their cases.
+# With `make scenarios WHOLE=1`, the tests that are marked `pairwise` or `sampled` run all their cases.
 WHOLE =
 PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-worker-restart 0 -o cache_dir=$(VENV)/pytest \
 	$(JUNIT_OPTION) $(if $(WHOLE),--whole)

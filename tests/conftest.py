@@ -21,7 +21,7 @@ from hypothesis.internal.conjecture import providers
 
 from dfs_core.disk import fsync
 from tests import ablations
-from tests.support import isolation, pairwise
+from tests.support import isolation, sampling
 from tests.support.autolock import autolock, encrypted_databases, encrypted_nodes, quick_passphrases
 from tests.support.programs import MISSING, needs_of, require
 from tests.support.virtual_time import VirtualTimeLoop, begin_file, virtual_time
@@ -62,7 +62,7 @@ _HAS_FAILED = pytest.StashKey[bool]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--whole", action="store_true", help="run all cases of the tests that are marked `pairwise`")
+    parser.addoption("--whole", action="store_true", help="run all cases of the tests that CI only samples")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -75,7 +75,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.add_cleanup(lambda: config.stash.get(_HAS_FAILED, False) or isolation.remove(place))
     fsync.USES_FULLFSYNC = False
     if not config.option.whole:
-        config.pluginmanager.register(pairwise)
+        config.pluginmanager.register(sampling)
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # a shell's background jobs inherit an ignored SIGINT
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if sys.version_info < (3, 11, 5):

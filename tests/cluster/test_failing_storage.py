@@ -172,6 +172,7 @@ FAILURES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.model
 @pytest.mark.parametrize("role", ["leader", "follower", "vault", "object store"])
 @pytest.mark.parametrize("failure", FAILURES)

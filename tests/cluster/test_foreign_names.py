@@ -74,6 +74,7 @@ async def take_snapshot(world: World) -> None:
     await advance_until(lambda: [each.number for each in vault.hold.points.receipts][-1:] == [newest.number])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("storage", ["one disk", "three disks", "directory", "bucket"])
 async def test_foreign_names_stop_nothing(storage, service, tmp_path, caplog):
     (objects := tmp_path / "objects").mkdir()

@@ -233,6 +233,7 @@ async def replacement(home: Home) -> None:
 EVENTS = reboot, upgrade, power_cut, month_with_one_off, month_with_all_off, new_router, moving_house, replacement
 
 
+@pytest.mark.sampled
 @pytest.mark.pairwise
 @pytest.mark.parametrize("dead", ["none dead", "oldest dead", "newest dead"])
 @pytest.mark.parametrize("event", EVENTS)

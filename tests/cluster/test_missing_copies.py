@@ -190,6 +190,7 @@ async def take_snapshot(world):
     await advance(5)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("finder", "role", "fault"),
     [

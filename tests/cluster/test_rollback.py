@@ -140,6 +140,7 @@ async def nothing_is_lost(cluster: SimCluster, copy: Path, names: Sequence[str],
     await cluster.ask(current, current.ready.store("later", b"later"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("running", [False, True], ids=["earlier incarnation", "same incarnation"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_rolled_back_files_of_one_node_lose_nothing_acknowledged(tmp_path, kind, running):

@@ -224,6 +224,7 @@ def sent(monkeypatch):
     return texts
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("others", "years"),
     [(2, 1), (2, -1), (1, 1), (1, -1), (2, 0)],

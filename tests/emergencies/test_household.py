@@ -95,6 +95,7 @@ def ended_sync_service(site):
         stop_sync_service(machine)
 
 
+@pytest.mark.sampled
 @follows("What else stops with a machine")
 @pytest.mark.needs("restic", "rclone", "curl", "linux")
 @pytest.mark.timeout(TEST_TIMEOUT_S)

@@ -300,6 +300,7 @@ def assert_names_other_disks(reading: Reading, machine: Machine, estate: Estate)
     assert set(re.findall(r"named '(\w+)'", advice)) == others, advice
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("ending", ["killed", "stopped"])
 def test_each_machine_gives_the_files_that_lie_whole_on_it(estates, ending, tmp_path):
     estate = estates[ending]
@@ -311,6 +312,7 @@ def test_each_machine_gives_the_files_that_lie_whole_on_it(estates, ending, tmp_
             assert_names_other_disks(reading, machine, estate)
 
 
+@pytest.mark.sampled
 def test_the_advice_to_add_the_other_disks_leads_to_all_files(estates, tmp_path):
     estate = estates["killed"]
     stores = [store for machine in estate.machines for store in machine.stores]

@@ -132,6 +132,7 @@ async def faults_in(drive, screens):
     return faults
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("mode", MODES)
 async def test_one_row_has_the_bar_and_every_text_is_readable(mode, monkeypatch, tmp_path):
     make_tree(tmp_path)

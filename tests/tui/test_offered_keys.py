@@ -105,6 +105,7 @@ async def open_view(drive, view):
 
 
 # With too few nodes, the generated cluster refuses a drain, which a real one only warns of.
+@pytest.mark.sampled
 @pytest.mark.parametrize("state", [state for state in CLUSTER_STATES if state != "too few nodes"])
 async def test_every_key_of_the_footer_does_something(state):
     async with cluster_in(state) as drive:

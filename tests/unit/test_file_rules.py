@@ -267,6 +267,7 @@ async def state(c):
     return [await history(c.client, key) for key in (c.key, c.source, f"{c.box}/public")]
 
 
+@pytest.mark.sampled
 @pytest.mark.filterwarnings("ignore::dfs_core.filesystem.OperationWarning")
 @pytest.mark.asyncio(loop_scope="module")
 @pytest.mark.parametrize(("operation", "program", "sends", "way"), WAYS, ids=[f"{row[0]}, {row[1]}" for row in WAYS])

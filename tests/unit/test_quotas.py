@@ -68,6 +68,7 @@ async def overfill(world):
     await world.client.set_quota(world.key("home/one"), 5)
 
 
+@pytest.mark.sampled
 @pytest.mark.filterwarnings("ignore::dfs_core.filesystem.OperationWarning")
 @pytest.mark.parametrize(
     ("inner", "outer", "is_recent"),

@@ -59,6 +59,7 @@ def rows(*, real_time):
     return [pytest.param(name, marks=ROWS[name].marks) for name in names]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", rows(real_time=False))
 async def test_a_problem_is_shown_until_its_cause_is_gone(own_world, monkeypatch, name):
     await check_row(own_world, monkeypatch, name)

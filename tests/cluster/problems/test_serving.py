@@ -112,6 +112,7 @@ def name_of(case):
     return "-".join(map(str, (case.kind, case.cause.__name__, *case.certificate)))
 
 
+@pytest.mark.sampled
 @pytest.mark.needs("linux")
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES, ids=name_of)

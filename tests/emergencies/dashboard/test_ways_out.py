@@ -34,6 +34,7 @@ def test_each_state_and_each_row_of_the_page_has_a_row():
     assert {*titles, *State} - ROWS.keys() == set()
 
 
+@pytest.mark.sampled
 @pytest.mark.timeout(TEST_TIMEOUT_S)
 @pytest.mark.parametrize("row", dict.fromkeys(ROWS.values()), ids=lambda row: row.__name__)
 def test_the_screen_leads_out(site, row):

@@ -371,6 +371,7 @@ def scene(world_of_file, tmp_path_factory):
     return Scene(world_of_file, tmp_path_factory.mktemp("work"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("habit", HABITS)
 async def test_a_habit_works_or_prints_the_commands_that_do(scene, monkeypatch, habit):
     monkeypatch.setenv("DFS_DATA_DIR", str(scene.world.place / "n1"))

@@ -221,6 +221,7 @@ def faults_after_long_outage(code, output, wrong):
             yield f"gives no reason in {message!r}"
 
 
+@pytest.mark.sampled
 @pytest.mark.pairwise
 @pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command.words)
 @pytest.mark.parametrize("files", FILES)

@@ -318,6 +318,7 @@ async def scene(world, at, tmp_path, monkeypatch):
 ROWS = [*TABLE, *(row._replace(words=f"{row.words} --json") for row in TABLE if row.has_json)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.words)
 async def test_the_report_agrees_with_the_catalog(scene, row):
     calm = await scene.run(row, Fault())

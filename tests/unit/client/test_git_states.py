@@ -145,6 +145,7 @@ def run(world, project, tmp_path):
     return run
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("state", STATES)
 async def test_the_state_comes_whole_from_one_side_and_no_commit_is_lost(run, state, way):
@@ -179,6 +180,7 @@ async def test_work_on_different_branches_is_no_conflict(run):
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.pairwise
 @pytest.mark.parametrize(("up", "down"), PAIRS)
 @pytest.mark.parametrize(("command", "age", "files"), HOUSEKEEPING)

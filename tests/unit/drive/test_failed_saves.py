@@ -75,6 +75,7 @@ async def set_capacity(world, capacity):
     await advance(2)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("limit", ["quota", "full cluster"])
 @pytest.mark.parametrize("name", SAVES)
 async def test_a_save_without_room_leaves_the_last_content(world, dav, box, monkeypatch, name, limit):
@@ -94,6 +95,7 @@ async def test_a_save_without_room_leaves_the_last_content(world, dav, box, monk
         await (client.set_quota(box, None) if limit == "quota" else set_capacity(world, "1G"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", SAVES)
 async def test_a_save_succeeds_at_a_restarted_or_another_drive(world, dav, box, name):
     saves = await begun(world.client, dav, box, name)

@@ -98,6 +98,7 @@ def s3(s3_answer):
     return allows
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("kind", "rules"), [*product(KEYS, ("denied folder", "conditions", "granted"))])
 async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, cache_ttl_s, kind, rules):
     client, owner = world.client, await world.client.create_access(f"{box}-owner", all_buckets=True, admin=True)

@@ -134,6 +134,7 @@ async def settled_drive(visitor):
     await advance(CLEAN_UP_S)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("meanwhile", ["nothing else", "restart", "expired lock"])
 @pytest.mark.parametrize("name", REQUESTS)
 async def test_no_save_undoes_the_work_of_another_machine(world, dav, box, monkeypatch, name, meanwhile):
@@ -155,6 +156,7 @@ async def test_no_save_undoes_the_work_of_another_machine(world, dav, box, monke
     assert {save: fault for save, fault in zip(saves, faults, strict=True) if fault} == {}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("meanwhile", ["nothing else", "restart", "expired lock"])
 @pytest.mark.parametrize("name", REQUESTS)
 async def test_a_visitor_who_changes_no_content_disturbs_no_save(world, dav, box, monkeypatch, name, meanwhile):

@@ -30,6 +30,7 @@ def placed(capacities: list[int], zones: int) -> tuple[Layout, list[set]]:
     return made, [set(holders(number.to_bytes(GROUP_BYTES, "big"), made)) for number in range(GROUP_COUNT)]
 
 
+@pytest.mark.sampled
 @pytest.mark.model
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(

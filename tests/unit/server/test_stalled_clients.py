@@ -213,6 +213,7 @@ async def beside_stalled(request, world_of_file, served):
     assert not any(budget.used for budget in budgets), "a client that leaves gives its memory back"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", kinds("run_"))
 async def test_stalled_clients_hold_up_no_other(world, beside_stalled, kind):
     async with asyncio.timeout(PATIENCE_S):

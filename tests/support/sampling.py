@@ -1,16 +1,21 @@
-"""Reduce the cases of a test marked `pairwise` to a fixed sample that has every pair of its parameters' values.
+"""Reduce the cases of expensive tables to fixed samples, unless `--whole` is given.
 
-Most faults depend on one or two parameters, and such a sample of three or more is much smaller than their cross
-product. It also has the cases that the mark names because they once failed, and those that detect a recorded mutant.
+A test that is marked `pairwise` keeps every pair of its parameters' values. Most faults depend on one or two
+parameters, and such a sample of three or more is much smaller than their cross product. A test that is marked `sampled`
+keeps a third of its cases, or of that sample. Both keep the cases that a mark names because they once failed, and those
+that detect a recorded mutant.
 """
 
 import json
+import math
+import zlib
 from collections import defaultdict
 from itertools import combinations
 
 import pytest
 
 MUTANTS = "tests/mutants.json"
+MARKS = ("pairwise", "sampled")
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-k` and `-m`, so that they do not change the sample
@@ -19,7 +24,7 @@ def pytest_collection_modifyitems(config, items):
     detectors = {mutant["test"] for mutant in recorded["noticed"]}
     tests = defaultdict(list)
     for item in items:
-        if item.get_closest_marker("pairwise"):
+        if any(map(item.get_closest_marker, MARKS)):
             tests[item.parent, item.originalname].append(item)
     left_out = {item for cases in tests.values() for item in set(cases) - _sample(cases, detectors)}
     config.hook.pytest_deselected(items=list(left_out))
@@ -27,9 +32,18 @@ def pytest_collection_modifyitems(config, items):
 
 
 def _sample(cases, detectors):
-    failed = cases[0].get_closest_marker("pairwise").kwargs.get("once_failed", ())
-    pairs = dict(zip(cases, _pairs(cases), strict=True))
-    chosen = {case for case in cases if case.nodeid in detectors or case.callspec.id in failed}
+    marks = {mark.name: mark for mark in cases[0].iter_markers() if mark.name in MARKS}
+    failed = {name for mark in marks.values() for name in mark.kwargs.get("once_failed", ())}
+    needed = {case for case in cases if case.nodeid in detectors or case.callspec.id in failed}
+    chosen = _with_all_pairs(cases, needed) if "pairwise" in marks else set(cases)
+    if "sampled" in marks:  # every third case in order could always have the same value of a parameter
+        shuffled = sorted(chosen, key=lambda case: zlib.crc32(case.callspec.id.encode()))
+        chosen = needed.union(shuffled[: math.ceil(len(shuffled) / 3)])
+    return chosen
+
+
+def _with_all_pairs(cases, needed):
+    pairs, chosen = dict(zip(cases, _pairs(cases), strict=True)), set(needed)
     missing = set().union(*pairs.values()).difference(*(pairs[case] for case in chosen))
     while missing:
         best = max(cases, key=lambda case: len(pairs[case] & missing))
