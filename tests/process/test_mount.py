@@ -124,7 +124,7 @@ def test_the_date_of_a_directory_changes_with_its_entries(node, mounts):
     mounted = mounts.start("dated", *node.option)
 
     def dates():
-        assert [*mounted.rglob("*")]
+        assert [*os.walk(mounted)]  # unlike `rglob`, it skips a directory that vanishes during the walk
         return {name: (mounted / name).stat().st_mtime_ns for name in (".", "a", "b")}
 
     def changed_by(change):
