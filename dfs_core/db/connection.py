@@ -269,6 +269,12 @@ def close_writable(connection: SqliteConnection, path: Path) -> None:
     with suppress(OSError, apsw.ConnectionClosedError):
         if _is_disk_full(path):
             connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+    with suppress(apsw.Error):  # `close` tries again, and also ignores a failure
+        if not connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, -1):
+            # apsw holds the GIL in `close`. A checkpoint there would stop all threads, and a node's peers would hear
+            # nothing from it for as long as the disk needs to write a whole catalog.
+            connection.set_busy_timeout(0)
+            connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
     connection.close()
 
 

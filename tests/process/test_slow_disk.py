@@ -1,12 +1,16 @@
 """A slow disk does not silence a node: its event loop neither uses the disk nor waits for a thread that does."""
 
 import asyncio
+import os
+import subprocess
+import sys
 
 import pytest
 
 from dfs_core.local import LocalCluster
 from tests.support.cli import draw_base_port
 from tests.support.held_disk import HeldDisk
+from tests.support.waiting import DEADLINE_S
 
 from .helpers import clients_of, content, eventually
 
@@ -49,3 +53,35 @@ async def test_a_node_answers_its_peers_while_its_disk_calls_hang(tmp_path):
         assert disk.calls_of_main_threads() == set()
     finally:
         await cluster.down()
+
+
+CLOSING_PROGRAM = """
+import sys, threading
+from dfs_core.catalog.apply import Applier
+closing = threading.Thread(target=Applier(sys.argv[1]).close)
+print("open", flush=True)
+input()
+closing.start()
+print(input(), flush=True)
+"""
+
+
+@pytest.mark.needs("linux", "gcc")
+async def test_other_threads_run_while_a_catalog_is_written_back_and_closed(tmp_path):
+    """A drill closes a catalog whose pages are all still in the write-ahead log."""
+    (tmp_path / "disk").mkdir()
+    disk = HeldDisk(tmp_path / "disk", tmp_path)
+    command = (sys.executable, "-c", CLOSING_PROGRAM, tmp_path / "disk/catalog.sqlite")
+    program = await asyncio.create_subprocess_exec(
+        *command, env=os.environ | disk.environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    )
+    try:
+        assert await program.stdout.readline() == b"open\n"
+        with disk.watched(), disk.held(only_flushes=True):
+            program.stdin.write(b"close\n")
+            await eventually(lambda: asyncio.to_thread(disk.waiting_calls), bool)
+            program.stdin.write(b"alive\n")
+            assert await asyncio.wait_for(program.stdout.readline(), DEADLINE_S) == b"alive\n"
+    finally:
+        program.stdin.close()
+        await program.wait()

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-_IS_WATCHED, _IS_HELD, _WAITING = range(3)
-_WORDS_BYTES = 24
+_IS_WATCHED, _IS_HELD, _ARE_FLUSHES_HELD, _WAITING = range(4)
+_WORDS_BYTES = 32
 
 _ON_PATH = "open open64 opendir stat stat64 lstat lstat64 statvfs64 access readlink unlink rename mkdir rmdir"
 _ON_FILE = "read write writev pread64 pwrite64 fsync fdatasync ftruncate64 fstat64 close"
@@ -27,6 +27,9 @@ __attribute__((constructor)) static void begin(void) {{
     root = getenv("HELD_DISK");
     words = mmap(0, {_WORDS_BYTES}, 3, MAP_SHARED, syscall(SYS_openat, -100, getenv("HELD_DISK_WORDS"), 2), 0);
 }}
+static int is_held(const char *call) {{
+    return words[{_IS_HELD}] || (words[{_ARE_FLUSHES_HELD}] && strstr(call, "sync"));
+}}
 static void on_path(const char *call, const char *path) {{
     if (!words || !words[{_IS_WATCHED}] || !path || strstr(path, root) != path) return;
     if (syscall(SYS_gettid) == syscall(SYS_getpid)) {{
@@ -34,8 +37,9 @@ static void on_path(const char *call, const char *path) {{
         dprintf(list, "%s %s\n", call, path);
         syscall(SYS_close, list);
     }}
+    if (!is_held(call)) return;
     __sync_fetch_and_add(&words[{_WAITING}], 1);
-    while (words[{_IS_HELD}]) usleep(10000);
+    while (is_held(call)) usleep(10000);
     __sync_fetch_and_sub(&words[{_WAITING}], 1);
 }}
 static void on_file(const char *call, int file) {{
@@ -80,9 +84,9 @@ class HeldDisk:
             yield
 
     @contextmanager
-    def held(self) -> Iterator[None]:
+    def held(self, *, only_flushes: bool = False) -> Iterator[None]:
         """Make each disk call wait for the end of the block, which must be within `watched`."""
-        with self._setting(_IS_HELD):
+        with self._setting(_ARE_FLUSHES_HELD if only_flushes else _IS_HELD):
             yield
 
     @contextmanager
