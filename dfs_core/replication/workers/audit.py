@@ -17,6 +17,8 @@ have confirmed theirs. It is therefore safe for the audit to be wrong or late, o
 partition is checked only after `SETTLE_S`, so that the last copies of an ordinary upload do not count as missing.
 During a long upload it may have changed again by then, and differ only because the catalog and the reports are of
 different moments. It then settles again, since comparing its lists would cost more with every chunk that is stored.
+For the same reason, the checks wait while this node is behind in applying the log: all new chunks would look like
+orphans, and listing them would keep the applier from catching up.
 
 The copies of a node count only while its storage works and it responds. A node that cannot list its chunks would
 otherwise keep old results in force. The results are as old as the partition that has waited longest (`behind_s`).
@@ -210,6 +212,7 @@ class Audit:
         self._checking = asyncio.Lock()
         self._watch = context.watch(PULL_S)
         self._step_by = 0.0
+        self._awaited_index, self._awaited_since = 0, 0.0  # an entry that the catalog must get, and since when
         self._term = 0  # the Raft term that the results belong to; 0 if there are none
         self._reset()
 
@@ -273,7 +276,7 @@ class Audit:
             if self._has_failed_disks != self._check_disks():
                 self._has_failed_disks = not self._has_failed_disks
                 self.recheck_all()
-            worked = await self._check_due()
+            worked = not self._is_catalog_behind() and await self._check_due()
             self._adopt_checked_bases()
         await self._backlog.announce(self._counting, self._term, self._layout.revision)
         now = self._clock.now()
@@ -421,6 +424,17 @@ class Audit:
         self._due[partition] = min(due, self._due.get(partition, due))
 
     # -- checking
+
+    def _is_catalog_behind(self) -> bool:
+        """Return whether a committed entry has waited for the applier longer than a partition settles.
+
+        Only one entry is watched at a time, so a slow applier interrupts the checks but does not end them. A full disk
+        does not count, because deleting orphans may be what frees it.
+        """
+        now = self._clock.now()
+        if self._consensus.applied_index >= self._awaited_index or self._consensus.waits_for_space:
+            self._awaited_index, self._awaited_since = self._consensus.commit_index, now
+        return now - self._awaited_since > SETTLE_S
 
     async def _check_due(self) -> bool:
         now = self._clock.now()

@@ -111,6 +111,8 @@ class AuditWorld:
         self.shelves = {node: Shelf(node) for node in self.nodes}
         self.clock, self.catalog = ManualClock(now=1000.0), FakeCatalog()
         self.leads, self.term, self.leader = True, 3, ME
+        self.commit_index = self.applied_index = 0
+        self.waits_for_space = False
         self.down: set[NodeId] = set()
         self.full: set[NodeId] = set()
         self.grace = GracePeriod()

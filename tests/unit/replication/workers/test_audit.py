@@ -97,6 +97,33 @@ async def test_an_endless_upload_does_not_hide_a_missing_copy(world):
     assert world.audit.totals().under_chunks == 1
 
 
+async def commit_without_applying(world, number):
+    """Put a chunk on its nodes, while the leader's catalog is behind its log."""
+    world.commit_index += 1
+    await world.rest(SETTLE_S)
+    for node in world.placed(number):
+        await world.put(node, world.address(number))
+    await world.rest(2 * SETTLE_S_MAX)
+
+
+async def test_no_lists_are_compared_until_the_catalog_has_caught_up_with_the_log(world):
+    await world.rest(5)
+    await commit_without_applying(world, 77)
+    assert world.audit.totals().behind_s > SETTLE_S_MAX
+    await world.store(77)
+    world.applied_index = world.commit_index
+    await world.rest(SETTLE_S + 2)
+    assert world.audit.totals().by_copies == {3: 51}
+    assert not [request for request in world.asked if isinstance(request, AskBucket)]
+
+
+async def test_orphans_are_found_while_a_full_disk_holds_up_the_catalog(world):
+    await world.rest(5)
+    world.waits_for_space = True
+    await commit_without_applying(world, 77)
+    assert world.audit.orphans(10) == [(world.address(77), 10)]
+
+
 async def test_copies_that_a_higher_number_adds_count_as_missing_immediately(world):
     await world.rest(5)
     raised = world.address(1)
