@@ -7,11 +7,15 @@ part of the health report, so every node shows it and a new leader continues the
 The drill runs only when the health report says that the vaults have everything, and this node can connect to a vault.
 Otherwise it would raise false alarms: it would fail merely because data is still being copied, or because a vault is
 behind a router.
+
+A drill unpacks and checks the whole catalog, which takes minutes for a million files. It therefore waits for the end of
+a large upload, which it would slow down.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import shutil
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -43,6 +47,8 @@ PERIOD_S = 7 * 86400.0
 RETRY_AFTER_S = 86400.0  # after a drill that failed or was inconclusive
 STARTUP_DELAY_S = 600.0  # after the node starts; short, so that a new cluster has a result on its first day
 CHECK_INTERVAL_S = 60.0
+LARGE_UPLOAD_VERSIONS = 1000  # stored between two checks
+UPLOAD_WAIT_S_MAX = 86400.0  # so that a cluster that is always busy gets its drills too
 SAMPLE_FILES = 20  # files read in each drill
 FILE_BYTES_MAX = 64 << 20  # larger files are not sampled
 _SPACE_FACTOR = 3  # the free space needed to unpack a snapshot, as a multiple of the catalog's size
@@ -76,6 +82,8 @@ class DrillWorker:
         self._catalog = context.catalog
         self._started_at = context.clock.now()
         self._not_before = 0.0  # by the monotonic clock; an inconclusive drill postpones the next
+        self._checked_index = context.consensus.applied_index  # as of the last check
+        self._busy_since = math.inf  # when an upload first kept the due drill waiting
         self._data_dir = data_dir
         self._keyring = keyring
         self._addresses = addresses
@@ -95,13 +103,14 @@ class DrillWorker:
 
     async def step(self) -> bool:
         """Run a restore drill if one is due and this node is the leader. Return whether a drill produced a result."""
+        earlier_index, self._checked_index = self._checked_index, self._consensus.applied_index
         reported = self._vault_cover().drilled
         if reported.at_ms > self.last.at_ms:  # another node has a newer result
             await self._save(reported)
         if not (self._consensus.leads and self._vault_cover().restorable and self._is_due()):
             self.stats.obstacle = ""
             return False
-        if self._clock.now() < self._not_before:
+        if self._clock.now() < self._not_before or await self._waits_for_upload(earlier_index):
             return False
         vaults = sorted(self._members.layout.vaults)
         undialable = []
@@ -123,6 +132,13 @@ class DrillWorker:
         self.stats.detail = ""
         self.stats.done += 1
         return True
+
+    async def _waits_for_upload(self, earlier_index: int) -> bool:
+        """Return whether the due drill must wait, because many files were stored since the log had `earlier_index`."""
+        now = self._clock.now()
+        is_busy = await asyncio.to_thread(self._catalog.stored_since, earlier_index) >= LARGE_UPLOAD_VERSIONS
+        self._busy_since = min(now, self._busy_since) if is_busy else math.inf
+        return is_busy and now - self._busy_since < UPLOAD_WAIT_S_MAX
 
     def _postpone(self, undialable: list[NodeId]) -> None:
         """Record why the drill was inconclusive, and delay the next one."""
@@ -196,4 +212,5 @@ class DrillWorker:
 
     async def _save(self, result: Drilled) -> None:
         self.last = result
+        self._busy_since = math.inf
         await self._document.save_in_thread(result)

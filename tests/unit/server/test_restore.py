@@ -566,6 +566,21 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
     assert await worker.step(), "a result from the future delays nothing"
 
 
+@pytest.mark.parametrize("upload", ["ends", "goes on for a day"])
+async def test_a_drill_waits_for_a_large_upload(cluster, monkeypatch, upload):
+    worker = cluster.full.full.drill
+    await advance_until(lambda: cluster.full.health.report.vaults.restorable)
+    monkeypatch.setattr(restore_drill, "STARTUP_DELAY_S", 0.0)
+    monkeypatch.setattr(restore_drill, "LARGE_UPLOAD_VERSIONS", 1)
+    await cluster.full.store("first", b"first")
+    assert not await worker.step()
+    if upload == "goes on for a day":
+        await cluster.full.store("second", b"second")
+        monkeypatch.setattr(restore_drill, "UPLOAD_WAIT_S_MAX", 0.0)
+    assert await worker.step()
+    assert worker.last.ok
+
+
 @pytest.mark.parametrize("vault", ["has no address", "was just removed"])
 async def test_a_drill_without_a_vault_to_dial_keeps_the_last_result(cluster, monkeypatch, vault):
     monkeypatch.setattr(restore_drill, "STARTUP_DELAY_S", 0.0)
