@@ -235,6 +235,13 @@ def keys_with_history(connection: SqliteConnection, after: str, limit: int) -> l
     return sorted(keys)[:limit]
 
 
+def count_folders(connection: SqliteConnection, prefix: str, depth: int) -> int:
+    """Return how many folders up to `depth` levels below `prefix` have counted keys. Needs valid tables."""
+    where, values = key_range(prefix, "")
+    query = f"SELECT count(*) FROM folder_size WHERE {where} AND length(key) - length(replace(key, '/', '')) - ? <= ?"
+    return int(connection.execute(query, (*values, prefix.count("/"), depth)).fetchall()[0][0])
+
+
 def subfolders(connection: SqliteConnection, prefix: str, *, sampled: bool = False) -> Tally | None:
     """Return the tally of each folder directly in `prefix`, with its subfolders, or None if it is not known yet.
 

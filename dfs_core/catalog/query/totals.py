@@ -98,10 +98,10 @@ class TotalQueries(ConnectionPool):
         with self._borrowed() as connection:
             return physical_size.of_folders(connection, prefix, at_ms)
 
-    def tree_sizes(self, prefix: str, depth: int, at_ms: int = 0) -> list[MeasuredFolder]:
+    def tree_sizes(self, prefix: str, depth: int, at_ms: int, folders_max: int) -> list[MeasuredFolder]:
         """Return the totals of the folder `prefix` and of `depth` levels below it, or none if it is too large."""
         with self._borrowed() as connection:
-            return tree_sizes.measure(connection, prefix, depth, at_ms)
+            return tree_sizes.measure(connection, prefix, depth, at_ms, folders_max)
 
     def physical_size_of(self, ranges: Iterable[tuple[str, str]]) -> physical_size.PhysicalSize:
         """Return the physical size of the current files in these ranges of keys. Reads their manifests."""

@@ -250,9 +250,10 @@ class KeyListings:
     async def _measure_folders(self, exchange: Exchange, request: MeasureFolders) -> None:
         await self._log.catch_up()
         if request.depth > 1:
-            tree = await asyncio.to_thread(self._catalog.tree_sizes, request.folder, request.depth, request.at_ms)
+            room = min(PAGE_BYTES_MAX // _TREE_FOLDER_BYTES, FOLDERS_MAX)
+            tree = await asyncio.to_thread(self._catalog.tree_sizes, request.folder, request.depth, request.at_ms, room)
             tree_bytes = sum(len(folder.name.encode()) + _TREE_FOLDER_BYTES for folder in tree)
-            if 0 < len(tree) <= FOLDERS_MAX and tree_bytes <= PAGE_BYTES_MAX:
+            if tree and tree_bytes <= PAGE_BYTES_MAX:
                 await exchange.respond(FoldersMeasured({}, tree))
                 return
         sizes: dict[str, int] = {}

@@ -2,10 +2,11 @@
 
 import random
 from contextlib import closing
+from functools import partial
 
 import pytest
 
-from dfs_core.catalog import physical_size, size_index
+from dfs_core.catalog import physical_size, size_index, tree_sizes
 from dfs_core.catalog.query import totals
 from dfs_core.catalog.schema import open_catalog
 from dfs_core.encoding.commands import EndVersion
@@ -95,6 +96,33 @@ def test_the_savings_of_large_folders_are_estimated_and_small_folders_are_read(m
     assert sizes["c/"] == exact["c/"]
     assert sizes == pytest.approx(exact, rel=0.01)
     assert sizes[""] != exact[""], "it is an estimate"
+
+
+@pytest.mark.slow
+def test_a_tree_with_more_chunks_than_are_remembered_is_estimated_in_its_large_folders(monkeypatch, raised, drafts):
+    pages, small = [drafts.page(1, 20) for _ in range(100)], drafts.page()
+    files = {f"{folder}/{number}": page for folder in ("a", "b/1", "b/2") for number, page in enumerate(pages)}
+    raised.results(*(drafts.commit(key, [page]) for key, page in {**files, "c/1": small, "c/2": small}.items()))
+
+    def measure():
+        return {folder.name: folder.physical_bytes for folder in raised.reader.tree_sizes("", 2, LATER_MS, 10)}
+
+    exact = measure()
+    monkeypatch.setattr(tree_sizes, "RECENT_CHUNKS", 100)
+    sizes = measure()
+    assert sizes["c/"] == exact["c/"]
+    assert sizes == pytest.approx(exact, rel=0.01)
+    assert sizes[""] != exact[""], "it is an estimate"
+
+
+def test_a_tree_is_not_read_if_it_has_too_many_folders_or_few_large_ones(small_batches, monkeypatch, raised, drafts):
+    monkeypatch.setattr(tree_sizes, "READ_MAX", 0)
+    raised.results(*(drafts.commit(f"top/a/b/{number}/file") for number in range(10)))
+    measure = partial(raised.reader.tree_sizes, "top/")
+    assert measure(2, 0, 100) == []
+    assert len(measure(2, LATER_MS, 100)) == 3, "the past cannot be estimated"
+    for at_ms in (0, LATER_MS):
+        assert [len(measure(3, at_ms, folders_max)) for folders_max in (9, 12, 13)] == [0, 0, 13]
 
 
 async def test_an_idle_cluster_of_an_older_release_counts_its_catalog(small_batches, monkeypatch, own_world):  # noqa: F811

@@ -1,12 +1,15 @@
 """Whole folders: differences between two points in time, restoring an earlier one, and totals."""
 
+import asyncio
 import json
 from random import Random
 
+import pytest
 from blake3 import blake3
 
-from dfs_core.catalog import tree_sizes
+from dfs_core.catalog import size_index, tree_sizes
 from dfs_core.encoding.space_messages import MeasureFolders
+from tests.support.query_steps import counted_steps
 
 from .moments import now
 
@@ -112,9 +115,26 @@ async def test_du_has_the_same_sizes_whether_it_measures_all_levels_at_once_or_o
     command = "du", world.folder, "--depth", "3", "--json"
     at_once = (await at(*command)).out
     assert len(world.asked(MeasureFolders)) == 1
-    monkeypatch.setattr(tree_sizes, "READ_MAX", 0)
+    monkeypatch.setattr(tree_sizes, "measure", lambda *_: [])
     assert (await at(*command)).out == at_once
     assert len(at_once.splitlines()) == 7
+
+
+@pytest.mark.slow
+async def test_du_of_a_deep_tree_with_ten_times_the_files_costs_at_most_fifteen_times_as_much(at, world, monkeypatch):
+    monkeypatch.setattr(size_index, "BATCH_MIN", 0)
+    monkeypatch.setattr(tree_sizes, "READ_MAX", 100)  # between the two sizes
+    costs = {}
+    for files in (20, 200):
+        await asyncio.gather(*(world.put(f"{files}/{'d/' * 10}{number // 4}/{number}") for number in range(files)))
+        for when, options in (("present", ()), ("past", ("--at", (await now()).isoformat()))):
+            before = len(world.asked(MeasureFolders))
+            with counted_steps(world.node.full.catalog) as counted:
+                printed = await at("du", world.key(str(files)), "--depth", "20", "--json", *options)
+            assert len(printed.out.splitlines()) == 11 + files // 4
+            costs[when, files] = counted.steps, len(world.asked(MeasureFolders)) - before
+    for when in ("present", "past"):
+        assert all(large <= 15 * small for small, large in zip(costs[when, 20], costs[when, 200], strict=True)), costs
 
 
 async def test_diff_takes_a_removed_and_an_added_file_with_the_same_content_for_a_rename(at, world):
