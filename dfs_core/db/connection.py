@@ -18,7 +18,7 @@ import secrets
 import shutil
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Protocol, Self, TypeVar
 
@@ -269,13 +269,14 @@ def close_writable(connection: SqliteConnection, path: Path) -> None:
     with suppress(OSError, apsw.ConnectionClosedError):
         if _is_disk_full(path):
             connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+    # apsw holds the GIL in `close`. Slow work there would stop all threads, and so silence a node.
     with suppress(apsw.Error):  # `close` tries again, and also ignores a failure
         if not connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, -1):
-            # apsw holds the GIL in `close`. A checkpoint there would stop all threads, and a node's peers would hear
-            # nothing from it for as long as the disk needs to write a whole catalog.
-            connection.set_busy_timeout(0)
-            connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
-    connection.close()
+            connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+    with ExitStack() as stack:
+        with suppress(OSError):  # `close` deletes this file, whose blocks are then freed only afterwards
+            stack.callback(os.close, os.open(f"{path}-wal", os.O_RDONLY | os.O_NONBLOCK))
+        connection.close()
 
 
 def _is_disk_full(path: Path) -> bool:
