@@ -6,6 +6,7 @@ import time
 from contextlib import nullcontext
 from pathlib import Path
 
+import msgspec
 import pytest
 from textual.events import AppBlur, AppFocus
 
@@ -192,6 +193,16 @@ async def test_a_file_is_previewed_and_the_arrows_switch_to_adjacent_files(drive
     await drive.press("escape")
     assert "esc closes" not in drive.text
     assert drive.app.keys.pane.table.cursor_id == second
+
+
+async def test_a_filter_by_node_finds_a_file_that_is_stored_in_the_catalog(drive):
+    key, small = next((key, found) for key, found in drive.cluster.keys.items() if "n3" not in found.holders)
+    drive.cluster.past.add(msgspec.structs.replace(small.entry, chunks=0))
+    await drive.press("4")
+    drive.app.lists.filter_by("node:n3")
+    await drive.until(lambda: not drive.app.bridge.keys.unlocated)
+    await drive.pass_time(1)
+    assert key in drive.app.bridge.keys.visible
 
 
 async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_are_not_known(monkeypatch, drive):
