@@ -21,6 +21,7 @@ async def dashboard_of(world, *, read_only=False):
 
 
 def dialog_text(drive):
-    """Return the visible text of the open dialog without its line breaks."""
-    assert drive.text  # a dialog wraps its text when it is painted
+    """Return the visible text of the open dialog without its line breaks, or "" until it is laid out."""
+    if not drive.text:  # a dialog wraps its text when it is painted
+        return ""
     return " ".join(text_of(line).strip() for lines in drive.app.screen.query(Lines) for line in lines.shown)
