@@ -58,6 +58,8 @@ def test_every_full_node_is_lost(site):
 @also_with_autolock
 def test_a_rejected_node_rejoins_with_the_last_copies_of_a_file(site):
     desk, *_, shed = machines = site.cluster(copies=1)
+    for machine in machines:  # the only copy of a later snapshot's chunk would be missing from the backup
+        machine.run("dfs-core workers pause snapshot")
     shed.stop()
     shed.run("cp -a node backup")
     for _ in range(2):
