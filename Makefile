@@ -152,7 +152,7 @@ packages: $(INSTALLED)
 test-packages: $(INSTALLED_DEV)
 	$(BIN)/python -m tools.packages --formats archive $(if $(shell command -v dpkg-deb),deb) --fast
 	$(BIN)/python -m tools.packages --formats archive --heic --fast --output build/packages/heic
-	$(BIN)/python -m pytest $(JUNIT_OPTION) tests/packages
+	$(BIN)/python -m pytest $(JUNIT_OPTION) tests/system/packages
 
 run: $(INSTALLED)
 	@echo "Starting the dashboard"
@@ -201,63 +201,63 @@ newest lowest: | $(VENV)/bin/python
 	$(BIN)/python -m tests.environments $@ --workers $(PYTEST_WORKERS) $(if $(WITH),--python $(WITH)) $(JUNIT_OPTION) $(TESTS)
 
 moving: $(INSTALLED_DEV)
-	DFS_MOVING_SEEDS=$(if $(filter file,$(origin SEEDS)),,1-$(SEEDS)) $(PYTEST) --timeout 600 tests/moving
+	DFS_MOVING_SEEDS=$(if $(filter file,$(origin SEEDS)),,1-$(SEEDS)) $(PYTEST) --timeout 600 tests/system/s3_import
 
 emergencies: $(INSTALLED_DEV)
-	$(PYTEST) --timeout 300 -m 'not autolock' tests/emergencies
+	$(PYTEST) --timeout 300 -m 'not autolock' tests/system/emergencies
 
 # Naming the files only saves each worker the time for importing the rest.
 autolock: $(INSTALLED_DEV)
 	$(PYTEST) --timeout 300 -m autolock \
-		$$(grep -rlE 'autolock|encrypted_' --include 'test_*.py' $(addprefix tests/,cluster emergencies process simulation unit) | sort)
+		$$(grep -rlE 'autolock|encrypted_' --include 'test_*.py' $(addprefix tests/,cluster process soak/simulation system/emergencies unit) | sort)
 
 systemd: $(INSTALLED_DEV)
-	@$(BIN)/python -m tests.systemd.machines
+	@$(BIN)/python -m tests.system.systemd.machines
 	$(if $(DEB),,@$(BIN)/python -m tools.packages --formats deb --fast)
-	DFS_DEB='$(DEB)' $(BIN)/python -m pytest -n 2 --dist loadfile --timeout 1800 tests/systemd
+	DFS_DEB='$(DEB)' $(BIN)/python -m pytest -n 2 --dist loadfile --timeout 1800 tests/system/systemd
 
 SEEDS ?= 1000
 simulate: $(INSTALLED_DEV)
-	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) $(if $(LOG),--log $(LOG))
+	$(BIN)/python -m tests.soak.simulation.seeds 1-$(SEEDS) $(if $(LOG),--log $(LOG))
 
 recoveries: $(INSTALLED_DEV)
-	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) --recovery $(if $(LOG),--log $(LOG))
+	$(BIN)/python -m tests.soak.simulation.seeds 1-$(SEEDS) --recovery $(if $(LOG),--log $(LOG))
 
 vaults: $(INSTALLED_DEV)
-	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) --vaults $(if $(LOG),--log $(LOG))
+	$(BIN)/python -m tests.soak.simulation.seeds 1-$(SEEDS) --vaults $(if $(LOG),--log $(LOG))
 
 alerts: $(INSTALLED_DEV)
-	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) --alerts $(if $(LOG),--log $(LOG))
+	$(BIN)/python -m tests.soak.simulation.seeds 1-$(SEEDS) --alerts $(if $(LOG),--log $(LOG))
 
 rotations: $(INSTALLED_DEV)
-	DFS_ROTATION_SEEDS=1-$(if $(filter file,$(origin SEEDS)),100,$(SEEDS)) $(PYTEST) tests/cluster/test_secrets_model.py tests/cluster/test_locking_model.py
+	DFS_ROTATION_SEEDS=1-$(if $(filter file,$(origin SEEDS)),100,$(SEEDS)) $(PYTEST) tests/cluster/server/recovery/test_secrets_model.py tests/cluster/server/cluster_lock/test_locking_model.py
 
 months: $(INSTALLED_DEV)
-	$(BIN)/python -m tests.sync_model 1-$(SEEDS) $(if $(LOG),--log $(LOG))
+	$(BIN)/python -m tests.soak.sync_model 1-$(SEEDS) $(if $(LOG),--log $(LOG))
 
 dashboards: $(INSTALLED_DEV)
-	DFS_DASHBOARD_SEEDS=1-$(if $(filter file,$(origin SEEDS)),20,$(SEEDS)) $(BIN)/python -m pytest -x tests/tui/test_real_cluster.py
+	DFS_DASHBOARD_SEEDS=1-$(if $(filter file,$(origin SEEDS)),20,$(SEEDS)) $(BIN)/python -m pytest -x tests/unit/tui/test_real_cluster.py
 
 space: $(INSTALLED_DEV)
-	DFS_SPACE_SEEDS=1-$(if $(filter file,$(origin SEEDS)),20,$(SEEDS)) $(BIN)/python -m pytest -x tests/process/space
+	DFS_SPACE_SEEDS=1-$(if $(filter file,$(origin SEEDS)),20,$(SEEDS)) $(BIN)/python -m pytest -x tests/process/server/space
 
 SECONDS ?= 300
 NODES ?= 5
 thrash: $(INSTALLED_DEV)
-	$(BIN)/python -m tests.thrash --nodes $(NODES) $(SECONDS) $(SEED)
+	$(BIN)/python -m tests.soak.thrash --nodes $(NODES) $(SECONDS) $(SEED)
 
 MINUTES ?= 60
 GB ?= 12
 SOURCES ?= /usr /opt
 thrash-long: NODES = 10
 thrash-long: $(INSTALLED_DEV)
-	$(BIN)/python -m tests.thrash.long --minutes $(MINUTES) --gigabytes $(GB) --nodes $(NODES) $(if $(DIR),--directory $(DIR)) $(SOURCES)
+	$(BIN)/python -m tests.soak.thrash.long --minutes $(MINUTES) --gigabytes $(GB) --nodes $(NODES) $(if $(DIR),--directory $(DIR)) $(SOURCES)
 
 ablation: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.ablations --search
 	$(PYTEST) -m ablation
-	$(BIN)/python -m tests.simulation.recovery_ablations
-	$(BIN)/python -m tests.simulation.alert_ablations
+	$(BIN)/python -m tests.soak.simulation.recovery_ablations
+	$(BIN)/python -m tests.soak.simulation.alert_ablations
 
 mutants: $(INSTALLED_DEV)
 	$(BIN)/python -m tests.mutants $(ONLY)
@@ -267,7 +267,7 @@ bench: $(INSTALLED_DEV)
 	$(BIN)/python -m bench
 
 screenshots: $(INSTALLED_DEV)
-	$(BIN)/python -m screenshots.make $(if $(ALL),--all)
+	$(BIN)/python -m tools.screenshots.make $(if $(ALL),--all)
 
 clean:
 	rm -rf $(VENV) dist build *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache bench/results

@@ -45,9 +45,9 @@ from dfs_core.local import LocalCluster
 from dfs_tui.app.dashboard import QUIET_S
 from dfs_tui.cluster.recording import Recorder
 from tests.support.cli import draw_base_port
-from tests.tui.generated.cluster import GeneratedCluster
-from tests.tui.generated.source import GeneratedSource
-from tests.tui.worlds import HandClock
+from tests.unit.tui.generated.cluster import GeneratedCluster
+from tests.unit.tui.generated.source import GeneratedSource
+from tests.unit.tui.worlds import HandClock
 
 ROUNDS = 9
 WATCH_S = 20.0

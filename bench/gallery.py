@@ -30,13 +30,13 @@ from bench.transfers import BASE_PORT, used_s
 from dfs_core.client import AccessKey, Client
 from dfs_core.gateway.drive.login_token import login_link
 from dfs_core.local import LocalNode
-from screenshots.landscapes import landscape
-from tests.browser.chromium import chromium
-from tests.browser.file_page import DESKTOP, PHONE, FilePage
 from tests.support.drive import Visitor
 from tests.support.pictures import photo, unusable_pictures
 from tests.support.waiting import eventually_sync
 from tests.support.weak_link import weak_link
+from tests.system.browser.chromium import chromium
+from tests.system.browser.file_page import DESKTOP, PHONE, FilePage
+from tools.screenshots.landscapes import landscape
 
 DEFAULTS = (3, 10_000)
 PHOTOS = 60

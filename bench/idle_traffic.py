@@ -2,9 +2,9 @@
 
     python -m bench.idle_traffic [NODES ...]     defaults: 3 10 30 100
 
-Complete nodes run in virtual time (`tests.simulation.cluster`) with their default timeouts. All messages, pings, pongs
-and bytes sent are counted for one virtual minute, after the last node has joined and the cluster has settled. On a real
-network, TLS adds about 22 bytes per record, and TCP/IP adds its headers.
+Complete nodes run in virtual time (`tests.soak.simulation.cluster`) with their default timeouts. All messages, pings,
+pongs and bytes sent are counted for one virtual minute, after the last node has joined and the cluster has settled. On
+a real network, TLS adds about 22 bytes per record, and TCP/IP adds its headers.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ import msgspec
 from dfs_core.encoding.frame import Kind
 from dfs_core.transport import link_state_machine
 from dfs_core.transport.link_state_machine import LinkStateMachine
-from tests.simulation.cluster import SimCluster, run_simulated
+from tests.soak.simulation.cluster import SimCluster, run_simulated
 from tests.support.memory_network import Pipe
 
 COUNTED_S = 60.0

@@ -30,9 +30,9 @@ from dfs_tui.files.state import COLUMNS, Order
 from dfs_tui.keymap import VIEWS
 from dfs_tui.widgets.cells import UNICODE
 from dfs_tui.widgets.fields import FilterLine
-from tests.tui.generated.cluster import GeneratedCluster
-from tests.tui.generated.source import GeneratedSource
-from tests.tui.values import entry_of
+from tests.unit.tui.generated.cluster import GeneratedCluster
+from tests.unit.tui.generated.source import GeneratedSource
+from tests.unit.tui.values import entry_of
 
 KEYS = 100_000
 EVENTS_PER_S = 5000

@@ -44,7 +44,8 @@ GROUP_SIZE = (
     30  # tests of one file per xdist group: they share fixtures, and each group costs messages between processes
 )
 # The tests of these directories start real processes, and wait for them two thirds of the time.
-WITH_PROCESSES = ("process", "released", "browser", "moving", "emergencies", "packages", "systemd")
+WITH_PROCESSES = ("process", "released", "system")
+WITH_CLUSTERS = ("tests/cluster/", "tests/soak/simulation/")  # each of these tests is long enough for its own group
 LONG = (
     "test_address_faults",
     "test_survival",
@@ -205,7 +206,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         folder = _directory(item)
         if mark := item.get_closest_marker("xdist_group"):
             name = str(mark.args[0])
-        elif folder in (*WITH_PROCESSES, "cluster", "simulation"):
+        elif folder in WITH_PROCESSES or item.nodeid.startswith(WITH_CLUSTERS):
             name = item.nodeid
         else:
             name = f"{item.path.relative_to(TESTS)} {counted[item.path] // GROUP_SIZE}"

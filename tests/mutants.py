@@ -41,7 +41,7 @@ from tests.support.mutations import PACKAGES, ROOT, Mutant, draw, find, switchab
 
 RECORD = ROOT / "tests/mutants.json"
 STATE = ROOT / ".mutants"  # results of an interrupted run
-STAGES = ("tests/unit tests/contract tests/vectors", "tests/tui", "tests/fuzz tests/cluster tests/simulation")
+STAGES = ("tests/unit tests/vectors", "tests/cluster tests/soak/simulation")
 WORKERS = 2
 NONE = -1  # the mutant number that switches all mutants off
 HUNG_S = 20  # timeout for one test; without the mutant, it must finish in half this time

@@ -22,8 +22,7 @@ from pathlib import Path
 import pytest
 
 SECONDS = 20.0  # tests that have started by then take a few seconds more
-FOLDERS = ("tests/unit", "tests/contract", "tests/tui", "tests/vectors", "tests/cluster")
-ACROSS_PACKAGES = (Path("tests/unit"), Path("tests/cluster"))  # their names are not those of a package
+FOLDERS = ("tests/unit", "tests/vectors", "tests/cluster")
 MUTANTS = Path("tests/mutants.json")
 
 
@@ -44,7 +43,7 @@ def nearest(changed: list[str]) -> list[str]:
         if mutant["module"] in changed and Path(file := mutant["test"].partition("::")[0]).exists():
             ranks.setdefault(file, 1)
     for path in (path for folder in FOLDERS for path in sorted(Path(folder).rglob("test_*.py"))):
-        package = None if path.parent in ACROSS_PACKAGES else path.parent.name
+        package = _package_of(path)
         name = path.stem.removeprefix("test_")
         if any(module.endswith(f".{name}") and package in (*module.split("."), None) for module in modules):
             ranks.setdefault(str(path), 1)
@@ -53,6 +52,11 @@ def nearest(changed: list[str]) -> list[str]:
         elif any(module.split(".")[1:2] == [package] for module in modules):
             ranks.setdefault(str(path), 3)
     return sorted(ranks, key=lambda file: ranks[file])
+
+
+def _package_of(test_file: Path) -> str | None:
+    """Return the package of `dfs_core` or `dfs_tui` that a test file's path mirrors, or None if it mirrors none."""
+    return next((name for name in test_file.parent.parts[2:] if name != "tui"), None)
 
 
 def _imported(source: str) -> set[str]:

@@ -38,10 +38,10 @@ def _files_of(module: str) -> Files:
 
 # The slowest is first, so that the other worker makes all others meanwhile. Each imports only what it needs.
 KINDS: dict[str, Callable[[], Files]] = {
-    "screens": partial(_files_of, "tests.tui.make_screens"),
+    "screens": partial(_files_of, "tests.unit.tui.make_screens"),
     "pages": _pages,
     "vectors": partial(_files_of, "tests.vectors.make_messages"),
-    "rows": partial(_files_of, "tests.tui.make_rows"),
+    "rows": partial(_files_of, "tests.unit.tui.make_rows"),
     "transcripts": partial(_files_of, "tests.unit.cli.make_transcripts"),
 }
 

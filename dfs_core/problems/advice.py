@@ -2,8 +2,8 @@
 
 Following advice must never lose a copy of any data. The first suggestion is the cheapest step that fixes the cause:
 start the node, plug in the disk, wait. A step is only suggested in a situation in which it works. For each piece of
-advice, `tests/cluster/test_advice.py` creates that situation, follows the advice, and compares the copies before and
-after.
+advice, `tests/cluster/problems/test_advice.py` creates that situation, follows the advice, and compares the copies
+before and after.
 
 Errors and findings keep their problem and their advice apart, in an `Explanation`; only their message joins them.
 Fill in a node with its short id, never with its name: `with_labels` shows the name where that is safe.

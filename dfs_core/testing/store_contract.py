@@ -7,7 +7,7 @@ class TestMyStore(ChunkStoreContract):
 ```
 
 Durability is not tested here, since the interface offers no way to simulate a crash. For the local backend, see
-`tests/unit/store/test_*_crash.py`.
+`tests/unit/store/local/test_*_crash.py`.
 """
 
 from __future__ import annotations

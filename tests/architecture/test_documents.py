@@ -36,7 +36,7 @@ def test_generated_pages_are_up_to_date(generator):
 
 
 def test_the_manual_has_the_commands_that_make_systemd_runs():
-    manual = importlib.import_module("tests.systemd.manual")
+    manual = importlib.import_module("tests.system.systemd.manual")
     assert manual.INVITATION in manual.OTHER_MACHINE
 
 
@@ -179,7 +179,7 @@ def test_the_committed_pictures_are_exactly_those_that_the_documents_show():
         for name in ("README.md", *DOCUMENTS)
         for target in re.findall(r"!\[[^]]*\]\(([^):]+)\)", text_of(name))
     }
-    pictures = [file for file in tracked_files() if file.startswith("screenshots/") and not file.endswith(".py")]
+    pictures = [file for file in tracked_files() if file.startswith("screenshots/")]
     assert {(ROOT / file).resolve() for file in pictures} == shown
 
 

@@ -11,4 +11,6 @@ from .source_tree import ROOT
 def test_a_cluster_test_that_imports_the_module_precedes_the_other_tests_of_its_package(module, monkeypatch):
     monkeypatch.chdir(ROOT)
     found = nearest([f"dfs_core/server/autolock/{module}.py"])
-    assert found.index("tests/cluster/test_keepers.py") < found.index("tests/unit/server/test_addresses.py")
+    assert found.index("tests/cluster/server/autolock/test_keepers.py") < found.index(
+        "tests/unit/server/members/test_addresses.py"
+    )

@@ -20,8 +20,8 @@ from typing import Any
 
 from dfs_core.client import Client, MemberChange
 from dfs_core.local import LocalCluster
+from tests.process.gateway.conftest import Endpoint, create_access, start_endpoint, stop_endpoint
 
-from ..process.gateways.conftest import Endpoint, create_access, start_endpoint, stop_endpoint
 from ..support.cli import Cli
 from .program import FOURTH_COMMIT, run_here_or_there
 from .recording import BASE_PORT, LEFT_OUT, pack, until

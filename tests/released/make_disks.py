@@ -51,7 +51,7 @@ from .recording import (
 
 try:
     from dfs_core.store.hold.restore_point_index import read_receipts
-    from tests.tui.worlds import RealSource
+    from tests.unit.tui.worlds import RealSource
 except ImportError:  # under 0.11.0 and 0.12.0
     from dfs_core.store.restore_point_index import read_receipts
     from dfs_tui.cluster.source import Source, to_source_error

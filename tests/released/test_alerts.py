@@ -10,10 +10,10 @@ import pytest
 from dfs_core.client import SyncClient
 from dfs_core.local import LocalCluster
 from dfs_core.model.folder_records import NO_DIRECTORY
+from tests.process.gateway.conftest import webhook
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
-from ..process.gateways.conftest import webhook
 from .old_programs import cli_of, local_cluster, run_script
 
 __all__ = ["webhook"]

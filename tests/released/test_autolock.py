@@ -10,9 +10,9 @@ from dfs_core.autolock.slots import KeySlots, id_of, read_slots
 from dfs_core.local import LocalCluster, NodeWish
 from dfs_core.server.autolock.conversion import turn_on
 from dfs_core.store.data_dir import DataDir, marker_of
+from tests.process.server.autolock.test_unlocking import cut_power, wait_for_keepers
 from tests.support.cli import Cli, draw_base_port
 
-from ..process.test_unlocking import cut_power, wait_for_keepers
 from .old_programs import local_cluster
 from .program import LAST_RELEASE, environment_of
 

@@ -15,9 +15,9 @@ from botocore.exceptions import ClientError
 
 from dfs_core.client import Client, FileVersion
 from dfs_core.local import LocalCluster
+from tests.process.gateway.conftest import Endpoint, start_endpoint, stop_endpoint
 from tests.support.cli import Cli
 
-from ..process.gateways.conftest import Endpoint, start_endpoint, stop_endpoint
 from ..process.helpers import clients_of, eventually, keys_of
 from .archives import WRITTEN, node_running, unpacked
 from .client_workload import content

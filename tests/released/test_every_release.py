@@ -17,9 +17,9 @@ from dfs_core.client import SyncClient
 from dfs_core.local import LocalCluster
 from dfs_core.model.copies.layout import BASE_LEVEL, FEATURE_LEVEL
 from dfs_core.reader import read_dfs
-from tests.reader.stored_cluster import files_in
 from tests.support.cli import Cli, draw_base_port
 from tests.support.waiting import eventually_sync
+from tests.unit.reader.stored_cluster import files_in
 
 from .archives import node_running
 from .catalogs import catalog_state, common_catalog_state

@@ -10,11 +10,11 @@ import pytest
 
 from dfs_core.client import SyncClient
 from dfs_core.limits import MIB
+from tests.process.server.space.test_disk_full import fill_with_other_data
+from tests.process.server.space.test_space import mount
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
-from ..process.test_disk_full import fill_with_other_data
-from ..process.test_space import mount
 from .archives import node_running
 from .program import RELEASES, program
 

@@ -24,7 +24,7 @@ def test_every_command_with_json_output_is_covered():
     elsewhere |= {"held", "lost", "queue"}  # tests/unit/cli; they print nothing on a healthy cluster
     elsewhere |= {"access import"}  # tests/unit/cli; it needs an export of MinIO
     elsewhere |= {"folder add", "folder list"}  # test_data.py; both print the same fields
-    elsewhere |= {"autolock on", "autolock off"}  # tests/process/test_autolock_commands.py
+    elsewhere |= {"autolock on", "autolock off"}  # tests/process/server/autolock/test_autolock_commands.py
     commands = json.loads(Path(__file__).with_name("names.json").read_text())["dfs-core"]["verbs"]
     with_json = {
         command for command, options in commands.items() if {"names": ["--json"], "type": "boolean"} in options

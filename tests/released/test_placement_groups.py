@@ -16,11 +16,11 @@ import pytest
 
 from dfs_core.client import Client, DfsError
 from dfs_core.limits import KIB
+from tests.soak.thrash.long.report import until
+from tests.soak.thrash.nodes import READY_WITHIN_S, ThrashNode
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.cli import Cli, draw_base_port
 from tests.support.fork_server import forked
-from tests.thrash.long.report import until
-from tests.thrash.nodes import READY_WITHIN_S, ThrashNode
 
 from .old_programs import cli_of
 

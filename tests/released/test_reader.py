@@ -23,7 +23,7 @@ from dfs_core.reader import read_dfs
 from dfs_core.server.recovery.locked_directories import key_from_sheet
 from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.store.offline_chunk_scan import chunks_in_directory
-from tests.reader.stored_cluster import files_in
+from tests.unit.reader.stored_cluster import files_in
 
 from .archives import HERE, WRITTEN
 from .program import extract

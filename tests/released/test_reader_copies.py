@@ -9,9 +9,9 @@ import pytest
 
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.local.qr_pictures import qr_image
-from tests.reader.stored_cluster import files_in
 from tests.support.lost_cluster import LostCluster
 from tests.support.odd_vaults import ODD_VAULTS, SHEET
+from tests.unit.reader.stored_cluster import files_in
 
 from .old_programs import is_before, run_script
 from .program import LAST_RELEASE, RELEASES

@@ -7,10 +7,10 @@ from urllib.error import HTTPError
 import pytest
 
 from dfs_core.model.members.member import encode_permission
+from tests.process.gateway.conftest import start_endpoint, stop_endpoint
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
-from ..process.gateways.conftest import start_endpoint, stop_endpoint
 from .old_programs import cli_of, local_cluster, run_script, upgrade_at_once
 from .program import LAST_RELEASE
 

@@ -18,11 +18,11 @@ from botocore.exceptions import BotoCoreError, ClientError
 from dfs_core import __version__
 from dfs_core.client import SyncClient
 from dfs_core.local import LocalCluster
-from tests.reader.stored_cluster import files_in
+from tests.process.gateway.conftest import Endpoint, create_access, start_endpoint, stop_endpoint
 from tests.support.cli import Cli, draw_base_port
 from tests.support.waiting import eventually_sync
+from tests.unit.reader.stored_cluster import files_in
 
-from ..process.gateways.conftest import Endpoint, create_access, start_endpoint, stop_endpoint
 from .archives import node_running
 from .catalogs import common_catalog_state
 from .old_programs import cli_of, local_cluster

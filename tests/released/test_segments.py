@@ -15,9 +15,9 @@ import pytest
 from dfs_core import reader
 from dfs_core.client import SyncClient
 from dfs_core.reader import read_dfs
-from tests.reader.stored_cluster import files_in
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
+from tests.unit.reader.stored_cluster import files_in
 
 from .archives import HERE, node_running
 from .make_segments import BEFORE_THE_LOSS, FILES, IN_BASE, MISSED, STEPS, add_restore_point, started, store

@@ -16,12 +16,12 @@ from dfs_core.disk.mounts import mounts_of
 from dfs_core.reader import read_dfs
 from dfs_core.server import NodeConfig
 from dfs_tui.app.config import parse_settings
-from tests.reader.stored_cluster import files_in
+from tests.process.gateway.conftest import Endpoint, refusal, start_endpoint, stop_endpoint
 from tests.support.cli import Cli
 from tests.support.drive import Visitor, opened, serving
 from tests.support.waiting import eventually_sync
+from tests.unit.reader.stored_cluster import files_in
 
-from ..process.gateways.conftest import Endpoint, refusal, start_endpoint, stop_endpoint
 from .archives import HERE, node_running
 from .make_household import HOST, MAIL_FILE, receiving
 from .make_locked import PASSPHRASE

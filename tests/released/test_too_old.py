@@ -1,6 +1,6 @@
 """Real programs of releases that can no longer connect: each side names the machine to upgrade, and nothing is lost.
 
-`tests/cluster/test_too_old.py` has the states of a cluster with such a member.
+`tests/cluster/problems/test_too_old.py` has the states of a cluster with such a member.
 """
 
 import asyncio

@@ -29,7 +29,7 @@ from dfs_core.store.data_dir import DataDir
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.link import connect_tls
-from tests.simulation.loop import RealWorldRefused
+from tests.soak.simulation.loop import RealWorldRefused
 
 _CLEAR = pytest.param(False, id="clear")
 _IN_THIS_PROCESS = [_CLEAR, pytest.param(True, id="autolock", marks=pytest.mark.autolock)]

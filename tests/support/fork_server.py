@@ -2,8 +2,8 @@
 
 A forked process is a real process with separate memory, files and signals. It differs from `python -m dfs_core` only in
 when modules are imported and in the command line that the system shows. A normal start is tested in tests/unit/cli, the
-installed program in tests/process/test_readme.py, and nodes that a dashboard starts in
-tests/process/test_terminal_dashboard.py.
+installed program in tests/process/docs/test_readme.py, and nodes that a dashboard starts in
+tests/process/tui/test_terminal_dashboard.py.
 
     with forked():
         subprocess.run([sys.executable, "-m", "dfs_core", "ls"], env=…)
@@ -40,7 +40,12 @@ from dfs_core.local import process
 
 ROOT = Path(__file__).parents[2]
 # The programs that are forked when they are run with `python -m`.
-MODULES = ("dfs_core", "tests.thrash.skewed", "tests.released.client_workload", "tests.process.space.impatient_node")
+MODULES = (
+    "dfs_core",
+    "tests.soak.thrash.skewed",
+    "tests.released.client_workload",
+    "tests.process.server.space.impatient_node",
+)
 PRELOADED: list[str] = []  # further modules for the servers to import, if most commands of a test run need them
 _READ_AT_START = ("PYTHONHASHSEED", "PYTHONUTF8", "PYTHONIOENCODING", "LANG", "LC_ALL", "LC_CTYPE", "LD_PRELOAD")
 _REQUEST_BYTES_MAX = 1 << 17

@@ -40,7 +40,7 @@ def blocks_under(page: str, heading: str) -> list[list[str]]:
 
 
 def install_sudo(programs: Path) -> None:
-    """Let the manual's `sudo` run its command as the same user. tests/systemd has the real one."""
+    """Let the manual's `sudo` run its command as the same user. tests/system/systemd has the real one."""
     (programs / "sudo").write_text('#!/bin/sh\nexec "$@"\n')
     (programs / "sudo").chmod(0o755)
 

@@ -36,12 +36,12 @@ from dfs_tui.cluster.events import KeysListed
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files.state import KeyIndex, PastListing
 from tests.support.drive import visiting
-from tests.tui.cluster.test_live_source import source_of
-from tests.tui.cluster.watched import hearing
 from tests.unit.cli.moments import now
 from tests.unit.gateway.conftest import policy
-from tests.unit.gateway.test_stale_reads import VERSIONED, gateway
-from tests.unit.server.test_version_admission import RULE
+from tests.unit.gateway.s3.test_stale_reads import VERSIONED, gateway
+from tests.unit.server.files.test_version_admission import RULE
+from tests.unit.tui.cluster.test_live_source import source_of
+from tests.unit.tui.cluster.watched import hearing
 from tests.world import World
 
 EXPIRY = (

@@ -17,7 +17,7 @@ from dfs_core.server.space import quota_check
 from tests.support.drive import begun, visiting
 from tests.support.lost_cluster import LostCluster
 from tests.unit.cli.moments import now
-from tests.unit.gateway.test_stale_reads import gateway
+from tests.unit.gateway.s3.test_stale_reads import gateway
 from tests.unit.test_file_rules import WAYS, Case
 from tests.world import World
 

@@ -29,7 +29,8 @@ from dfs_core.store.data_dir import DataDir
 from dfs_core.store.durable_io import Disk
 
 # Paths below the data directory. `recovery rejoin` keeps the files of a former member in the same layout. Other files
-# may be the owner's, and stay as they are. tests/process/test_stolen_disk.py fails for a kind of file that is missing.
+# may be the owner's, and stay as they are. tests/process/server/autolock/test_stolen_disk.py fails for a kind of
+# file that is missing.
 _FORMER = r"(former[-.]\w+/)?"
 _DATABASE = re.compile(_FORMER + r"([\w.-]+\.sqlite|snapshot\.incoming)")
 _OTHER_SECRET = re.compile(

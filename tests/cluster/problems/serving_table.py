@@ -176,7 +176,7 @@ CASES = [
     Case("gateway_certificate", own_certificate, ALL, (ADDRESS, 1)),
     Case("gateway_certificate", own_certificate, ALL, ("nas.example.org", -1)),
 ]
-# These need processes or interfaces. `tests/process/test_address_faults.py` has a fault of this name.
+# These need processes or interfaces. `tests/process/server/test_address_faults.py` has a fault of this name.
 WITH_KEEPALIVED = {
     "gateway_down": "dead_gateway",
     "gateway_frozen": "frozen_gateway",

@@ -1,4 +1,7 @@
-"""The rows for background work. `tests/cluster/test_failing_tasks.py` tests the rule by which it becomes a problem."""
+"""The rows for background work.
+
+`tests/cluster/problems/test_failing_tasks.py` tests the rule by which it becomes a problem.
+"""
 
 import asyncio
 from unittest.mock import AsyncMock, Mock, patch

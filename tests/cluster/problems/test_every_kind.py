@@ -40,9 +40,9 @@ WITHOUT_STEPS = {
 }
 # For every other alerting kind whose advice names a command, a row follows that command until the alert ends.
 NOT_FOLLOWED = {
-    "address_unheld": "its command needs root and keepalived; `tests/systemd/test_failover.py` runs it",
+    "address_unheld": "its command needs root and keepalived; `tests/system/systemd/test_failover.py` runs it",
     "address_unusable": "its command needs root and keepalived",
-    "log_full": "its commands free real space, which the row only imitates; `tests/process/space` runs them",
+    "log_full": "its commands free real space, which the row only imitates; `tests/process/server/space` runs them",
     "alerts_lost": "it exists only while there is no receiver",
     "refused": "the node is cut off from the others, whose alert is `rejected`",
     "vaults_full": "it leaves the health state as it is; `node_full` alerts",

@@ -14,7 +14,7 @@ from tests.cluster.problems.cluster_setup import (
     vault_with_restore_point,
 )
 from tests.cluster.problems.machine_setup import succeed
-from tests.cluster.test_giving_up import store_lost
+from tests.cluster.server.recovery.test_giving_up import store_lost
 from tests.support.shared_address import ADDRESS
 from tests.support.virtual_time import advance, advance_until
 

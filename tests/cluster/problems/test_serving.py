@@ -21,7 +21,7 @@ from dfs_core.model.address_holding import PREFERRED, SERVES
 from dfs_core.problems.kinds import NODE_KINDS
 from tests.cluster.problems.serving_table import ADDRESS, ALL, CASES, NEVER_ON_A_FULL_NODE, NOTHING, WITH_KEEPALIVED
 from tests.cluster.problems.table import listed_on, until_listed
-from tests.process.test_address_faults import USUAL_CASES
+from tests.process.server.test_address_faults import USUAL_CASES
 from tests.support.dated_certificates import dated_chain
 from tests.support.drive import Visitor
 from tests.support.shared_address import says_yes

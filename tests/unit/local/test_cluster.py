@@ -1,4 +1,7 @@
-"""Decisions of a local cluster: names, ports, order, refusals. With node processes: tests/process/test_cli_local.py."""
+"""Decisions of a local cluster: names, ports, order, refusals.
+
+With node processes: tests/process/cli/test_cli_local.py.
+"""
 
 import os
 from collections.abc import Sequence

@@ -22,7 +22,7 @@ from tests.support.damaged_files import UNREADABLE, away, damage, failing_reads
 from tests.support.odd_files import KINDS, make_odd
 from tests.support.virtual_time import advance_until
 
-from .disks import file_of
+from .failing_disks import file_of
 
 CHUNKS = {Address.of(chunk): chunk for chunk in (b"tea" * 4, b"milk" * 4, b"honey" * 4)}
 TEA, MILK, HONEY = CHUNKS

@@ -26,7 +26,7 @@ from tests.support.autolock import also_with_autolock, reboot
 from tests.support.crash_disk import RecordingDisk, make_tree, states_after
 from tests.support.odd_files import KINDS, lengthen, make_odd
 
-from .disks import FailingDisk
+from .failing_disks import FailingDisk
 
 MARKER = Marker(ClusterId(b"c" * 16), NodeId(b"n" * 32), "full", 5_000_000_000)
 NEWER = replace(MARKER, format=FORMAT + 1).encode()

@@ -15,7 +15,7 @@ from dfs_core.store import durable_io as disk_module
 from dfs_core.store.durable_io import RESERVE_NAME, Disk, DiskReserve
 from tests.support.crash_disk import RecordingDisk
 
-from .disks import FailingDisk
+from .failing_disks import FailingDisk
 
 
 def test_a_new_file_is_synced_if_wanted_and_only_the_owner_can_access_it(tmp_path):

@@ -16,7 +16,7 @@ from dfs_core.store.hold.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from tests.support.clock import ManualClock
 from tests.support.context import Heard, context
-from tests.unit.store.test_node_disks import Machine
+from tests.unit.store.disks.test_node_disks import Machine
 
 from ..chunk_world import KeptInMemory
 

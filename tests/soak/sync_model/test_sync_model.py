@@ -1,0 +1,37 @@
+"""A few seeds of the model test for synced folders. `make months` runs more."""
+
+import subprocess
+import sys
+
+import pytest
+
+
+@pytest.mark.model
+def test_the_laws_of_synced_folders_hold():
+    """Takes some seconds. It needs a process of its own, since the model replaces the clock and fixes the hash seed."""
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.soak.sync_model", "1-4"], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.model
+def test_laptops_that_are_limited_to_folders_sync_them_and_receive_nothing_of_the_others():
+    command = [sys.executable, "-m", "tests.soak.sync_model.limited", "1-2"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.model
+def test_an_interrupted_sync_takes_no_file_for_a_new_or_deleted_one():
+    command = [sys.executable, "-m", "tests.soak.sync_model.interruptions", "1-136"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.model
+@pytest.mark.needs("git")
+def test_repositories_and_databases_survive_every_command():
+    command = [sys.executable, "-m", "tests.soak.sync_model.programs", "31-33"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
