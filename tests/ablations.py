@@ -1,11 +1,12 @@
 """The list of all safeguards that a test removes (ablations), with the test that exposes each one's absence.
 
     python -m tests.ablations             print the list
-    python -m tests.ablations --search    first find new seeds and record them in ablation_seeds.json (`make ablation`)
+    python -m tests.ablations --search    first find new seeds and record them in ablation_seeds.json
 
 Each test removes one safeguard, provokes the failure with a recorded seed, a crash point or a scripted scenario, and
-names the expected failure. A safeguard that can be removed without failing a test is untested. `make ablation` runs the
-cases that are marked `ablation`, and `make models` the others: those that check the product.
+names the expected failure. A safeguard that can be removed without failing a test is untested.
+`make soak WHAT=ablations` runs the cases that are marked `ablation`, and `make suite WHAT=models` the others: those
+that check the product.
 """
 
 import json

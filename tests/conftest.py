@@ -29,7 +29,7 @@ from tests.support.virtual_time import VirtualTimeLoop, begin_file, virtual_time
 __all__ = ["autolock", "encrypted_databases", "encrypted_nodes", "quick_passphrases"]
 
 # No deadline: an example's duration depends on the machine as much as on the code, and the timeout catches hung tests.
-# Every run tries the same examples. `make search` draws new ones.
+# Every run tries the same examples. `make soak WHAT=random-examples` draws new ones.
 _UNHURRIED = {"deadline": None, "suppress_health_check": [HealthCheck.too_slow], "database": None}
 settings.register_profile("fixed", max_examples=40, derandomize=True, **_UNHURRIED)
 settings.register_profile("search", max_examples=200, derandomize=False, print_blob=True, **_UNHURRIED)
@@ -115,7 +115,7 @@ def pytest_runtest_protocol(item: pytest.Function) -> Iterator[None]:
 def pytest_itemcollected(item: pytest.Item) -> None:
     """Add the marks by which the targets of the Makefile select their tests.
 
-    `make integration` runs all tests that need more than Python, and most of those with processes.
+    `make suite WHAT=integration` runs all tests that need more than Python, and most of those with processes.
     """
     if any(node.nodeid in CORE for node in item.listchain()) and not item.get_closest_marker("slow"):
         item.add_marker(pytest.mark.core)

@@ -1,4 +1,6 @@
-"""Run a selection of tests with another Python or other versions of the dependencies: `make newest`, `make lowest`.
+"""Run a selection of tests with another Python or other versions of the dependencies.
+
+`make suite WHAT=newest-versions` and `make suite WHAT=lowest-versions` run this.
 
 The environment is temporary and outside the checkout. Python comes from conda-forge, through micromamba. This module
 needs only the standard library, since it runs before anything is installed.

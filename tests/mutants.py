@@ -1,6 +1,6 @@
 """Mutation testing: check that the tests still detect each recorded small change to the source.
 
-    python -m tests.mutants                           try all recorded mutants (`make mutants`)
+    python -m tests.mutants                           try all recorded mutants (`make soak WHAT=mutants`)
     python -m tests.mutants dfs_core/store dfs_tui    only those in these directories or modules
     python -m tests.mutants --draw 400                record new mutants, with the test that detects each
     python -m tests.mutants --unnoticed               retry the mutants that no test detected

@@ -1,4 +1,4 @@
-"""`make quick`: run the tests most closely related to the changed files, for about half a minute.
+"""`make suite WHAT=quick`: run the tests most closely related to the changed files, for about half a minute.
 
 A file counts as changed if it differs from the commit BASE. The default is HEAD, or its parent if nothing differs.
 Tests run in this order:

@@ -1,4 +1,4 @@
-"""`make refresh`: rewrite the generated files that are out of date. With `--check`, only name them (`make quick`).
+"""`make refresh`: rewrite the generated files that are out of date. With `--check`, only name them.
 
 Nothing that a release has recorded is written here: neither `tests/released` nor the vectors of formats. If one
 of those no longer fits, compatibility is broken.

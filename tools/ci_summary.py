@@ -73,12 +73,12 @@ def print_files(results_of_steps: dict[str, dict[str, TestResult]]) -> None:
 
 def print_step(record: Path, results: dict[str, TestResult]) -> None:
     if not record.exists():
-        print(f"{record.stem:14} {'':23} NOT RUN")
+        print(f"{record.stem:15} {'':23} NOT RUN")
         return
     code, seconds = record.read_text().split()
     verdict = "ok" if code == "0" else f"FAILED with exit code {code}"
     skipped = sum(result.skipped for result in results.values())
-    print(f"{record.stem:14} {seconds:>7} {len(results) or '':>6} {skipped or '':>8} {verdict}")
+    print(f"{record.stem:15} {seconds:>7} {len(results) or '':>6} {skipped or '':>8} {verdict}")
     for test_id, result in results.items():
         if result.crashed:
             print(f"    {test_id} (its worker crashed or timed out, which ended the target)")
@@ -94,10 +94,10 @@ def main() -> None:
     options = parser.parse_args()
     results_of_steps = {step: read_results(options.reports / f"{step}.xml") for step in options.steps}
     print_files(results_of_steps)
-    print(f"\n{'target':14} {'seconds':>7} {'tests':>6} {'skipped':>8} result")
+    print(f"\n{'target':15} {'seconds':>7} {'tests':>6} {'skipped':>8} result")
     for step, results in results_of_steps.items():
         print_step(options.reports / f"{step}.step", results)
-    print(f"{'whole run':14} {options.seconds:7} {sum(map(len, results_of_steps.values())):6}")
+    print(f"{'whole run':15} {options.seconds:7} {sum(map(len, results_of_steps.values())):6}")
 
 
 if __name__ == "__main__":

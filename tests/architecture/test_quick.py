@@ -1,4 +1,4 @@
-"""`make quick` finds the tests of a changed module."""
+"""`make suite WHAT=quick` finds the tests of a changed module."""
 
 import pytest
 

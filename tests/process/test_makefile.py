@@ -30,8 +30,9 @@ esac
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
-    for name in ("Makefile", "pyproject.toml", "constraints.txt"):
-        shutil.copy(ROOT / name, tmp_path)
+    (tmp_path / "tests").mkdir()
+    for name in ("Makefile", "tests/suites.mk", "pyproject.toml", "constraints.txt"):
+        shutil.copy(ROOT / name, tmp_path / name)
     (tmp_path / "python").write_text(SYSTEM_PYTHON)
     (tmp_path / "python").chmod(0o755)
     return tmp_path

@@ -19,7 +19,7 @@ START_NO_PROCESS = ("test_databases.py", "test_messages.py", "test_names.py")
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests that need the git history, and keep those that need nothing out of `make integration`."""
+    """Mark the tests that need the git history, and keep those that need nothing out of the integration suite."""
     if "release" in item.fixturenames:
         item.add_marker(pytest.mark.needs("history"))
     elif item.path.name in START_NO_PROCESS and not item.get_closest_marker("needs"):

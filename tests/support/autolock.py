@@ -1,4 +1,6 @@
-"""Run a test a second time with autolock on. These runs are marked `autolock`, and `make autolock` selects them.
+"""Run a test a second time with autolock on.
+
+These runs are marked `autolock`, and `make suite WHAT=autolock` selects them.
 
 Each of the three marks below serves one kind of test: with real nodes, with bare databases, or with nodes in the test's
 process.

@@ -39,7 +39,7 @@ from tests.support.waiting import DEADLINE_S, eventually_sync
 PAGES = [Path(__file__).parents[2] / "docs" / name for name in ("emergencies.md", "reference/recovery-cases.md")]
 _ROLLBACKS = "## Older copies of a node's files"  # from here on, the page explains what tests/cluster checks
 FILM = "photos/film"  # the key of the file that every cluster has
-ADMIT = "sudo dfs-core service admit $USER"  # it would change this computer, so `make systemd` runs it
+ADMIT = "sudo dfs-core service admit $USER"  # it would change this computer, so `make suite WHAT=systemd` runs it
 _CREATES_NODE = re.compile(r"dfs-core (init|join|recovery restore) ")
 _LIFT_ANSWERS = {"Type 'no' if not: ": "no\n", r"\? \[y/N\]: ": "y\n"}
 _NEEDS_KEY = re.compile(r"systemctl start|dfs-core (node|service install)")

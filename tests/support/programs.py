@@ -1,7 +1,8 @@
 """What a test needs besides Python: other programs, root, or the git history.
 
 A test declares this with `@pytest.mark.needs("rsync")`, or by using a fixture from `place_of`. It then belongs to
-`make integration`. If something is missing, the test is skipped and the summary names it; in CI, the test fails.
+`make suite WHAT=integration`. If something is missing, the test is skipped and the summary names it; in CI, the test
+fails.
 """
 
 import os

@@ -1,4 +1,7 @@
-"""`shared-address install` on a private network with one other machine. `make systemd` also runs the service."""
+"""`shared-address install` on a private network with one other machine.
+
+`make suite WHAT=systemd` also runs the service.
+"""
 
 import asyncio
 import os

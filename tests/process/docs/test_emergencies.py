@@ -1,4 +1,4 @@
-"""Each procedure of docs/emergencies.md has a test. `make emergencies` runs those."""
+"""Each procedure of docs/emergencies.md has a test. `make suite WHAT=emergencies` runs those."""
 
 from importlib import import_module
 from pathlib import Path

@@ -42,7 +42,9 @@ dfs-core recovery snapshot
 
 def test_the_commands_of_the_operations_manual_work_in_order(linux, shell, tmp_path):
     install_systemd(tmp_path / "bin")
-    (tmp_path / "bin/pip").write_text("#!/bin/sh\n")  # it would change the tests' environment; `make systemd` runs it
+    (tmp_path / "bin/pip").write_text(
+        "#!/bin/sh\n"
+    )  # it would change the tests' environment; the systemd suite runs it
     (tmp_path / "bin/pip").chmod(0o755)
     choose_free_ports(shell)
     script = CLUSTER
@@ -61,8 +63,8 @@ def test_the_commands_of_the_operations_manual_work_in_order(linux, shell, tmp_p
 def follow(machine: Machine, block: list[str], invitation: str = "", **variables: str) -> str:
     """Run a block on `machine` and return its output.
 
-    `--system` would change this computer, so `make systemd` runs it. Here, the node belongs to the user who runs the
-    tests.
+    `--system` would change this computer, so `make suite WHAT=systemd` runs it. Here, the node belongs to the user who
+    runs the tests.
     """
     output = ""
     for printed in block:

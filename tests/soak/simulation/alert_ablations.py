@@ -2,7 +2,7 @@
 
     python -m tests.soak.simulation.alert_ablations [NAME...]    print the first seed that fails without each rule
 
-`make ablation` runs this. Record the new seeds if a change has moved them.
+`make soak WHAT=ablations` runs this. Record the new seeds if a change has moved them.
 """
 
 import sys

@@ -2,8 +2,8 @@
 
     python -m tests.soak.simulation.recovery_ablations [NAME...]    print the first seed that fails without each rule
 
-`make ablation` runs this. No seeds are recorded, because each rule also has a scripted test (`tests/ablations.py`).
-The exit code is 1 if no seed exposes a rule.
+`make soak WHAT=ablations` runs this. No seeds are recorded, because each rule also has a scripted test
+(`tests/ablations.py`). The exit code is 1 if no seed exposes a rule.
 """
 
 import asyncio

@@ -1,4 +1,6 @@
-"""Run a few seeds of the simulation of alerts, with and without each of their rules. `make alerts` runs many more.
+"""Run a few seeds of the simulation of alerts, with and without each of their rules.
+
+`make soak WHAT=alert-delivery` runs many more.
 
 Cases that few seeds reach have a script.
 """

@@ -1,4 +1,4 @@
-"""Run a few seeds of the recovery simulation. `make recoveries` runs many more."""
+"""Run a few seeds of the recovery simulation. `make soak WHAT=recoveries` runs many more."""
 
 import pytest
 

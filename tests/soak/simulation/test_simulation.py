@@ -23,7 +23,7 @@ FIRST_SEED = int(os.environ.get("DFS_SIM_SEED", "1"))
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("seed", [FIRST_SEED, FIRST_SEED + 1])  # `make simulate` runs many more
+@pytest.mark.parametrize("seed", [FIRST_SEED, FIRST_SEED + 1])  # `make soak WHAT=cluster-faults` runs many more
 @pytest.mark.model
 def test_no_acknowledged_file_is_lost_by_random_faults(seed):
     simulate(seed)

@@ -1,4 +1,7 @@
-"""Run a few seeds of the vault simulation, with and without the rules of restore points. `make vaults` runs more."""
+"""Run a few seeds of the vault simulation, with and without the rules of restore points.
+
+`make soak WHAT=vault-restores` runs more.
+"""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""A few seeds of the model test for synced folders. `make months` runs more."""
+"""A few seeds of the model test for synced folders. `make soak WHAT=synced-folders` runs more."""
 
 import subprocess
 import sys

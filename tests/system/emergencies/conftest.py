@@ -1,4 +1,4 @@
-"""The procedures of docs/emergencies.md that take too long for `make test`. `make emergencies` runs them.
+"""The procedures of docs/emergencies.md that take too long for `make test`. `make suite WHAT=emergencies` runs them.
 
 The tests also follow docs/reference/recovery-cases.md. They run on four node processes that hold a file of 40 chunks,
 take the commands from the page, and answer questions on a terminal.

@@ -1,4 +1,4 @@
-"""The built archive works outside the checkout, on its own (`make test-packages` builds it first).
+"""The built archive works outside the checkout, on its own (`make suite WHAT=packages` builds it first).
 
 Each test starts real nodes from the archive and takes a few seconds.
 """

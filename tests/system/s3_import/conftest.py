@@ -1,6 +1,7 @@
 """Fixtures for migration tests: a one-node cluster with its S3 gateway, and real S3 servers to import from.
 
-`make moving` runs these tests. They are not part of `make test`, because the servers come from conda-forge.
+`make suite WHAT=s3-import` runs these tests. They are not part of `make test`, because the servers come from
+conda-forge.
 """
 
 from collections.abc import Iterator

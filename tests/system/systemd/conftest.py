@@ -1,4 +1,4 @@
-"""Fixtures for the tests of `make systemd`, which follow the manual on Debian machines with a real systemd.
+"""Fixtures for the tests of `make suite WHAT=systemd`, which follow the manual on Debian machines with a real systemd.
 
 The tests run the commands of the quick start and of the pages on installing, in ssh logins on machines with Debian 12
 and 13 (`machines.py`). They cover logout, reboot, signals, late and added disks, the rights of users, the journal,

@@ -53,7 +53,7 @@ PROGRAMS = {  # each with its Debian package
 def missing() -> str | None:
     """Return one line that says what the host lacks to run machines, or None."""
     if os.geteuid() != 0:
-        return "these tests boot machines and need root: sudo make systemd"
+        return "these tests boot machines and need root: sudo make suite WHAT=systemd"
     if packages := [package for program, package in PROGRAMS.items() if not shutil.which(program)]:
         return f"these tests need more programs: apt install {' '.join(packages)}"
     if _cgroup_mount() is None:
@@ -328,4 +328,4 @@ class Machine:
 
 
 if __name__ == "__main__":
-    sys.exit(missing() or images.fetch_all())  # `make systemd` runs this before it builds the package
+    sys.exit(missing() or images.fetch_all())  # `make suite WHAT=systemd` runs this before it builds the package

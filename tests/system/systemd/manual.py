@@ -1,7 +1,7 @@
 """The commands that the manual gives for installing, configuring, upgrading and removing dfs, read from its pages.
 
 Importing this module fails if a page has lost one of them. `make check` imports it, so that an edit of the manual
-cannot break `make systemd` unnoticed.
+cannot break `make suite WHAT=systemd` unnoticed.
 """
 
 import re

@@ -1,6 +1,6 @@
 """The dashboard agrees with `ls -l` and `status` on real nodes, through a seeded series of jobs, changes and failures.
 
-`make dashboards SEEDS=20` runs more seeds, and `DFS_DASHBOARD_SEEDS=7-7` selects seed 7 for pytest.
+`make soak WHAT=dashboard SEEDS=20` runs more seeds, and `DFS_DASHBOARD_SEEDS=7-7` selects seed 7 for pytest.
 """
 
 import asyncio

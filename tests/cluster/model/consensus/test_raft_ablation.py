@@ -1,9 +1,10 @@
 """Remove one rule at a time from the Raft core, and check that a recorded seed then breaks a guarantee.
 
 A rule without such a seed is either useless or untested. Each ablation is a subclass that omits exactly one rule; its
-docstring is the rule's key in `ablation_seeds.json`. The seeds there were found by `make ablation`. A change to the
-core or the simulation changes what a seed does: if a recorded seed no longer breaks anything, its test fails and the
-search must be repeated. Rules that matter only in a particular situation have a scenario in `test_raft_scenarios.py`.
+docstring is the rule's key in `ablation_seeds.json`. The seeds there were found by `make soak WHAT=ablations`. A change
+to the core or the simulation changes what a seed does: if a recorded seed no longer breaks anything, its test fails and
+the search must be repeated. Rules that matter only in a particular situation have a scenario in
+`test_raft_scenarios.py`.
 """
 
 import re
@@ -223,7 +224,7 @@ def test_a_guarantee_breaks_without_the_rule(rule, has_rule):
         assert not violation(seed, Raft, damages=damages), f"seed {seed} fails with the unmodified core"
         return
     assert re.search(RULES[raft], violation(seed, raft, damages=damages)), (
-        f"seed {seed} no longer needs the rule: find another with `make ablation`"
+        f"seed {seed} no longer needs the rule: find another with `make soak WHAT=ablations`"
     )
 
 

@@ -175,7 +175,7 @@ def test_the_seeds_that_need_a_safeguard_lose_nothing(seed):
 @pytest.mark.parametrize("name", NAMES)
 def test_a_chunk_is_lost_without_the_safeguard(name):
     found = next((seed for seed in seeds(GC)[name] if found_by(name, seed)), None)
-    assert found is not None, "the recorded seeds no longer need the safeguard: find others with `make ablation`"
+    assert found is not None, "the recorded seeds no longer need the safeguard: run `make soak WHAT=ablations`"
     assert loses_nothing(found)
 
 

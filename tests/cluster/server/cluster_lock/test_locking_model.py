@@ -1,6 +1,6 @@
 """Locking, rotations, proofs, new and removed nodes and kills in a random order never lock the owner out.
 
-`make rotations SEEDS=100` runs more seeds, and `DFS_ROTATION_SEEDS=7-7` selects seed 7 for pytest.
+`make soak WHAT=secret-rotation SEEDS=100` runs more seeds, and `DFS_ROTATION_SEEDS=7-7` selects seed 7 for pytest.
 
 After each step, the newest proved sheet must open every encrypted node, also one that is off. At the end the cluster
 is locked, every full node reads every file, and no earlier sheet opens any.

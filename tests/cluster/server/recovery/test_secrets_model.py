@@ -1,6 +1,6 @@
 """Rotations, absent and new nodes, reboots and confirmations in a random order never cost a file or a secret.
 
-`make rotations SEEDS=100` runs more seeds, and `DFS_ROTATION_SEEDS=7-7` selects seed 7 for pytest.
+`make soak WHAT=secret-rotation SEEDS=100` runs more seeds, and `DFS_ROTATION_SEEDS=7-7` selects seed 7 for pytest.
 
 The nodes are with and without autolock. After each step, the last tested sheet must unlock every node. At the end,
 every full node must read every file and print the same sheet, which must restore them all.

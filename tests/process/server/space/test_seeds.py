@@ -3,8 +3,8 @@
 After every step the account matches the disks, `rm` works, and all acknowledged files are intact. After `free`, the
 reclaimable space becomes free, and all the reported free space can be stored on the first try.
 
-`make space SEEDS=20` runs more seeds, and `DFS_SPACE_SEEDS=7-7` selects seed 7 for pytest. A seed fixes the disks, the
-steps and their order, but not the timing.
+`make soak WHAT=space-accounting SEEDS=20` runs more seeds, and `DFS_SPACE_SEEDS=7-7` selects seed 7 for pytest. A seed
+fixes the disks, the steps and their order, but not the timing.
 
 Three or four node processes run on small file systems of unequal size. A failure lists the steps taken.
 """

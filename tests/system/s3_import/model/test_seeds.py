@@ -1,7 +1,7 @@
 """Imports between random operations on a real server obey the laws in `laws.py`, also if they fail or are killed.
 
-`make moving SEEDS=50` runs more seeds, and `DFS_MOVING_SEEDS=7-7` selects seed 7 for pytest. A seed fixes the
-operations, options and faults, but not the order of the import's concurrent requests.
+`make soak WHAT=s3-import SEEDS=50` runs more seeds, and `DFS_MOVING_SEEDS=7-7` selects seed 7 for pytest. A seed fixes
+the operations, options and faults, but not the order of the import's concurrent requests.
 
 The source is a real MinIO, or for every third seed another cluster, which has ACLs. `laws.py` requires that exit code 0
 leaves only named differences, that `--verify` finds every difference, and that no run exposes data, weakens a lock or
