@@ -7,6 +7,15 @@ Each test removes one safeguard, provokes the failure with a recorded seed, a cr
 names the expected failure. A safeguard that can be removed without failing a test is untested.
 `make soak WHAT=ablations` runs the cases that are marked `ablation`, and `make suite WHAT=models` the others: those
 that check the product.
+
+Mark a new ablation `ablation`, and list it here. If its scenario also checks the product, give it
+`@with_and_without_rule` instead: CI then runs the case with the safeguard. Scripts that take milliseconds, such as
+those of Raft, run both cases in CI.
+
+Some ablations need a random seed that exposes the failure, and a change of the code can move it.
+`make soak WHAT=ablations`, which needs rsync, therefore first records new seeds in `ablation_seeds.json`. Then it runs
+the ablations, and prints the seeds for `soak/simulation/alert_ablations.py`. Commit the new seeds: CI runs them with
+all safeguards.
 """
 
 import json

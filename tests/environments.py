@@ -1,6 +1,8 @@
 """Run a selection of tests with another Python or other versions of the dependencies.
 
-`make suite WHAT=newest-versions` and `make suite WHAT=lowest-versions` run this.
+`make suite WHAT=newest-versions` and `make suite WHAT=lowest-versions` run this. The first takes the newest
+Python and dependencies, and the second the oldest Python and the lowest allowed version of each direct dependency. Both
+ignore `constraints.txt`.
 
 The environment is temporary and outside the checkout. Python comes from conda-forge, through micromamba. This module
 needs only the standard library, since it runs before anything is installed.

@@ -14,6 +14,10 @@ The tests run on a copy of the source in which each mutant has a run-time switch
 is a fork of that process. Because a mutated program can do anything, trials run in Linux namespaces: they have no
 network except 127.0.0.1, can signal only their own processes, and keep their files in memory, which is freed however
 the run ends.
+
+The command names each mutant that no test detects any more; it needs its test back. It also names mutants whose code is
+gone: remove them from the file, and `--draw 1` draws another one, after first trying those that are `undecided`. The
+list `noticed by no test` shows where tests are missing; after you have written some, use `--unnoticed`.
 """
 
 import argparse

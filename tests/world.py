@@ -6,6 +6,13 @@ change what a test counts. `World.resume` starts them.
 The `world` fixture is started once per test file, so each test must use separate keys (`World.key`). Tests that change
 settings or members, or that count everything in the cluster, use `own_world`. Both run in one event loop per file, so
 an async fixture that uses them needs `@pytest_asyncio.fixture(loop_scope="module")`.
+
+What holds for one disk must hold for several. A node that is named in `world.three_disks` gets three, with packs that
+are full after two chunks (`support/real_disks.py`). The fixtures of the tests of repair, damage and drills have this as
+a parameter. Among the real nodes of `test_corruption.py` and of the emergencies, some have three disks.
+
+A vault keeps no key for a node with autolock on its own machine. Nodes that are named in `world.machines`, and
+processes with different values of `DFS_TEST_MACHINE`, act as if they were on different machines.
 """
 
 import asyncio

@@ -2,6 +2,21 @@
 
 `Client` connects to a running node. The other names are the values, events and errors that it uses, and functions that
 work on whole folders. Each name is imported on first use, so that a program loads only the modules it needs.
+
+Each part imports only from those below it, apart from types. `pyproject.toml` has the contracts.
+
+    sync_service/           the daemon of synced folders
+    folders/                `put -r`, `get -r`, `check` and sync; `state/` has the stat cache and the sync base
+    operations/             moves, copies, removals and restores within the cluster
+    api/                    `Client` and `SyncClient`
+    transfers/              the upload or download of one file or one batch
+    progress/, texts/       jobs; what the command line and the dashboard both print or parse
+    units/                  git directories and SQLite databases, whose files are valid only together
+    tree.py, exclusions/    the walk through a directory; the patterns that leave files out
+    local_files/            safe reads, writes and renames
+    connections/            connecting, retrying, paging and confirmed reads
+
+`--quiet` prints every note of a transfer, unless it is a `Routine` of `routine_notes.py`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The table of all kinds of problem. DEVELOPERS.md lists what a new kind needs."""
+"""The table of all kinds of problem. The docstring of the package lists what a new kind needs."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The steps after a theft or a recovery."""
+"""The steps after a theft or a recovery, which `plans.py` numbers, and getting files back from a vault."""

@@ -5,6 +5,10 @@ for a job is compared, so that a scan cannot hide in a job's other work. To cove
 
 The cost of a job with a history grows no faster than that history, or than the depth of its folders. Each job of
 `HISTORY_JOBS` runs on each shape of `history_shapes.py`, at two lengths.
+
+The clusters have 500 and 5,000 files. The test names every function whose SQLite steps or pages have grown, and any
+growth of the bytes read from chunks (`tests/support/work_meter.py`). Only a sync's walk and the scan of the chunk list
+for a restore point may grow.
 """
 
 import asyncio

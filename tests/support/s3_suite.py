@@ -13,6 +13,14 @@ environment, or name another environment's interpreter with `--python PROGRAM`.
 - status 400 for a part that an object does not have, where S3 answers with 416;
 - new ACLs that make no new version, ACLs of older versions, unordered listings, torrents, and metadata in Latin-1;
 - a thousand objects within the time limit of a test, or a list of buckets without those of other tests (`-n 4`).
+
+In one run with an earlier release, at that commit, 410 of 457 tests passed, and one skipped itself. To repeat it:
+
+    git clone https://github.com/ceph/s3-tests ../s3-tests
+    python3 -m venv ../s3-tests/venv
+    ../s3-tests/venv/bin/pip install -r ../s3-tests/requirements.txt pytest-xdist
+    .venv/bin/python -m tests.support.s3_suite ../s3-tests --python ../s3-tests/venv/bin/python \\
+        s3tests/functional/test_s3.py -n 4
 """
 
 import argparse

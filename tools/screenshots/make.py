@@ -3,6 +3,9 @@
 The still pictures of the dashboard come from three machines in a private network (`household`), which needs root,
 iproute2 and keepalived. The animation's nodes listen on 127.0.0.1, from port 3000 or from BASE_PORT. Ids, rates and
 times differ between runs.
+
+It also needs Chromium, the DejaVu and Roboto fonts, and an idle machine, because Nodes shows its load.
+`make screenshots ALL=1` writes more views to `screenshots/all/`, which git ignores.
 """
 
 from __future__ import annotations

@@ -3,6 +3,12 @@
 The tests run the commands of the quick start and of the pages on installing, in ssh logins on machines with Debian 12
 and 13 (`machines.py`). They cover logout, reboot, signals, late and added disks, the rights of users, the journal,
 upgrades and removal. The docstring of each test file has its subject.
+
+The host needs Debian with `debootstrap`, `chromium`, `libnss3-tools`, loop devices and cgroup2. The suite builds the
+Debian package; `DEB=FILE` tests an existing one. The first run puts 0.7 GB of images and wheels into
+`/var/cache/dfs-systemd-tests`, or into `DFS_SYSTEMD_CACHE`; delete that directory to get newer ones. With
+`pytest --timeout 1800 --pdb tests/system/systemd`, the machines stay up after a failure, and
+`print(cluster.nas.run("journalctl -u dfs"))` runs a command on one of them.
 """
 
 import os

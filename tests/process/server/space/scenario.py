@@ -2,6 +2,8 @@
 
 Any step that adds data may be refused for lack of space, but must not fail in another way. `Scenario.files` has what
 the cluster has acknowledged.
+
+A new way to add or delete data needs a `@step` here.
 """
 
 import asyncio
