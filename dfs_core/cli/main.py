@@ -116,7 +116,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "disk": CommandEntry("commands.disks", "disk", "List, add or remove the disks of this machine's node."),
         "lock": CommandEntry("commands.lock", "lock", "Lock the cluster, so that one stolen machine opens nothing."),
         "autolock": CommandEntry("commands.autolock", "autolock", "Protect a full node against theft."),
-        "unlock": CommandEntry("commands.unlock", "unlock", "Unlock a node that has autolock."),
+        "unlock": CommandEntry("commands.unlock", "unlock", "Unlock a locked node."),
         "local": CommandEntry("commands.local", "local", "Run a cluster of several nodes on this machine."),
         "completion": CommandEntry("completion", "completion", "Print a shell completion script."),
         "serve": CommandEntry("commands.serve", "serve", "Run the drive (browsers, WebDAV) or the S3 gateway."),

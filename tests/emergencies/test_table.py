@@ -60,7 +60,7 @@ def test_a_folder_that_ransomware_has_encrypted_is_put_back(site):
     time.sleep(1)
     desk.run(f"echo pay | dfs-core put - --key {FILM} && dfs-core mv photos/renamed photos/renamed.locked")
     desk.await_health()
-    desk.follow("folder list --all")
+    assert re.search(rf"desk +{FILM}$", desk.follow("history"), re.MULTILINE)
     desk.follow_block(RANSOMWARE, FOLDER="photos", BEFORE=before)
     assert desk.reads() and desk.reads("photos/renamed")
     assert "locked" not in desk.run("dfs-core ls photos/")
