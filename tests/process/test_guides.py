@@ -169,7 +169,7 @@ def test_a_laptop_and_a_nas_get_a_vault_and_a_witness(linux, site):
     (laptop.home / "Documents").mkdir()
     (laptop.home / "Documents/letter.txt").write_text("a letter")
     try:
-        follow(laptop, [command.replace("nas:7420", nas.address) for command in on_laptop], invitation)
+        follow(laptop, on_laptop, invitation)
         nas.await_output("dfs-core cat Documents/letter.txt", "a letter")
     finally:
         stop_sync_service(laptop)
