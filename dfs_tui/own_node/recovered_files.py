@@ -1,8 +1,8 @@
 """Save the files that only this machine's node lists after `force-quorum`, and store them in the cluster again.
 
 `recovery files` chooses the catalog and the files. They wait in one known directory until they are stored, so a closed
-terminal loses neither them nor the offer to store them. Modules are imported late, because most sessions never need
-them.
+terminal loses neither them nor the offer to store them. They are deleted then, because no lock covers that directory.
+Modules are imported late, because most sessions never need them.
 """
 
 from __future__ import annotations
@@ -51,7 +51,8 @@ class RecoveredFiles(Controller):
             cell(fmt.printable(where), "accent"),
             "",
             "Delete there what you have purged on purpose. A file that was changed in the cluster since then gets a"
-            " new version, and keeps the other in its history. Each start asks again while files are left there.",
+            " new version, and keeps the other in its history. Each start asks again while files are left there."
+            " Once they are stored, that folder is deleted.",
         ]
         store = Answer("Store them", lambda: self.run(self._store(data_dir), "setup"))
         self.renew_origin()
@@ -66,8 +67,14 @@ class RecoveredFiles(Controller):
             words = (*PUT_RECOVERED, f"--data-dir={data_dir}", *map(str, saved))
             command = await asyncio.to_thread(command_on, data_dir, *words)
             if not (await self.app.terminal.hand_over(command, pause=False)).code:
-                kept = await asyncio.to_thread(_mark_as_stored, saved[0].parent)
-                self.bridge.note(Level.INFO, f"Stored the recovered files. You can delete {fmt.tilde(str(kept))}.")
+                # The rename ends the offer even if the deletion fails. Files that sudo has written need sudo again.
+                stored = await asyncio.to_thread(_mark_as_stored, saved[0].parent)
+                delete = command._replace(program="rm", arguments=("-rf", "--", str(stored)))
+                if (await self.app.terminal.hand_over(delete, pause=False)).code:
+                    left = fmt.tilde(str(stored))
+                    self.bridge.note(Level.WARNING, f"Stored the recovered files. Delete their copies in {left}.")
+                else:
+                    self.bridge.note(Level.INFO, "Stored the recovered files.")
         except (DfsError, OSError) as error:
             self.bridge.note(Level.ERROR, f"The recovered files were not stored: {error}")
 

@@ -58,7 +58,9 @@ def a_node_that_force_quorum_left_out(site, dashboard):
     screen.close()
     screen = dashboard(attic)
     screen.sees("Store the recovered files")
+    assert list(attic.home.rglob("recovered-*/letter"))
     screen.press("y", "Stored the recovered files")
+    assert not list(attic.home.rglob("recovered-*")), "no lock covers these copies"
     assert list(attic.data_dir.glob("former-1/catalog.sqlite"))
     finish_recovery(screen, is_replaced=False)
     return screen
