@@ -31,7 +31,9 @@ PRICE = (
     "you print one new sheet, which replaces the old one, and type or scan its code from your copy. Then each node"
     " restarts once",
 )
-SAFE_PLACES = "pipe it to a printer ('| lp'), or write it to a USB stick"
+REMOTE_PRINTER = "ssh LAPTOP lp"
+SAFE_PLACES = f"print it on another machine ('| {REMOTE_PRINTER}'), or write it to a USB stick"
+_SERVER_OPTIONS = {"lp": "-h", "lpr": "-H"}  # without its option, each program uses this machine's print queue
 
 
 def check_offered(status: NodeStatus) -> None:
@@ -99,9 +101,10 @@ def _exposed_directories(status: NodeStatus) -> Iterator[tuple[Path, str]]:
 
 
 def printing_command(typed: str) -> list[str]:
-    """Return the words of a command that prints its input, such as "| lp". Raises InvalidInput if there are none.
+    """Return the words of a command that prints its input, such as "| ssh LAPTOP lp".
 
-    The caller runs it without a shell, so that no redirection can put the sheet on a disk.
+    The caller runs it without a shell, so that no redirection can put the sheet on a disk. Raises InvalidInput if there
+    are no words, or if the command uses this machine's print queue, which keeps a job on the disk after printing it.
     """
     try:
         if not (words := shlex.split(typed.strip().removeprefix("|"))):
@@ -110,6 +113,11 @@ def printing_command(typed: str) -> list[str]:
             raise ValueError("the command has a NUL byte")
     except ValueError as error:
         raise InvalidInput(f"the sheet was not printed: {error}") from error
+    option = _SERVER_OPTIONS.get(Path(words[0]).name)
+    if option and not any(word.startswith(option) for word in words[1:]):
+        raise InvalidInput(
+            f"the sheet was not printed, because this machine's print queue would keep it on the disk: {SAFE_PLACES}"
+        )
     return words
 
 

@@ -140,7 +140,7 @@ class SheetActions(Controller):
         if self.can_read:
             self._copies().ask_stick()
             return
-        text = ["In a locked cluster, FILE must be on a USB stick. Or pipe the sheet to a printer ('| lp')."]
+        text = ["In a locked cluster, FILE must be on a USB stick."]
         self.app.terminal.offer("Save the recovery sheet", text, self.with_secrets("recovery", "export", "FILE"))
 
     def do_save_sheet(self) -> None:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client import DfsError
 from dfs_core.client.local_files.safe_renames import numbered
 from dfs_core.client.texts.pasted_invitation import has_secret
-from dfs_core.local.lock_sheet import check_sheet_place, printing_command, write_reader
+from dfs_core.local.lock_sheet import REMOTE_PRINTER, check_sheet_place, printing_command, write_reader
 from dfs_core.local.sheet_file import write_sheet
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.local_fs import expand_home, list_directory
@@ -27,11 +27,7 @@ if TYPE_CHECKING:
     from dfs_core.crypto.recovery import RecoverySheet
     from dfs_tui.cluster.controller_base import Controller
 
-_PRINTER = (
-    "Type a command that prints its input, such as: lp",
-    "",
-    "A print queue may keep remnants on its disk, so it is best to print on another machine: ssh LAPTOP lp",
-)
+_PRINTER = (f"Type a command that prints its input on another machine, such as: {REMOTE_PRINTER}",)
 _STICK = (
     "Type the folder of a USB stick, or a new file there. A name that ends in .png gets a QR code. The reader, with"
     " which an heir opens the disks, is put beside it.",

@@ -10,9 +10,9 @@ import pytest
 
 from dfs_core import reader
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.errors import Refused, StoreFull
+from dfs_core.errors import InvalidInput, Refused, StoreFull
 from dfs_core.limits import GIB
-from dfs_core.local.lock_sheet import new_lock_sheet, with_new_secret
+from dfs_core.local.lock_sheet import new_lock_sheet, printing_command, with_new_secret
 from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
 from dfs_core.server.cluster_lock import locking
 from dfs_core.server.recovery.restore import restore, restore_secrets
@@ -63,6 +63,14 @@ async def test_the_owner_prints_and_types_a_sheet_and_only_that_one_opens_the_no
     await machines.returns("n1", "n2")
     await advance(5)
     assert [await world.client.retrieve(key) for key in ("before", "after")] == [b"content", b"more"]
+
+
+def test_the_sheet_is_not_given_to_the_print_queue_of_this_machine():
+    for typed in ("| lp", "lp -d office", "|/usr/bin/lpr -h", "lp -H hold"):
+        with pytest.raises(InvalidInput, match="print queue"):
+            printing_command(typed)
+    for typed in ("ssh laptop lp", "lp -h laptop", "lpr -Hlaptop"):
+        assert printing_command(f"| {typed}") == typed.split()
 
 
 async def test_nothing_is_locked_without_the_offer_or_without_the_whole_new_sheet(own_world):

@@ -58,11 +58,12 @@ def converse(machine: Machine, block: str, answers: dict[str, str | Path]) -> No
 
 
 def test_the_quick_start_locks_the_cluster_and_the_last_machine_opens_with_the_printout(site, machines, stick):
-    desk, printer, paper = machines[0], site.folder / "bin/lp", site.folder / "paper"
+    desk, printer, paper = machines[0], site.folder / "bin/ssh", site.folder / "paper"
     printer.write_text(f"#!/bin/sh\ncat > {paper}\n")
     printer.chmod(0o755)
     block = blocks("command-line.md", "run on one machine").replace("/media/stick", str(stick))
-    answers = {"Type 'yes'": "yes", "Where to?": "| lp", "Folder on that stick": str(stick), "press Enter": paper}
+    (place,) = re.findall(r"Where to\? (.+)", block)
+    answers = {"Type 'yes'": "yes", "Where to?": place, "Folder on that stick": str(stick), "press Enter": paper}
     converse(desk, block, answers)
     assert (stick / "read_dfs.py").exists()
 

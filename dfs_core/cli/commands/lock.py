@@ -17,6 +17,7 @@ from dfs_core.cli.terminal import StatusLine, confirm_with_yes, out, read_text, 
 from dfs_core.errors import FileUnusable, InvalidInput, NotAllowed
 from dfs_core.local.lock_sheet import (
     PRICE,
+    REMOTE_PRINTER,
     SAFE_PLACES,
     check_offered,
     check_sheet_place,
@@ -33,9 +34,9 @@ if TYPE_CHECKING:
     from dfs_core.encoding.cluster_lock_messages import LockProgress
     from dfs_core.encoding.control_messages import NodeStatus
 
-_PLACES = """\
+_PLACES = f"""\
 The new sheet must not touch a disk of the cluster's machines. Enter one of these:
-  | lp       or another command that prints it, best on another machine: | ssh LAPTOP lp
+  | COMMAND  that prints it on another machine, such as: | {REMOTE_PRINTER}
   a path     of a new file on a USB stick; with .png or .svg it has a QR code
   screen     to copy it from the screen
   done       if you have the new sheet already
@@ -49,7 +50,7 @@ _COPY_READER = "keep a USB stick with the reader beside the sheet: 'dfs-core loc
     "--new-sheet",
     metavar="FILE",
     type=PATH,
-    help="Only make the new sheet: in FILE on a USB stick, or with '-' for a pipe to a printer.",
+    help="Only make the new sheet: in FILE on a USB stick, or with '-' for a pipe to another machine.",
 )
 @click.option("--reader", metavar="FOLDER", type=PATH, help="Only copy the reader to FOLDER, on a USB stick.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
