@@ -38,8 +38,8 @@ KINDS = {
     "ntfy": _Kind(
         "a notification in the app ntfy on your phone",
         "topic",
-        "Give a topic of ntfy.sh, or the URL of a topic on your own server, and subscribe to it in the app. Anybody who"
-        " guesses the topic can read the alerts.",
+        "Give 16 or more random letters as a topic of the public server ntfy.sh, or the URL of a topic on your own"
+        " server, and subscribe to it in the app.",
     ),
     "webhook": _Kind(
         "Slack, Discord, Teams, or any other URL",

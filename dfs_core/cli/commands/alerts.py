@@ -44,7 +44,7 @@ def add(kind: str, address: str, as_json: bool, where: NodeSelector) -> int:
     Use 'mail you@example.com', 'webhook URL', 'ntfy TOPIC' or 'heartbeat URL'. If ADDRESS is '-', it is read from
     standard input. Run this on the machine of a full node.
 
-    A TOPIC that is not a URL is one of the public server ntfy.sh, where anybody who guesses it can read it.
+    A TOPIC that is not a URL is one of the public server ntfy.sh, and needs at least 16 random characters.
 
     A heartbeat is a request every 45 seconds while the cluster has a majority. A service such as healthchecks.io or
     Uptime Kuma tells you when they stop.

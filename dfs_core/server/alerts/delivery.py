@@ -40,6 +40,7 @@ CONNECT_TIMEOUT_S = 15.0  # another node may have a way to the receiver
 ADDRESS_CHARS_MAX = 2000
 TEXT_BYTES_MAX = 1500  # ntfy accepts 4096 bytes, Discord 2000 characters
 NTFY = "https://ntfy.sh/"
+PUBLIC_TOPIC_CHARS_MIN = 16  # without credentials, the name of a topic is its only protection
 SMTP = ("localhost", 25)  # the mail server of this machine
 
 _ERROR_LINES = 3  # of a failed command; msmtp gives the server's reason in the last but one
@@ -55,7 +56,7 @@ _WORKFLOWS = re.compile(r".+\.logic\.azure\.(com|us|cn)|(.+\.)?api\.(powerplatfo
 def checked_address(kind: str, address: str) -> str:
     """Validate a receiver's address and return it, with a bare ntfy topic expanded to a URL.
 
-    Raises InvalidInput if `kind` is unknown or the address is malformed.
+    Raises InvalidInput if `kind` is unknown, the address is malformed, or a topic on the public server is too short.
     """
     if kind not in KINDS:
         raise InvalidInput(f"the kind of receiver must be one of {', '.join(KINDS)}, not {kind!r}")
@@ -79,6 +80,12 @@ def checked_address(kind: str, address: str) -> str:
         if not _TOPIC.fullmatch(topic) or topic in _RESERVED_TOPICS:
             used = f"; {topic!r} is reserved by ntfy" if topic in _RESERVED_TOPICS else ""
             raise InvalidInput(f"an ntfy topic must have 1 to 64 letters (A to Z), digits, '-' or '_'{used}")
+        is_public = url.hostname == "ntfy.sh" and not url.password
+        if is_public and len(topic) < PUBLIC_TOPIC_CHARS_MIN:
+            raise InvalidInput(
+                "anybody who guesses this topic could read the alerts on the public server ntfy.sh: use a random name"
+                f" of at least {PUBLIC_TOPIC_CHARS_MIN} characters, such as the output of 'openssl rand -hex 16'"
+            )
     return address
 
 

@@ -173,6 +173,15 @@ def test_an_address_that_cannot_work_is_refused(kind, address):
         checked_address(kind, address)
 
 
+def test_a_short_topic_on_the_public_server_needs_credentials():
+    for address in ("home", "x" * 15, "https://ntfy.sh/home", "http://NTFY.sh:80/home"):
+        with pytest.raises(InvalidInput, match="anybody who guesses"):
+            checked_address("ntfy", address)
+    assert checked_address("ntfy", "x" * 16) == f"https://ntfy.sh/{'x' * 16}"
+    for address in ("https://:token@ntfy.sh/home", "https://ntfy.example.com/home"):
+        assert checked_address("ntfy", address) == address
+
+
 @pytest.mark.real_time  # smtplib blocks a thread
 async def test_an_address_gets_its_mail_through_the_mail_server_of_this_machine(monkeypatch):
     mail_server = MailServer()
@@ -198,7 +207,6 @@ async def test_without_a_mail_server_delivery_fails(monkeypatch):
 
 async def test_ntfy_gets_a_title_that_it_can_decode(inbox):
     """Its server decodes headers as Go's `mime.WordDecoder` does, and takes at most 4096 bytes. Not tried with it."""
-    assert checked_address("ntfy", "my-topic") == "https://ntfy.sh/my-topic"
     assert not await send("ntfy", checked_address("ntfy", inbox.url), TEXT, is_good=False, cluster="home")
     ((path, headers, body),) = inbox.got
     assert (path, body, headers["Priority"]) == (f"/{SECRET}", TEXT, "high")
