@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import unicodedata
-import zlib
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -14,7 +13,6 @@ from dfs_core.local.recovery_sheet_builder import QUIET_ZONE, qr_code, qr_matrix
 if TYPE_CHECKING:
     from PIL.Image import Image
 
-_PNG_END = b"\0\0\0\0IEND"
 _MODULE_PX, _MARGIN_PX, _FONT_PX, _LINE_PX = 8, 32, 16, 22
 _LETTER_PX = 10  # the width of a letter in a monospaced font of that size
 _PNG_SCALE = 2  # so that the letters stay sharp in print
@@ -77,7 +75,7 @@ def _svg_image(text: str, heading: Sequence[str]) -> bytes:
 def _png_image(text: str, heading: Sequence[str]) -> bytes:
     import io
 
-    from PIL import Image
+    from PIL import Image, PngImagePlugin
 
     code = io.BytesIO()
     qr_code(text).save(code, kind="png", scale=_PNG_SCALE * _MODULE_PX, border=QUIET_ZONE)
@@ -88,8 +86,10 @@ def _png_image(text: str, heading: Sequence[str]) -> bytes:
     page.paste(letters, (0, 0))
     page.paste(square, (0, letters.height))
     buffer = io.BytesIO()
-    page.save(buffer, "png")
-    return buffer.getvalue().replace(_PNG_END, _png_comment(text) + _PNG_END)
+    comment = PngImagePlugin.PngInfo()
+    comment.add_text("Comment", f"{text}\n")
+    page.save(buffer, "png", pnginfo=comment)
+    return buffer.getvalue()
 
 
 def _draw_lines(lines: Sequence[str]) -> Image:
@@ -121,12 +121,6 @@ def _draw_letter(letter: str, width: int, height: int) -> Image:
 def _without_accents(line: str) -> str:
     parts = unicodedata.normalize("NFKD", line)
     return "".join(part for part in parts if not unicodedata.combining(part))
-
-
-def _png_comment(text: str) -> bytes:
-    """Encode `text` as a PNG tEXt chunk: length, chunk type, the keyword "Comment", the text, and a CRC."""
-    body = b"tEXtComment\0" + text.encode("ascii") + b"\n"
-    return (len(body) - 4).to_bytes(4, "big") + body + zlib.crc32(body).to_bytes(4, "big")
 
 
 def is_image(path: Path) -> bool:
