@@ -35,7 +35,7 @@ class UnlockOptions:
     def passphrase(self) -> str:
         """Return the passphrase from the file or from the terminal, or "" if none is wanted."""
         if self.passphrase_file is not None:
-            return _read_passphrase(self.passphrase_file)
+            return read_passphrase(self.passphrase_file)
         return _ask_for_passphrase() if self.asks else ""
 
 
@@ -61,9 +61,10 @@ def unlock_options(command: Callable[..., int]) -> Callable[..., int]:
     return with_options
 
 
-def _read_passphrase(path: Path) -> str:
+def read_passphrase(path: Path) -> str:
+    """Return the new passphrase in a file. Raises a DfsError if the file is unreadable or the passphrase invalid."""
     from dfs_core.autolock.passphrases import check_passphrase
-    from dfs_core.util.typed_text import decode
+    from dfs_core.util.typed_text import UNDECODED, decode
 
     try:
         with saying_if_slow(f"waiting for the content of {path}"):
@@ -72,7 +73,9 @@ def _read_passphrase(path: Path) -> str:
         raise FileUnusable(str(path), "it is too large for a passphrase; did you mean --key-file?") from None
     except OSError as error:
         raise FileUnusable(str(path), f"cannot be read: {error.strerror}") from error
-    return check_passphrase(decode(content).strip())
+    if UNDECODED.search(text := decode(content)):
+        raise FileUnusable(str(path), "it is not UTF-8 text: save it as UTF-8, or give it as --key-file")
+    return check_passphrase(text.strip())
 
 
 def _ask_for_passphrase() -> str:

@@ -55,6 +55,7 @@ from dfs_core.limits import CHUNK_BYTES_MAX, SEAL_OVERHEAD_BYTES
 from dfs_core.model.content.manifest import EPOCH_MAX
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.reader import LIBRARIES, READER_NAME, README_NAME
+from dfs_core.util.typed_text import decode
 
 PREFIX = "dfsr1-"
 TITLE = "dfs recovery sheet"
@@ -176,8 +177,8 @@ class RecoverySheet:
 
     @classmethod
     def read(cls, data: bytes) -> RecoverySheet:
-        """Parse a sheet from a file: text in any encoding, or an image that also contains the code as text."""
-        text = data.replace(b"\0", b"").decode("latin-1")  # the code is ASCII; UTF-16 adds zeros
+        """Parse a sheet from a file: a text, or an image that also contains the code as text."""
+        text = decode(data, replace=True)  # the code is ASCII
         if PREFIX not in text.lower() and (data.startswith(b"\x89PNG") or "<svg" in text[:500]):
             raise InvalidInput("this picture has the recovery code only as a QR code: scan it, and enter the text")
         return cls.parse(text)

@@ -248,9 +248,9 @@ def read_sheet(path: Path | None) -> Sheet:
 
 
 def text_of(file: BinaryIO) -> str:
-    """Return the ASCII text in a file of any encoding."""
+    """Return the text of a file, with a replacement for invalid bytes."""
     data = file.read(READ_BYTES_MAX)
-    return data.replace(b"\0", b"").decode("latin-1")  # UTF-16 adds zeros
+    return data.decode(json.detect_encoding(data), "replace")
 
 
 def ask_for_code() -> str:

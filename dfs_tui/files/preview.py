@@ -22,6 +22,7 @@ from rich.color import Color
 from rich.style import Style
 
 from dfs_core.util.pictures import DECODE_ERRORS, open_picture, upright
+from dfs_core.util.typed_text import decode, encoding_of, is_binary
 from dfs_tui.files.file_types import binary_type, document_type
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Span, cell
@@ -390,47 +391,24 @@ def _render_compressed(
 def _render_text(
     name: str, file: PartialFile, start: bytes, text_bytes: int, visible: int | None
 ) -> FilePreview | None:
-    known = _decode(start, whole=len(start) == file.size)
-    if known is None:
+    if is_binary(start):
         return None
-    begin, end = max(file.size + text_bytes, 0) if text_bytes < 0 else 0, min(file.size, abs(text_bytes))
-    data = file.peek(begin - begin % 2, file.size if text_bytes < 0 else end)
-    if begin and known[1].startswith("utf-16"):  # the byte order mark is only at the start of the file
-        text = data.decode(known[1], errors="replace")
-        found: tuple[str, str] | None = (text[text.find("\n") + 1 :], known[1])
-    else:
-        if begin:
-            data = data[data.find(b"\n") + 1 :]  # skip the partial first line, which may start inside a character
-        found = _decode(data, whole=text_bytes < 0 or end == file.size)
-    if found is None:  # the file starts as text, but this part is binary
+    begin = max(file.size + text_bytes, 0) if text_bytes < 0 else 0
+    data = file.peek(begin - begin % 4, file.size if text_bytes < 0 else min(file.size, text_bytes))
+    head = start[:4] if begin else b""  # only the start of the file shows its encoding
+    text = decode(head + data, replace=True)[len(decode(head, replace=True)) :]
+    if "\0" in text:  # the file starts as text, but this part is binary
         return None
-    text, encoding = found
     cut = abs(text_bytes) < file.size
-    if cut and text_bytes > 0:
-        text = text[: text.rfind("\n") + 1] or text
+    if begin:  # skip the partial first line, which may start inside a character
+        text = text[text.find("\n") + 1 :]
+    elif cut:
+        text = text[: text.rfind("\n") + 1] or text.removesuffix("\ufffd")
+    encoding = encoding_of(start).removesuffix("-sig")
     lines = _text_lines(name, text, visible if len(data) <= HIGHLIGHT_BYTES_MAX else 0)
     count = fmt.plural(len(lines), "line")
     what = f"{count}{'' if encoding == 'utf-8' else f', {encoding}'}"
     return FilePreview(f"the {'last' if text_bytes < 0 else 'first'} {what}" if cut else what, lines, cut, cut)
-
-
-def _decode(data: bytes, *, whole: bool) -> tuple[str, str] | None:
-    """Decode `data` and return the text and its encoding, or None if the data is binary.
-
-    If `whole` is false, `data` is only the start of the text and may end in the middle of a character.
-    """
-    for mark, encoding in ((b"\xef\xbb\xbf", "utf-8-sig"), (b"\xff\xfe", "utf-16-le"), (b"\xfe\xff", "utf-16-be")):
-        if data.startswith(mark):
-            return data.decode(encoding, errors="replace").lstrip("\ufeff"), encoding.removesuffix("-sig")
-    if b"\0" in data:
-        return None
-    try:
-        return data.decode("utf-8"), "utf-8"
-    except UnicodeDecodeError as error:
-        if not whole and error.start >= len(data) - 3:  # the data was cut inside a character
-            return data[: error.start].decode("utf-8"), "utf-8"
-    controls = sum(byte < 32 and byte not in b"\t\n\r\f\x1b" for byte in data)
-    return (data.decode("cp1252", errors="replace"), "windows-1252") if controls * 100 < len(data) else None
 
 
 def _text_lines(name: str, text: str, highlighted: int | None) -> list[Cell]:

@@ -10,6 +10,7 @@ import msgspec
 from dfs_core.client import KeyEntry
 from dfs_core.client.texts.author_text import author_text
 from dfs_core.client.texts.rename_text import rename_note
+from dfs_core.util.typed_text import UNDECODED, decode, encoding_of, is_binary
 from dfs_tui.files.render import author_column
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
@@ -80,15 +81,16 @@ def line_diff(before: bytes | None, after: bytes | None) -> tuple[tuple[str, ...
     """Return the `text` and `why` of a `Comparison` of two contents. None stands for one that is too large to read."""
     if before is None or after is None:
         return None, f"a version is over {fmt.size(TEXT_BYTES_MAX)}: not compared line by line"
-    try:
-        old_lines, new_lines = (data.decode("utf-8").splitlines() for data in (before, after))
-    except UnicodeDecodeError:
+    if is_binary(before) or is_binary(after):
         return None, _NOT_TEXT
-    if b"\0" in before or b"\0" in after:
-        return None, _NOT_TEXT
+    old, new = decode(before), decode(after)
+    if UNDECODED.search(old + new):  # replacing these bytes could hide the difference
+        return None, "a version is not UTF-8 text: not compared line by line"
+    old_lines, new_lines = old.splitlines(), new.splitlines()
     found = list(difflib.unified_diff(old_lines, new_lines, n=3, lineterm=""))[2:]
     if not found and before != after:
-        return (), "only the line endings differ"
+        is_recoded = encoding_of(before) != encoding_of(after)
+        return (), "only the encodings differ" if is_recoded else "only the line endings differ"
     return tuple(found[:LINES_MAX]), "" if len(found) <= LINES_MAX else "the diff is truncated"
 
 

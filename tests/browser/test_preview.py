@@ -44,6 +44,15 @@ async def test_a_long_swipe_shows_the_previous_photo_and_a_double_tap_zooms(worl
     assert await page.value(f"{TITLE}?.textContent") == "1.jpg", "the browser has gone back"
 
 
+async def test_a_text_follows_its_byte_order_mark_and_undecodable_bytes_are_replaced(world, page, key):
+    for encoding, shown in (("utf-8", "für"), ("utf-16-le", "für"), ("utf-16-be", "für"), ("cp1252", "f\ufffdr")):
+        await world.put(f"{encoding}.txt", data="\ufefffür".encode(encoding, "ignore"))
+        await page.load(login_link(page.url, key))
+        await page.click(f"{encoding}.txt")
+        await page.expect(f"{TITLE}?.textContent", f"{encoding}.txt")
+        await page.expect("document.querySelector('.stage pre')?.textContent", shown)
+
+
 async def test_a_black_drawing_stays_visible_in_the_dark_and_a_turned_webp_is_upright(world, page, key):
     drawing = Image.new("RGBA", (300, 300))
     drawing.paste("black", (0, 0, 100, 300))

@@ -234,8 +234,7 @@ def _decode(content: bytes) -> _Secret:
     from dfs_core.autolock.passphrases import KEY_FILE_BYTES_MAX
     from dfs_core.util.typed_text import decode
 
-    text = decode(content).replace("\0", "")  # some programs end a secret with a zero byte
-    text = text.encode(errors="surrogateescape").decode(errors="replace")  # a message takes only valid text
+    text = decode(content, replace=True).replace("\0", "")  # some programs end a secret with a zero byte
     return _Secret(text, content if len(content) <= KEY_FILE_BYTES_MAX else b"")
 
 

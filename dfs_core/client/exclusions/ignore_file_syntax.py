@@ -19,7 +19,6 @@ _MACOS_ICON = "Icon\r"  # the carriage return is part of this file name
 _COMMENT = re.compile(r"(?<=\s)(?<!\\ )#+(?:\s|$)")
 _INVISIBLE = re.compile("[\u200b\u2060\ufeff]")
 _WINDOWS_SEPARATOR = re.compile(r"(?<!\\)\\(?![ #!?\[\]()\\])(?<!^\\(?=[*.$]))")
-_NOT_ASCII = "[!\x01-\x7f]"
 _IN_A_HOME = re.compile(r"/(?:home|Users)/[^/]+/.")
 _REFUSED = (
     (r"\s#\D", "it is unclear whether # begins a comment: put a space after it if so, and otherwise write \\#"),
@@ -37,7 +36,7 @@ def parse_ignore_file(data: bytes, directory: str) -> list[Pattern]:
     Raises TypingMistake if a line is invalid.
     """
     text = decode(data)
-    check_plain_text(text, allow_undecoded=True)
+    check_plain_text(text, allow_undecoded=True)  # a comment may also follow a pattern
     patterns = []
     for number, line in enumerate(to_nfc(text).split("\n"), 1):
         readings = dict.fromkeys((line, *_evident_readings(line, number, directory)))
@@ -64,6 +63,8 @@ def _evident_readings(line: str, number: int, directory: str) -> list[str]:
     text = _stripped(_COMMENT.split(_INVISIBLE.sub("", line), maxsplit=1)[0])
     if not text or text.startswith("#") or line == _MACOS_ICON:
         return []
+    if UNDECODED.search(text):
+        raise TypingMistake(number, NOT_UTF8)
     sign = "!" if text.startswith("!") else ""
     text = unquoted(text.removeprefix(sign).lstrip().removeprefix("(?d)"))  # (?d) is a hint for Syncthing
     text = re.sub(r"/(?:\.?/)+", "/", anchor_dot(_WINDOWS_SEPARATOR.sub("/", text).replace("\xa0", " ")))
@@ -72,11 +73,6 @@ def _evident_readings(line: str, number: int, directory: str) -> list[str]:
             raise TypingMistake(number, cause)
     if directory and _is_full_path(text, directory):
         raise TypingMistake(number, _REFUSED[-1][1])
-    if runs := UNDECODED.findall(text):
-        # The encoding is unknown. In a Latin script, the other letters identify the name well enough.
-        if sign or "[" in text or max(map(len, runs)) > 2:
-            raise TypingMistake(number, NOT_UTF8)
-        return [UNDECODED.sub(lambda run: _NOT_ASCII * len(run[0]), text)]
     if text.startswith(("#", "!")):  # it was in quotes
         text = f"\\{text}"
     if not text.strip("/"):

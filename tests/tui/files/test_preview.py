@@ -85,14 +85,16 @@ def test_the_end_of_a_long_text_has_the_encoding_of_its_start(encoding, length):
     assert found.cut and found.what.startswith("the last ")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32", "cp1252"])
 def test_a_text_is_read_in_its_encoding(encoding):
-    assert texts(seen("notes.txt", "Grüße\nund mehr\n".encode(encoding))[0]) == ["Grüße", "und mehr"]
+    first = "Gr\ufffd\ufffde" if encoding == "cp1252" else "Grüße"
+    assert texts(seen("notes.txt", "Grüße\nund mehr\n".encode(encoding))[0]) == [first, "und mehr"]
 
 
 def test_a_character_cut_by_the_end_of_a_piece_is_no_damage():
     data = b"x" + "ü".encode() * PIECE_BYTES
     assert seen("a.txt", data)[0].what == "1 line"
+    assert texts(seen("a.txt", data, text_bytes=4)[0]) == ["xü"]
 
 
 def test_code_has_colours_and_its_blank_lines_and_nothing_controls_the_terminal():

@@ -28,7 +28,7 @@ def test_equal_contents_are_reported_as_equal():
 
 @pytest.mark.parametrize(
     ("before", "after", "why"),
-    [(b"\xff\xfe", b"x", "not text"), (b"a\0b", b"x", "not text"), (None, b"x", "a version is over")],
+    [(b"\xff\0", b"x", "not text"), (b"a\0b", b"x", "not text"), (None, b"x", "a version is over")],
 )
 def test_binary_or_long_contents_are_compared_by_size_and_time(before, after, why):
     found = compare("k", OLD, before, NEW, after)
@@ -40,3 +40,17 @@ def test_a_removal_is_compared_as_an_empty_file():
     text = said(compare("k", OLD, b"tea\n", version_of(8, 0, 3000.0, removed=True), b""))
     assert "removed" in text
     assert "-tea" in text
+
+
+@pytest.mark.parametrize(
+    ("after", "text", "why"),
+    [
+        ("fur\n".encode("utf-16"), ("@@ -1 +1 @@", "-für", "+fur"), ""),
+        ("für\n".encode("utf-8-sig"), (), "only the encodings differ"),
+        ("für\n".encode("cp1252"), None, "a version is not UTF-8 text: not compared line by line"),
+    ],
+    ids=["utf-16", "utf-8-sig", "cp1252"],
+)
+def test_versions_are_compared_as_text_in_their_encodings(after, text, why):
+    found = compare("k", OLD, "für\n".encode(), NEW, after)
+    assert (found.text, found.why) == (text, why)

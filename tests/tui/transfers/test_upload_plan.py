@@ -113,6 +113,12 @@ def unreadable_directory(tree):
         yield
 
 
+def undecodable_ignore_file(tree):
+    write(tree, "open", "shut/büro")
+    (tree / "shut/.dfsignore").write_bytes("büro\n".encode("cp1252"))
+    yield
+
+
 def empty_directories_and_modes(tree):
     write(tree, "private/file", "script")
     (tree / "empty").mkdir()
@@ -147,6 +153,7 @@ TREES = [
     pytest.param(repository, marks=pytest.mark.needs("git")),
     database,
     unreadable_directory,
+    undecodable_ignore_file,
     empty_directories_and_modes,
     nothing,
     own_data,

@@ -56,6 +56,7 @@ PRINTED = f"{SHEET.text()}\n\nPrint this sheet or write it down\nand keep it\n" 
     [
         PRINTED.encode(),
         PRINTED.replace("\n", "\r\n").encode("utf-8-sig"),
+        f"Für Anna\n{PRINTED}".replace("  ", "\xa0").encode("cp1252"),
         PRINTED.encode("utf-16"),
         PRINTED.encode("utf-16-be"),
         "\n".join(f"> > {line}" for line in f"On Monday you wrote:\n{PRINTED}".splitlines()).encode(),
@@ -66,7 +67,7 @@ PRINTED = f"{SHEET.text()}\n\nPrint this sheet or write it down\nand keep it\n" 
         qr_image(SHEET.qr_text(), "svg", SHEET.text().splitlines()),
         qr_image(SHEET.qr_text(), "png", SHEET.text().splitlines()),
     ],
-    ids=["text", "BOM and CRLF", "UTF-16", "UTF-16 BE", "mail", "wrapped", "soft breaks", "JSON", "two", "SVG", "PNG"],
+    ids=["text", "BOM, CRLF", "1252", "UTF-16", "16 BE", "mail", "wrapped", "soft breaks", "JSON", "two", "SVG", "PNG"],
 )
 def test_a_sheet_is_read_from_text_and_picture_files(saved):
     assert RecoverySheet.read(saved) == SHEET

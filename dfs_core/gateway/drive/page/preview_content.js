@@ -110,18 +110,19 @@ function webpOf(file, onerror, showOriginal) {
   return image;
 }
 
+/** Returns the text in `bytes`, with invalid ones replaced. Unlike TextDecoder, FileReader follows a byte order mark. */
+function decoded(bytes) {
+  return new Promise((resolve, reject) => {
+    const reader = Object.assign(new FileReader(), { onload: () => resolve(reader.result), onerror: () => reject(reader.error) });
+    reader.readAsText(new Blob([bytes]), "utf-8");
+  });
+}
+
 function textOf(file) {
   const sheet = make("pre", { dir: "auto" });
-  readRange(file, 0, TEXT_BYTES).then((bytes) => {
-    const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.subarray(0, 2).join()] ?? "utf-8";
-    let text;
-    try {
-      text = new TextDecoder(encoding, { fatal: true }).decode(bytes, { stream: true });
-    } catch {
-      text = new TextDecoder("windows-1252").decode(bytes);
-    }
+  readRange(file, 0, TEXT_BYTES).then(decoded).then((text) => {
     if (text.includes("\0")) throw new Error("There is no preview for this kind of file.");
-    sheet.textContent = text;
+    sheet.textContent = file.size > TEXT_BYTES ? text.replace(/\ufffd$/, "") : text; // the range may end inside a character
     if (file.size > TEXT_BYTES) sheet.append(make("small", {}, `These are the first ${sizeText(TEXT_BYTES)}. Download the file to read the rest.`));
   }).catch((error) => sheet.replaceWith(substitute(file, error.message)));
   return sheet;
