@@ -14,6 +14,7 @@ excludes any other ignore file, because the machines that lack it would upload t
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
@@ -305,7 +306,20 @@ def _read_patterns(path: str) -> Sequence[Pattern]:
     try:
         return parse_ignore_file(data, os.path.dirname(path))[::-1]
     except TypingMistake as mistake:
-        raise FileUnusable(path, f"{mistake}. Its directory is skipped until you do") from None
+        raise FileUnusable(path, f"{mistake}. Its directory is skipped until you do") from mistake
+
+
+def check_replaceable(path: str) -> None:
+    """Raise FileUnusable if the ignore file at `path` has an invalid line. Does blocking I/O.
+
+    No upload accepts such a file, so the stored version may lack its patterns.
+    """
+    try:
+        with contextlib.suppress(OSError), disk.reader(path) as file:
+            parse_ignore_file(read_rest(file, IGNORE_BYTES_MAX), os.path.dirname(path))
+    except TypingMistake as mistake:
+        why = "It was not replaced, because the stored version may exclude fewer files"
+        raise FileUnusable(path, f"{mistake}. {why}") from None
 
 
 def _has_cache_signature(path: str) -> bool:

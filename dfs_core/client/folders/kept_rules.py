@@ -105,8 +105,8 @@ def _usable(line: str) -> str:
 def _patterns(content: bytes, folder: str) -> Sequence[Pattern]:
     try:
         return parse_ignore_file(content, folder)
-    except TypingMistake:  # that version never applied
-        return ()
+    except TypingMistake:  # an earlier release may have applied this version, and any file could be meant
+        return parse_ignore_file(b"*", folder)
 
 
 class KeptRules:

@@ -10,6 +10,7 @@ import os
 from collections.abc import Collection
 from typing import NamedTuple
 
+from dfs_core.client.exclusions.excludes import IGNORE_NAME, is_ignore_file
 from dfs_core.client.sync_service.state import Question
 from dfs_core.client.tree import Problem
 from dfs_core.errors import (
@@ -26,6 +27,7 @@ from dfs_core.errors import (
 )
 from dfs_core.model.folder_records import FAILING, NO_DIRECTORY, NO_DISK, SYNCED, WAITING
 from dfs_core.util.format import counted
+from dfs_core.util.typed_text import TypingMistake
 
 # A trip or a reboot causes these. They say nothing about the folder, and the cluster reports its own failures.
 _OFFLINE_ERRORS = (NodeNotRunning, NoMajority, OutcomeUnknown, PeerTimeout, PeerUnreachable)
@@ -75,6 +77,8 @@ def _reason(error: BaseException) -> str:
         return error.explanation.public.problem
     if isinstance(error, FileUnusable) and error.reason in _SYSTEM_TEXTS:
         return error.reason
+    if isinstance(error, FileUnusable) and is_ignore_file(error.path) and isinstance(error.__cause__, TypingMistake):
+        return f"a {IGNORE_NAME} stops its directory: {error.__cause__}"
     for each in (error, error.__cause__):
         if isinstance(each, OSError) and each.errno:
             return os.strerror(each.errno)

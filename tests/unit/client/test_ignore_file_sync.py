@@ -3,11 +3,13 @@
 import asyncio
 import errno
 import os
+import re
 import shutil
 from types import SimpleNamespace
 
 import pytest
 
+from dfs_core.client.exclusions import ignore_file_syntax
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction
@@ -16,13 +18,14 @@ from dfs_core.client.folders.execute import ignore_files
 from dfs_core.client.folders.plan import ignore_file_saves
 from dfs_core.client.folders.store import files_to_store
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.local_files.download_destination import IfExists
 from dfs_core.client.local_files.partial_files import PartialFile, partial_name
 from dfs_core.client.tree import Root
 from dfs_core.errors import Unconfirmed
 from tests.support.sync_machines import Machine as Service
 from tests.support.virtual_time import advance_until
 
-from .conftest import Watcher, damage, fill, on_disk, refusing, store_all, write
+from .conftest import Watcher, damage, fill, on_disk, refusing, retrieve_all, store_all, write
 from .test_folder_sync import in_store, put, sync_options, synchronise
 from .test_watch import watching
 
@@ -675,6 +678,73 @@ async def test_a_backup_keeps_the_newer_patterns_of_a_restored_ignore_file(world
     (a / ".dfsignore").touch()
     await BACKUPS[command](a)
     assert await stored_pay(world)
+
+
+UNDECODABLE = "*pay\nbüro\n".encode("cp1252")
+
+
+@pytest.mark.parametrize("command", UPLOADS)
+@pytest.mark.parametrize("name", [".dfsignore", "work/.dfsignore", "work/.dfsignore.kept-1a2b3c4d"])
+async def test_an_undecodable_ignore_file_stops_its_directory_and_is_reported(world, a, name, command):
+    fill(a.path, "other", "work/plan", "work/deep/pay")
+    write(a / name, UNDECODABLE)
+    for run in (*PREVIEWS, UPLOADS[command]):
+        (problem,) = (await run(a)).problems
+        assert f"{a / name}: line 2: this line is not UTF-8 text" in str(problem.error)
+    assert set(await in_store(world)) == ({"other"} if "/" in name else set())
+
+
+async def test_an_undecodable_ignore_file_from_another_machine_is_a_problem_in_status(world, a, tmp_path):
+    service = Service(world, tmp_path / "service")
+    service.add(a.path)
+    fill(a.path, "work/pay")
+    await world.client.store(world.key("k/work/.dfsignore"), UNDECODABLE)
+
+    async def problems():
+        return [one.details for one in (await world.client.status()).problems if one.kind == "folder_failing"]
+
+    async with service.running():
+        (text,) = await advance_until(problems, bool, pause_s=10)
+        assert "a .dfsignore stops its directory: line 2: this line is not UTF-8 text" in text
+        write(a / "work/.dfsignore", "*pay\nbüro\n")
+        await advance_until(problems, lambda found: not found, pause_s=10)
+    assert not await stored_pay(world)
+
+
+DOWNLOADS = {
+    "sync": Machine.sync,
+    "sync after an event": lambda one: one.sync("work/.dfsignore"),
+    "sync down": lambda one: synchronise(one.world, one.path, Direction.DOWN, delete=True),
+    "get": lambda one: retrieve_all(one.world, one.path),
+    "get and replace": lambda one: retrieve_all(one.world, one.path, IfExists.REPLACE),
+}
+
+
+@pytest.mark.parametrize("command", DOWNLOADS)
+async def test_no_stored_version_replaces_an_undecodable_ignore_file(world, a, command):
+    write(a / "work/.dfsignore", "*.tmp")
+    await a.sync()
+    write(a / "work/.dfsignore", UNDECODABLE)
+    fill(a.path, "work/pay")
+    await world.client.store(world.key("k/work/.dfsignore"), b"*.bak")
+    await DOWNLOADS[command](a)
+    await a.sync()
+    assert (a / "work/.dfsignore").read_bytes() == UNDECODABLE
+    assert not await stored_pay(world)
+
+
+@pytest.mark.parametrize("command", UPLOADS)
+async def test_an_older_ignore_file_in_place_of_a_stored_undecodable_one_exposes_nothing(world, a, command):
+    fill(a.path, "work/pay")
+    write(a / ".dfsignore", UNDECODABLE)
+    with pytest.MonkeyPatch.context() as patch:  # release 0.17.0 has accepted and stored this file
+        patch.setattr(ignore_file_syntax, "UNDECODED", re.compile("(?!)"))
+        await UPLOADS[command](a)
+    restore_older_rules(a)
+    for _ in range(2):
+        watcher = await UPLOADS[command](a)
+        assert watcher.notes or watcher.problems
+        assert not await stored_pay(world)
 
 
 @pytest.mark.parametrize(("how", "differing"), [("move", {"old/plan", "work/plan"}), ("restore", {".dfsignore"})])
