@@ -79,7 +79,7 @@ class _Patterns(NamedTuple):
 
     def decide(self, path: str, *, is_folder: bool) -> bool | None:
         """Return whether these patterns exclude the path, or None if none matches. Parent directories are ignored."""
-        name = to_nfc(path[len(self.folder) :].lstrip("/"))
+        name = _as_in_patterns(path[len(self.folder) :].lstrip("/"))
         for pattern in self.patterns if name else ():  # patterns never apply to their own directory
             if pattern.matches(name, is_folder=is_folder):
                 return pattern.excludes
@@ -87,7 +87,7 @@ class _Patterns(NamedTuple):
 
     def names_to(self, folder: str) -> list[str]:
         """Return the path components that lead from the directory of these patterns to `folder`."""
-        below = to_nfc(folder[len(self.folder) :].strip("/"))
+        below = _as_in_patterns(folder[len(self.folder) :].strip("/"))
         return below.split("/") if below else []
 
     def for_git_directory(self, folder: str) -> _Patterns:
@@ -277,6 +277,11 @@ class Rules(NamedTuple):
             if decided is not None:
                 return decided
         return False
+
+
+def _as_in_patterns(path: str) -> str:
+    """Return `path` as a pattern spells it. In an ASCII locale, Python leaves the UTF-8 of file names undecoded."""
+    return path if path.isascii() else to_nfc(path.encode(errors="surrogateescape").decode(errors="surrogateescape"))
 
 
 def _is_git_directory(folder: str, names: Collection[str]) -> bool:

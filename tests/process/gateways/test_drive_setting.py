@@ -52,7 +52,7 @@ async def test_a_client_starts_and_stops_the_drive_of_a_node_without_interruptin
         assert (file.read_text(), (await client.status()).alarms) == (original, [])
 
         file.write_text(f"{original}hold = ")
-        with pytest.raises(ConfigError, match=r"node\.toml, line"):
+        with pytest.raises(ConfigError, match=r"node\.toml, .*at line"):
             await client.set_drive(f"127.0.0.1:{port + 1}")
         await eventually(partial(drives, client), lambda found: not found)
         file.write_bytes(f"# für Anna\n{original}".encode("cp1252"))

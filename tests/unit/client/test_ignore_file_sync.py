@@ -745,6 +745,12 @@ async def test_an_older_ignore_file_in_place_of_a_stored_undecodable_one_exposes
         watcher = await UPLOADS[command](a)
         assert watcher.notes or watcher.problems
         assert not await stored_pay(world)
+    for kept in a.path.glob(".dfsignore.kept-*"):
+        kept.unlink()
+    if command in BACKUPS:
+        (a / ".dfsignore").touch()
+    await UPLOADS[command](a)
+    assert await stored_pay(world), "the advice lifts the exclusion"
 
 
 @pytest.mark.parametrize(("how", "differing"), [("move", {"old/plan", "work/plan"}), ("restore", {".dfsignore"})])
