@@ -69,6 +69,11 @@ class ExpectedSummary(NamedTuple):
         """Return the checksum of the referenced chunks that belong on `node`."""
         return _joined(group for group in self.referenced if node in group.holders)
 
+    def allowed_sums(self, node: NodeId) -> set[PartitionSum]:
+        """Return the checksums that `node` may report: those without and with its unreferenced chunks."""
+        referenced = self.sum_of(node)
+        return {referenced, referenced.joined(_joined(each for each in self.unreferenced if node in each.holders))}
+
     def match(self, reported: Iterable[tuple[NodeId, PartitionSum]]) -> Match:
         """Compare the checksums that nodes have reported with the expected ones."""
         exact, with_unreferenced = [], []

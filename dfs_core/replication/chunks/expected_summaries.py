@@ -24,6 +24,7 @@ from dfs_core.catalog.reference_changes import CatalogPosition, ReferenceView
 from dfs_core.clock import Clock
 from dfs_core.errors import StoreError
 from dfs_core.model.audit.expected_summary import ExpectedSummary, ReferenceChange, SummaryCodec, totals_of
+from dfs_core.model.audit.growing_partition import with_newest
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.ids import PARTITION_COUNT, partition_of, runs_of
 from dfs_core.replication.chunks.expected_summary_file import SavedSummaries, SummaryFile
@@ -51,6 +52,7 @@ class SummarySource(Protocol):
     """The part of `ExpectedSummaries` that the audit uses."""
 
     def page(self, partitions: Sequence[int], layout: Layout) -> SummaryPage: ...
+    def newest(self, partition: int) -> bytes: ...
     def distrust(self, partition: int) -> None: ...
     def take_touched(self) -> set[int]: ...
 
@@ -66,6 +68,7 @@ class ExpectedSummaries:
         self._file, self._applier, self._catalog, self._layout = SummaryFile(path), applier, catalog, layout
         self._distrusted: set[int] = set()
         self._corrected: set[int] = set()
+        self._newest: dict[int, bytes] = {}
         self._wake = asyncio.Event()
         self._lock = threading.Lock()  # guards the attributes below
         self._codec: SummaryCodec | None = None  # None until the file is loaded
@@ -99,6 +102,10 @@ class ExpectedSummaries:
                     summary = found[partition] = None if packed is None else codec.decode(packed)
                     groups += 8 + (len(summary.referenced) if summary else 0)  # the caller's work for each partition
             return SummaryPage(partitions, found)
+
+    def newest(self, partition: int) -> bytes:
+        """Return the chunks that were added to `partition` last, as `with_newest` packs them. Does not block."""
+        return self._newest.get(partition, b"")
 
     def distrust(self, partition: int) -> None:
         """Have the summary of `partition` rebuilt before its next use. Does not block."""
@@ -149,7 +156,9 @@ class ExpectedSummaries:
         return codec
 
     def _apply(self, codec: SummaryCodec, changes: Iterable[ReferenceChange]) -> None:
-        for partition, each in _by_partition(sorted(changes)):
+        for partition, grouped in _by_partition(sorted(changes)):
+            each = list(grouped)
+            self._newest[partition] = with_newest(self.newest(partition), each)
             if (packed := self._packed.get(partition, b"")) is not None and partition not in self._missing:
                 if (changed := codec.changed(packed, each)) is None:
                     self._forget([partition])

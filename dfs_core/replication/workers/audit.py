@@ -16,9 +16,10 @@ The audit is only advisory. Nodes fetch missing chunks themselves, and delete a 
 have confirmed theirs. It is therefore safe for the audit to be wrong or late, or to run on two nodes. A changed
 partition is checked only after `SETTLE_S`, so that the last copies of an ordinary upload do not count as missing.
 During a long upload it may have changed again by then, and differ only because the catalog and the reports are of
-different moments. It then settles again, since comparing its lists would cost more with every chunk that is stored.
-For the same reason, the checks wait while this node is behind in applying the log: all new chunks would look like
-orphans, and listing them would keep the applier from catching up.
+different moments. It then settles again, until the new references explain the difference
+(`model/audit/growing_partition.py`), since comparing its lists would cost more with every chunk that is stored. For the
+same reason, the checks wait while this node is behind in applying the log: all new chunks would look like orphans, and
+listing them would keep the applier from catching up.
 
 The copies of a node count only while its storage works and it responds. A node that cannot list its chunks would
 otherwise keep old results in force. The results are as old as the partition that has waited longest (`behind_s`).
@@ -43,6 +44,7 @@ from dfs_core.errors import DfsError, NotLeader, Refused
 from dfs_core.limits import AUDITED_CHUNKS_MAX
 from dfs_core.model.audit.count_basis import CountBasis
 from dfs_core.model.audit.expected_summary import NOTHING_EXPECTED, ExpectedSummary, audit_summary
+from dfs_core.model.audit.growing_partition import GrowingPartition
 from dfs_core.model.audit.health import (
     NO_EXPECTED_COPIES,
     OUTDATED_S,
@@ -88,7 +90,7 @@ IDLE_PULL_S = 15.0  # while nothing is left to audit, and the nodes' reports sho
 
 SETTLE_S = 2.0  # the delay before a changed partition is checked: an upload's last copies may follow its commit
 
-SETTLE_S_MAX = 6.0  # how long an overdue partition may go on settling
+SETTLE_S_MAX = 6.0  # how long a partition may go on settling after its checksums first differed
 
 LATE_S = OUTDATED_S / 3  # an audit that is so far behind stops throttling itself, before its counts are outdated
 
@@ -122,6 +124,18 @@ class _PartitionComparison(NamedTuple):
     total: PartitionSum
     sums: Mapping[NodeId, PartitionSum]
     fewest: int
+
+
+class _ComparedSummaries(NamedTuple):
+    """The `partitions` whose checksums were compared, the results of those that match, and the others' summaries.
+
+    Those in `grown` match only apart from their newest chunks.
+    """
+
+    partitions: Sequence[int]
+    findings: dict[int, Finding]
+    differing: dict[int, ExpectedSummary | None]
+    grown: dict[int, ExpectedSummary]
 
 
 class _Circumstances(NamedTuple):
@@ -224,6 +238,7 @@ class Audit:
         self._due: dict[int, float] = {}
         self._settled_at: dict[int, float] = {}  # `SETTLE_S` after the last change of each partition
         self._postponed: dict[int, float] = {}  # when each postponed partition was first due
+        self._growing: dict[int, GrowingPartition] = {}  # the postponed partitions that an upload may be changing
         self._failing_since: dict[NodeId, float] = {}  # the nodes whose last listing failed
         self._unlisted: dict[NodeId, tuple[int, float]] = {}  # those given up: a partition to ask for again, and when
         self._full: frozenset[NodeId] = frozenset()  # the nodes without space, as of the last pull
@@ -289,7 +304,7 @@ class Audit:
 
     def recheck_all(self) -> None:
         """Schedule every partition to be checked again now."""
-        self._differing = {}
+        self._differing, self._growing = {}, {}
         now = self._clock.now()
         self._due = dict.fromkeys(range(PARTITION_COUNT), now) | {
             each: at for each, at in self._due.items() if at < now
@@ -483,7 +498,7 @@ class Audit:
         return [partition for partition in due if partition not in aside], uncounted
 
     def _finish(self, partitions: Sequence[int]) -> None:
-        for pending in (self._due, self._postponed, self._differing, self._advised_under):
+        for pending in (self._due, self._postponed, self._growing, self._differing, self._advised_under):
             for partition in pending.keys() & partitions:
                 del pending[partition]
         for waiting in (self._unchecked, self._uncounted):
@@ -503,7 +518,10 @@ class Audit:
 
     async def _check_summaries(self, due: Sequence[int], may_settle: bool) -> dict[int, RepairAdvice]:
         """Compare the checksums of the first few partitions in `due`, and then the lists of some that differ."""
-        passed, findings, differing = await asyncio.to_thread(self._compare_summaries, due, self._circumstances())
+        now, growing = self._clock.now(), dict(self._growing) if may_settle else {}
+        passed, findings, differing, grown = await asyncio.to_thread(
+            self._compare_summaries, due, self._circumstances(), growing
+        )
         done = [partition for partition in passed if partition not in differing]
         self._finish(done)
         self.stats.done += len(done)
@@ -514,9 +532,15 @@ class Audit:
             self._store_finding(partition, findings.get(partition) or Finding())
             if partition in findings and findings[partition].under_chunks:
                 self._summarized.add(partition)
+        for partition, summary in grown.items():  # their newest chunks are still unchecked
+            self._postponed[partition], self._due[partition] = growing[partition].since + SETTLE_S, now + SETTLE_S
+            self._note_reports(partition, summary, now)
         if may_settle:
             self._schedule_touched(self._clock.now())  # the summaries may have included these changes
-            differing = {each: summary for each, summary in differing.items() if not self._postpone_if_unsettled(each)}
+            for partition, summary in list(differing.items()):
+                if self._postpone_if_unsettled(partition):
+                    self._note_reports(partition, summary or NOTHING_EXPECTED, now)
+                    del differing[partition]
         self._differing |= differing
         advice = dict.fromkeys(done, RepairAdvice())
         self._backlog.record(advice)
@@ -525,30 +549,46 @@ class Audit:
     def _postpone_if_unsettled(self, partition: int) -> bool:
         """Postpone a due partition that has just changed again, unless it has waited long. Return whether it was."""
         settled_at = self._settled_at.get(partition, -math.inf)
-        first_due = self._postponed.get(partition, self._due[partition])
-        if partition in self._unchecked or not self._clock.now() < settled_at <= first_due + SETTLE_S_MAX:
+        # Not counted from when it was due: an audit that is late would list all partitions, and so stay late.
+        since = self._growing[partition].since if partition in self._growing else self._clock.now()
+        if partition in self._unchecked or not self._clock.now() < settled_at <= since + SETTLE_S_MAX:
             return False
-        self._postponed[partition], self._due[partition] = first_due, settled_at
+        self._postponed.setdefault(partition, self._due[partition])
+        self._due[partition] = settled_at
         return True
 
+    def _note_reports(self, partition: int, summary: ExpectedSummary, now: float) -> None:
+        """Remember the checksums of a postponed partition, since the references that follow may explain them."""
+        growing = self._growing.setdefault(partition, GrowingPartition(now, summary.total))
+        growing.note(self._reports.sums_in(partition, self._counting))
+
     def _compare_summaries(
-        self, due: Sequence[int], under: _Circumstances
-    ) -> tuple[Sequence[int], dict[int, Finding], dict[int, ExpectedSummary | None]]:
-        """Return the first few partitions of `due`, the results of those that match, and the others' summaries."""
+        self, due: Sequence[int], under: _Circumstances, growing: Mapping[int, GrowingPartition]
+    ) -> _ComparedSummaries:
+        """Compare the checksums of the first few partitions in `due`."""
         page, nonempty = self._summaries.page(due, self._layout), self._reports.nonempty(self._counting)
-        findings: dict[int, Finding] = {}
-        differing: dict[int, ExpectedSummary | None] = {}
+        compared = _ComparedSummaries(page.partitions, {}, {}, {})
         for partition in [each for each in page.partitions if each in page.summaries or each in nonempty]:
-            summary, finding = page.summaries.get(partition, NOTHING_EXPECTED), None
+            summary = page.summaries.get(partition, NOTHING_EXPECTED)
             reported = self._reports.sums_in(partition, self._counting)
-            if summary is not None and len((match := summary.match(reported)).exact) == len(reported):
-                all_count = under.all_count(match.exact)
-                finding = audit_summary(summary, match, self._layout, all_count=all_count, without_space=self._full)
+            finding = self._finding_if_matched(summary, reported, under)
+            if finding is None and summary is not None and partition in growing:
+                completed = growing[partition].completed(reported, summary, self._summaries.newest(partition))
+                if (finding := self._finding_if_matched(summary, completed, under)) is not None:
+                    compared.grown[partition] = summary
             if finding is None:
-                differing[partition] = summary
+                compared.differing[partition] = summary
             else:
-                findings[partition] = finding
-        return page.partitions, findings, differing
+                compared.findings[partition] = finding
+        return compared
+
+    def _finding_if_matched(
+        self, summary: ExpectedSummary | None, reported: Sequence[tuple[NodeId, PartitionSum]], under: _Circumstances
+    ) -> Finding | None:
+        if summary is None or len((match := summary.match(reported)).exact) < len(reported):
+            return None
+        all_count = under.all_count(match.exact)
+        return audit_summary(summary, match, self._layout, all_count=all_count, without_space=self._full)
 
     async def _check_lists(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
         """Check the first few partitions in `due` chunk by chunk."""

@@ -11,6 +11,7 @@ from dfs_core.catalog.reference_changes import ReferenceView
 from dfs_core.encoding.commands import Recount, SetCopies
 from dfs_core.limits import COPIES_MAX, GIB
 from dfs_core.model.audit.expected_summary import NOTHING_EXPECTED, UNREFERENCED, SummaryCodec, audit_summary
+from dfs_core.model.audit.growing_partition import NEWEST_MAX, GrowingPartition
 from dfs_core.model.audit.health import expected_copies
 from dfs_core.model.audit.partition_audit import audit_partition
 from dfs_core.model.copies import placement
@@ -213,6 +214,19 @@ def test_a_partition_has_a_summary_with_all_groups_and_all_numbers_of_copies():
     packed = codec.changed(b"", changes)
     assert packed is not None
     assert sum(map(len, codec.decode(packed))) == len(changes)
+
+
+def test_the_newest_chunks_of_a_partition_explain_the_checksum_of_a_node_that_lacks_only_these(saved, drafts):
+    summaries, node = started(saved), NODES[0]
+    before = summaries.page([3], FIVE).summaries[3]
+    added = [chunk(3, number) for number in range(NEWEST_MAX)]
+    for number, address in enumerate(added):
+        store(saved, drafts, f"new{number}", address)
+    now = summaries.page([3], FIVE).summaries[3]
+    arrived = [address for address in added if node in holders(address, FIVE)][1::2]
+    reported = [(node, before.sum_of(node).joined(sum_of(arrived)))]
+    assert arrived and not now.match(reported).exact
+    assert now.match(GrowingPartition(0.0, before.total).completed(reported, now, summaries.newest(3))).exact == {node}
 
 
 def test_a_rebuild_corrects_wrong_summaries_and_has_their_partitions_audited(saved):

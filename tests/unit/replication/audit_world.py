@@ -15,6 +15,7 @@ from dfs_core.encoding.peer_messages import (
 from dfs_core.errors import PeerUnreachable
 from dfs_core.limits import GIB
 from dfs_core.model.audit.expected_summary import UNREFERENCED, SummaryCodec
+from dfs_core.model.audit.growing_partition import with_newest
 from dfs_core.model.audit.surplus_copies import GracePeriod
 from dfs_core.model.copies.layout import Layout
 from dfs_core.model.copies.placement import holders
@@ -54,6 +55,9 @@ class FakeCatalog:
             if (partition := partition_of(row[0])) in wanted:
                 packed[partition] = codec.changed(packed.get(partition, b""), [row]) or b""
         return SummaryPage(partitions, {each: codec.decode(packed[each]) for each in partitions if each in packed})
+
+    def newest(self, partition: int) -> bytes:
+        return with_newest(b"", [(each, 0, 0, 1) for each in self.references if partition_of(each) == partition])
 
     def distrust(self, partition: int) -> None:
         self.distrusted.append(partition)

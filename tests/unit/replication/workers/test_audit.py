@@ -71,11 +71,11 @@ async def test_the_last_copy_of_an_upload_does_not_count_as_missing_if_it_follow
     assert world.audit.totals().by_copies == {3: 51}
 
 
-async def upload_into_one_partition(world, seconds):
+async def upload_into_one_partition(world, numbers):
     """Store a chunk each second, whose copies arrive a second before its commit."""
     start = world.address(77).digest[:2]
     world.address = lambda number: Address(start + number.to_bytes(30))
-    for number in range(seconds):
+    for number in numbers:
         for node in world.placed(number):
             await world.put(node, world.address(number))
         await world.rest(1)
@@ -84,17 +84,38 @@ async def upload_into_one_partition(world, seconds):
 
 async def test_the_lists_of_a_partition_are_not_compared_while_an_upload_changes_it(world):
     await world.rest(5)
-    await upload_into_one_partition(world, 4)
+    await upload_into_one_partition(world, range(40))
+    assert world.audit.totals().chunks > 80 and world.audit.totals().behind_s <= SETTLE_S_MAX
     await world.rest(SETTLE_S + 2)
-    assert world.audit.totals().by_copies == {3: 54}
+    assert world.audit.totals().by_copies == {3: 90}
     assert not [request for request in world.asked if isinstance(request, AskBucket)]
 
 
-async def test_an_endless_upload_does_not_hide_a_missing_copy(world):
+async def test_an_audit_that_is_late_catches_up_with_an_upload_without_lists(world):
     await world.rest(5)
-    await world.store(77, lacking=world.placed(77)[:1])
-    await upload_into_one_partition(world, int(SETTLE_S + SETTLE_S_MAX) + 2)
-    assert world.audit.totals().under_chunks == 1
+    await upload_into_one_partition(world, range(2))
+    world.clock.advance(OUTDATED_S)
+    await upload_into_one_partition(world, range(2, 12))
+    assert world.audit.totals().behind_s <= SETTLE_S_MAX
+    assert not [request for request in world.asked if isinstance(request, AskBucket)]
+
+
+@pytest.mark.parametrize("seconds_before", range(8))
+@pytest.mark.parametrize("fault", ["missing copy", "lost copy", "orphan"])
+async def test_an_endless_upload_hides_no_fault(world, fault, seconds_before):
+    await world.rest(5)
+    await upload_into_one_partition(world, range(seconds_before + 1))
+    if fault == "missing copy":
+        await world.store(77, lacking=world.placed(77)[:1])
+    elif fault == "lost copy":
+        await world.shelves[world.placed(0)[0]].store.delete(world.address(0))
+    else:
+        await world.put(ME, world.address(77))
+    await upload_into_one_partition(world, range(100, 100 + int(SETTLE_S + 2 * SETTLE_S_MAX)))
+    if fault == "orphan":
+        assert (world.address(77), 10) in world.audit.orphans(10)
+    else:
+        assert world.audit.totals().under_chunks == 1
 
 
 async def commit_without_applying(world, number):
