@@ -14,6 +14,7 @@ excludes any other ignore file, because the machines that lack it would upload t
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
@@ -78,7 +79,7 @@ class _Patterns(NamedTuple):
 
     def decide(self, path: str, *, is_folder: bool) -> bool | None:
         """Return whether these patterns exclude the path, or None if none matches. Parent directories are ignored."""
-        name = to_nfc(path[len(self.folder) :].lstrip("/"))
+        name = _as_in_patterns(path[len(self.folder) :].lstrip("/"))
         for pattern in self.patterns if name else ():  # patterns never apply to their own directory
             if pattern.matches(name, is_folder=is_folder):
                 return pattern.excludes
@@ -86,7 +87,7 @@ class _Patterns(NamedTuple):
 
     def names_to(self, folder: str) -> list[str]:
         """Return the path components that lead from the directory of these patterns to `folder`."""
-        below = to_nfc(folder[len(self.folder) :].strip("/"))
+        below = _as_in_patterns(folder[len(self.folder) :].strip("/"))
         return below.split("/") if below else []
 
     def for_git_directory(self, folder: str) -> _Patterns:
@@ -278,6 +279,11 @@ class Rules(NamedTuple):
         return False
 
 
+def _as_in_patterns(path: str) -> str:
+    """Return `path` as a pattern spells it. In an ASCII locale, Python leaves the UTF-8 of file names undecoded."""
+    return path if path.isascii() else to_nfc(path.encode(errors="surrogateescape").decode(errors="surrogateescape"))
+
+
 def _is_git_directory(folder: str, names: Collection[str]) -> bool:
     """Return whether `folder` is a git directory. Its name decides if it has no entries, as before a download."""
     if folder.endswith(f"/{_GIT}") or (not names and folder.endswith(_GIT)):
@@ -305,7 +311,20 @@ def _read_patterns(path: str) -> Sequence[Pattern]:
     try:
         return parse_ignore_file(data, os.path.dirname(path))[::-1]
     except TypingMistake as mistake:
-        raise FileUnusable(path, f"{mistake}. Its directory is skipped until you do") from None
+        raise FileUnusable(path, f"{mistake}. Its directory is skipped until you do") from mistake
+
+
+def check_replaceable(path: str) -> None:
+    """Raise FileUnusable if the ignore file at `path` has an invalid line. Does blocking I/O.
+
+    No upload accepts such a file, so the stored version may lack its patterns.
+    """
+    try:
+        with contextlib.suppress(OSError), disk.reader(path) as file:
+            parse_ignore_file(read_rest(file, IGNORE_BYTES_MAX), os.path.dirname(path))
+    except TypingMistake as mistake:
+        why = "It was not replaced, because the stored version may exclude fewer files"
+        raise FileUnusable(path, f"{mistake}. {why}") from None
 
 
 def _has_cache_signature(path: str) -> bool:
