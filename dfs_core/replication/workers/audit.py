@@ -537,10 +537,8 @@ class Audit:
             self._note_reports(partition, summary, now)
         if may_settle:
             self._schedule_touched(self._clock.now())  # the summaries may have included these changes
-            for partition, summary in list(differing.items()):
-                if self._postpone_if_unsettled(partition):
-                    self._note_reports(partition, summary or NOTHING_EXPECTED, now)
-                    del differing[partition]
+            for partition in list(filter(self._postpone_if_unsettled, differing)):
+                self._note_reports(partition, differing.pop(partition) or NOTHING_EXPECTED, now)
         self._differing |= differing
         advice = dict.fromkeys(done, RepairAdvice())
         self._backlog.record(advice)
