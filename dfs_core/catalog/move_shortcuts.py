@@ -26,8 +26,10 @@ class KeyEndings(NamedTuple):
 class MoveShortcuts:
     """The shortcuts for one state of the table `move`. Whoever changes the table must report that, or discard them."""
 
-    def __init__(self) -> None:
-        self.later_moves: dict[int, Move] = {}  # by the number of a move: a much later move of the same file
+    def __init__(self, later_moves: dict[int, Move] | None = None) -> None:
+        # By the number of a move: a much later move of the same file, which may have been deleted or redirected since.
+        # These stay valid until a chain is cut (`moves.CHAINS_CUT`).
+        self.later_moves: dict[int, Move] = {} if later_moves is None else later_moves
         self.endings: dict[str, KeyEndings] = {}
         # By key: the unfinished stretch has no row and no arrival above the first number and up to the second.
         self.vacant_ranges: dict[str, tuple[int, int]] = {}
@@ -37,13 +39,16 @@ class MoveShortcuts:
 
     def move_deleted(self, move: Move, *, leaves_rows: bool) -> None:
         """Forget what depends on `move`. With `leaves_rows`, the rows of its stretch return to its key."""
-        self.later_moves.clear()
+        self.later_moves.pop(move.number, None)
         self.endings.pop(move.key, None)
         if leaves_rows:
             self.vacant_ranges.pop(move.key, None)
 
     def move_redirected(self, move: Move) -> None:
-        self.move_deleted(move, leaves_rows=False)
+        self.endings.pop(move.key, None)
+
+    def chain_cut(self) -> None:
+        self.later_moves.clear()
 
 
 class VacantRange:

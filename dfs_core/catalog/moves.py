@@ -19,10 +19,15 @@ from dfs_core.catalog.listing import key_range
 from dfs_core.catalog.move_shortcuts import LONG_WALK, KeyEndings, MoveShortcuts, VacantRange
 from dfs_core.catalog.schema import MOVE, Rows
 from dfs_core.db.connection import Cursor, SqliteConnection
+from dfs_core.model.copies.layout import LEVEL_LONG_HISTORIES
 from dfs_core.model.history.file_history import FileHistory, Move, Stretch
 from dfs_core.model.history.version_retention import VersionAge
 
 NEWEST = 2**63 - 1  # above every version number
+
+# This counter grows when a deletion cuts a chain of renames, so that earlier moves no longer lead to later ones. Any
+# other deletion only shortens a chain. It exists from LEVEL_LONG_HISTORIES on.
+CHAINS_CUT = "chains_cut"
 
 # The fields of `VersionAge`, from the table `version`.
 AGE_COLUMNS = (
@@ -156,11 +161,15 @@ class Moves:
         last, walked = None, []
         while (move := self.ending(key, number)) is not None and is_followed(move):
             walked.append(move.number)
-            last = later_moves.get(move.number, move)
+            last = self._as_it_is_now(later_moves.get(move.number)) or move
             key, number = last.target, last.arrival
         if last is not None and len(walked) > LONG_WALK:
             later_moves.update(dict.fromkeys(walked, last))
         return last
+
+    def _as_it_is_now(self, move: Move | None) -> Move | None:
+        """Return `move` with its present target, or None if it was deleted."""
+        return next(iter(self._select("key = ? AND number = ?", move.key, move.number)), None) if move else None
 
     def current_key(self, key: str, number: int) -> str:
         """Return the key that the file with row `number` of `key` has now, or had when it was removed."""
@@ -306,6 +315,8 @@ def update_moves(rows: Rows, key: str, number: int) -> list[Move]:
         leaves_rows = moves.last_row(key, ended) is not None
         if leaves_rows:
             dropped.append(ended)
+            if moves.into(key, ended):
+                _note_cut(rows)
         else:
             for earlier in moves.into(key, ended):
                 source = earlier.source if earlier.arrival == ended.source else 0
@@ -317,6 +328,12 @@ def update_moves(rows: Rows, key: str, number: int) -> list[Move]:
         _delete(rows, stranded, leaves_rows=True)
         dropped.append(stranded)
     return dropped
+
+
+def _note_cut(rows: Rows) -> None:
+    rows.move_shortcuts.chain_cut()
+    if rows.counter("level") >= LEVEL_LONG_HISTORIES:
+        rows.count(CHAINS_CUT, 1)
 
 
 def _delete(rows: Rows, move: Move, *, leaves_rows: bool) -> None:

@@ -19,8 +19,8 @@ from dfs_core.catalog import (
 )
 from dfs_core.catalog.history_queries import HistoryRow, RowPosition, earlier_name, later_name
 from dfs_core.catalog.move_shortcuts import MoveShortcuts
-from dfs_core.catalog.moves import Moves
-from dfs_core.catalog.query.counters import counter
+from dfs_core.catalog.moves import CHAINS_CUT, Moves
+from dfs_core.catalog.query.counters import count_deleted_versions, counter
 from dfs_core.catalog.query.query_memory import QueryMemory
 from dfs_core.catalog.query.version_rows import (
     NUMBER_MAX,
@@ -31,6 +31,7 @@ from dfs_core.catalog.query.versions import VersionQueries
 from dfs_core.catalog.schema import MOVE
 from dfs_core.db.connection import SqliteConnection, batched_in_clauses
 from dfs_core.encoding.trash_messages import PlannedRemoval
+from dfs_core.model.copies.layout import LEVEL_LONG_HISTORIES
 from dfs_core.model.history.file_history import FileHistory, Move
 from dfs_core.model.history.file_version import Version
 
@@ -42,13 +43,27 @@ class HistoryQueries(VersionQueries):
 
     def __init__(self, path: Path | str) -> None:
         self._shortcuts = QueryMemory[MoveShortcuts]()
+        self._later_moves = QueryMemory[dict[int, Move]]()
         self._long_histories = QueryMemory[dict[str, Sequence[HistoryRow]]]()
         super().__init__(path)
 
     def _moves(self, connection: SqliteConnection) -> Moves:
         """Return the moves in a transaction, with the shortcuts that earlier queries have found."""
         count = counter(connection, MOVE.name)
-        return Moves(connection.execute, count, self._shortcuts.of(connection, count, MoveShortcuts) if count else None)
+        if not count:
+            return Moves(connection.execute, count)
+        state = (count, count_deleted_versions(connection))
+        shortcuts = self._shortcuts.of(connection, state, lambda: self._lasting_shortcuts(connection, count))
+        return Moves(connection.execute, count, shortcuts)
+
+    def _lasting_shortcuts(self, connection: SqliteConnection, moves: int) -> MoveShortcuts:
+        """Return new shortcuts, with those of the earlier ones that have outlasted the changes since."""
+        if counter(connection, "level") < LEVEL_LONG_HISTORIES:  # any deletion may have cut a chain
+            return MoveShortcuts()
+        later_moves = self._later_moves.of(connection, (counter(connection, CHAINS_CUT),), dict)
+        if len(later_moves) > 2 * moves:  # most of them start at deleted moves
+            later_moves.clear()
+        return MoveShortcuts(later_moves)
 
     def history(self, key: str, limit: int, before: int = 0, *, heads: bool = False) -> list[Version]:
         """Return up to `limit` versions and tombstones of a key, newest first.
@@ -82,7 +97,8 @@ class HistoryQueries(VersionQueries):
 
     def _followed_history(self, connection: SqliteConnection, moves: Moves, key: str) -> Sequence[HistoryRow]:
         """Return `followed_history`. The last long one is kept for its further pages, until any file changes."""
-        kept = self._long_histories.of(connection, counter(connection, "version"), dict)
+        state = (counter(connection, "version"), count_deleted_versions(connection))
+        kept = self._long_histories.of(connection, state, dict)
         rows = kept.get(key)
         if rows is None:
             rows = history_queries.followed_history(connection, moves, key)
@@ -101,7 +117,7 @@ class HistoryQueries(VersionQueries):
     def latest_keys(self, rows: Iterable[tuple[str, int]]) -> Sequence[str]:
         """Return for each (key, number) of a row the key that its file has now, or had when it was removed."""
         with self._borrowed() as connection:
-            moves = Moves.reading(connection)
+            moves = self._moves(connection)
             return [moves.current_key(key, number) for key, number in rows]
 
     def earlier_keys(self, keys: Sequence[str], limit: int) -> Sequence[str]:

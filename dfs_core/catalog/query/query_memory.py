@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-from dfs_core.catalog.query.counters import count_deleted_versions
 from dfs_core.catalog.running_sum import Landmark, has_landmark, landmark
 from dfs_core.db.connection import SqliteConnection
 
@@ -13,14 +12,13 @@ T = TypeVar("T")
 
 
 class QueryMemory(Generic[T]):
-    """A value that the queries of all threads share. Deleting any version replaces it."""
+    """A value that the queries of all threads share."""
 
     def __init__(self) -> None:
-        self._kept: tuple[tuple[int, int], Landmark, T] | None = None
+        self._kept: tuple[tuple[int, ...], Landmark, T] | None = None
 
-    def of(self, connection: SqliteConnection, added: int, create: Callable[[], T]) -> T:
-        """Return the value for the caller's transaction. `added` counts the kind of rows on which the value depends."""
-        state = (added, count_deleted_versions(connection))
+    def of(self, connection: SqliteConnection, state: tuple[int, ...], create: Callable[[], T]) -> T:
+        """Return the value for the caller's transaction. It is replaced whenever the counts in `state` change."""
         kept = self._kept
         if kept is not None and kept[0] == state and has_landmark(connection, kept[1]):
             return kept[2]
