@@ -68,6 +68,11 @@ def reachable_nodes(report: NodeStatus) -> frozenset[tuple[str, str]]:
     return frozenset((peer.node, peer.role) for peer in up if peer.storage != "failed")
 
 
+def inline_holders(report: NodeStatus) -> list[str]:
+    """Return the ids of the nodes that have a copy of each inline file, since its content is in their catalogs."""
+    return sorted(node for node, role in reachable_nodes(report) if role == "full")
+
+
 def _just_before(key: str) -> str:
     """Return a name that sorts before `key`, with hardly any possible key between them."""
     previous = ord(key[-1]) - 1
@@ -141,8 +146,7 @@ class CopyCounter:
         self._basis = basis
         self._start_over()
 
-        full_nodes = sum(role == "full" for _, role in reachable)
-        inline_copies = -1 if is_disputed else full_nodes
+        inline_copies = -1 if is_disputed else len(inline_holders(report))
         if self._healthy:
             return CopiesReset(inline_copies, report.copies, dict(view.copies_chosen))
         return CopiesReset(inline_copies)

@@ -16,7 +16,7 @@ from textual.timer import Timer
 from dfs_core.client import KeyDetail
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.state import node_names
-from dfs_tui.files.copy_counter import reachable_nodes
+from dfs_tui.files.copy_counter import inline_holders
 from dfs_tui.files.detail import preview_height, settings_lines
 from dfs_tui.files.key_row import KeyRow
 from dfs_tui.files.quota_actions import describe_quotas
@@ -216,8 +216,8 @@ class KeyInspector(Controller):
             return
         names = node_names(self.bridge.view)
         nodes = [node for node, held in found.holders.items() if held]
-        if not found.entry.chunks and (report := self.bridge.view.reference):  # the content is in the catalog
-            nodes = [node for node, role in sorted(reachable_nodes(report)) if role == "full"]
+        if not found.entry.chunks and (report := self.bridge.view.reference):
+            nodes = inline_holders(report)
         holders = [*nodes, *(names[node] for node in nodes if node in names)]
         if self.bridge.keys.record_location(found.entry.key, found.entry.version, holders):
             self._has_new_locations = True
