@@ -128,6 +128,7 @@ async def test_a_removal_that_would_be_refused_offers_the_remedy_or_force(own_wo
         await drive.press("escape")
         await drive.command("node remove pi")
         await drive.sees("pi cannot be removed yet")
+        await drive.sees("Drain it first")  # the answers come last, so the whole dialog is on screen
         assert "dfs-core" not in dialog_text(drive)
         await drive.press("enter")
         await drive.sees("Drain pi?")
