@@ -88,6 +88,7 @@ from dfs_core.encoding.commands import (
     EndMove,
     EndVersion,
     Expire,
+    ExpireJudged,
     Forget,
     FoundCluster,
     GrantAccess,
@@ -121,6 +122,7 @@ from dfs_core.encoding.commands import (
     SkipNumbers,
     Tick,
     TrackLink,
+    WatchHistory,
     decode_batch,
     decode_command,
 )
@@ -141,9 +143,9 @@ SHORT_BYTES = 64 * 1024  # entries up to this total size are applied within a fe
 DIGESTS_KEPT = 256  # `digest_at` knows the digests after this many transactions
 CACHE_BYTES = 8 * MIB  # SQLite's page cache; eight times as much is not measurably faster
 _ONLY_ROW = 1  # the primary key in a table that has a single row
-# The commands that may read a large folder. `is_short` searches the encoded entries for these names, and a false match
-# only means that a thread applies the entries.
-_SLOW_TAGS = (b"set_quota", b"track_link")
+# The commands that may read a large folder, or delete thousands of versions. `is_short` searches the encoded entries
+# for these names, and a false match only means that a thread applies the entries.
+_SLOW_TAGS = (b"set_quota", b"track_link", b"expire_judged")
 
 # The text of a refusal may contain a key. `forget_refused_keys` replaces it with one of these, chosen by the reason.
 _TEXTS_WITHOUT_KEY = {
@@ -166,6 +168,8 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     Remove: apply_files.remove,
     PurgePlanned: apply_files.purge_planned,
     Expire: apply_files.expire,
+    WatchHistory: apply_files.watch_history,
+    ExpireJudged: apply_files.expire_judged,
     Condemn: apply_gc.condemn,
     Forget: apply_gc.forget,
     SecretEpoch: apply_cluster_lock.rotate_unless_locking,

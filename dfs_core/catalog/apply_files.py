@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dfs_core.catalog import apply_links, content_token_index
+from dfs_core.catalog import apply_links, content_token_index, history_watch
 from dfs_core.catalog.apply_context import (
     INTEGER_MAX,
     ApplyContext,
@@ -48,12 +48,24 @@ from dfs_core.catalog.folder_target_copies import (
     schedule_recount,
 )
 from dfs_core.catalog.moves import Moves, record_move, update_moves
-from dfs_core.catalog.schema import CURRENT, FOLDER_COPIES, HEAD, LOCKED, PAGE, PAGE_COPIES, UPLOAD, VERSION, Row
-from dfs_core.encoding.commands import Abandon, Commit, Expire, ManifestPage, Outcome, PurgePlanned, Refer, Remove
+from dfs_core.catalog.schema import CURRENT, FOLDER_COPIES, HEAD, LOCKED, MOVE, PAGE, PAGE_COPIES, UPLOAD, VERSION, Row
+from dfs_core.encoding.commands import (
+    Abandon,
+    Commit,
+    Expire,
+    ExpireJudged,
+    ManifestPage,
+    Outcome,
+    PurgePlanned,
+    Refer,
+    Remove,
+    WatchHistory,
+)
 from dfs_core.errors import ChunksCondemned, Refused
 from dfs_core.limits import (
     CHUNK_BYTES_MIN,
     COPIES_MAX,
+    EXPIRE_VERSIONS_MAX,
     FILE_BYTES_MAX,
     HEAD_BYTES_MAX,
     LARGE_HEAD_BYTES_MAX,
@@ -165,6 +177,7 @@ def _remove_move_source(context: ApplyContext, command: Commit, target_number: i
     start, needs_tombstone = Moves.applying(context.rows).left_behind(source_key, target_key)
     move = Move(source_key, tombstone, source=source_number, target=target_key, arrival=target_number, start=start)
     record_move(context.rows, move)
+    history_watch.end(context.rows, source_key)
     if needs_tombstone:  # the history of that earlier file must end as deleted
         add_tombstone(context, source_key, None, command.wall_ms, command.stored_by)
     # The older versions of the file now need the number of copies that applies to the target key.
@@ -287,6 +300,7 @@ def _end_versions(context: ApplyContext, keys_by_number: dict[int, str]) -> list
     for number in sorted(keys_by_number):
         version = context.rows.get(VERSION, keys_by_number[number], number)
         assert version is not None, "internal error: a version in the file's history has no row"
+        history_watch.end_before_deletion(context.rows, version[_KEY], number)
         unreferenced += end_version(context, version)
     return unreferenced
 
@@ -327,6 +341,7 @@ def end_version_of_key(context: ApplyContext, version: Row) -> None:
     """Delete one version or tombstone. The newest remaining one becomes the current state of its key."""
     key = version[_KEY]
     before = current_of(context, key)
+    history_watch.end_before_deletion(context.rows, key, version[_NUMBER])
     unreferenced = end_version(context, version)
     query = "SELECT number, size, removed FROM version WHERE key = ? ORDER BY number DESC LIMIT 1"
     newest_row = context.rows.execute(query, (key,)).fetchone()
@@ -429,7 +444,8 @@ def _check_commit(command: Commit, level: int) -> None:
 # -- Expire
 #
 # The leader proposes the versions to delete. The retention policy is evaluated again when the entry is applied, with
-# the settings and the log time at that entry, so an outdated proposal deletes nothing that should be kept.
+# the settings and the log time at that entry, so an outdated proposal deletes nothing that should be kept. For a long
+# history that would take too long, so `ExpireJudged` proves instead that the leader's judgement is not outdated.
 
 
 def expire(context: ApplyContext, command: Expire) -> Outcome:
@@ -478,6 +494,63 @@ def _expirable_versions(
             deletable = [number for number in deletable if number != stretch.move.number]
         keys_by_number |= dict.fromkeys(deletable, stretch.key)
     return keys_by_number
+
+
+def watch_history(context: ApplyContext, command: WatchHistory) -> Outcome:
+    """Begin to watch a file, in place of any other (`history_watch.py`)."""
+    require_level(context, LEVEL_LONG_HISTORIES)
+    check_gc_not_paused(context)
+    require_valid(lambda: check_key(command.key))
+    history_watch.begin(context.rows, command.key)
+    return context.applied()
+
+
+def expire_judged(context: ApplyContext, command: ExpireJudged) -> Outcome:
+    """Delete the listed versions without reading the rest of their history.
+
+    Raises Refused("outdated") if the file or the policy has changed, or if a listed version is gone, locked or current.
+    """
+    require_level(context, LEVEL_LONG_HISTORIES)
+    check_gc_not_paused(context)
+    keys_by_number = _checked_rows(command)
+    rows = context.rows
+    is_unchanged = (
+        command.watch == rows.counter(history_watch.WATCH_NUMBER)
+        and history_watch.is_watched(rows, command.key)
+        and command.policy == list(_policy(context))
+    )
+    versions = [rows.get(VERSION, key, number) for number, key in sorted(keys_by_number.items())]
+    deletable = [each for each in versions if each is not None and not is_locked(context, each[_NUMBER])]
+    currents = filter(None, (current_of(context, key) for key, _ in command.rows))
+    if not is_unchanged or len(deletable) < len(versions) or any(number in keys_by_number for number, _ in currents):
+        raise Refused("outdated", "no old version was deleted: the file or the settings have changed in the meantime")
+    unreferenced: list[bytes] = []
+    for version in deletable:
+        if not _links_other_rows(context, version):
+            unreferenced += end_version(context, version)
+    history_watch.begin(rows, command.key)
+    report_unreferenced(context, unreferenced)
+    return context.applied()
+
+
+def _checked_rows(command: ExpireJudged) -> dict[int, str]:
+    """Return the key of each listed version, by number. Raises Refused if the command is malformed."""
+    require_valid(lambda: [check_key(key) for key in (command.key, *(key for key, _ in command.rows))])
+    keys_by_number = {number: key for key, numbers in command.rows for number in numbers}
+    require(
+        0 < len(keys_by_number) == sum(len(numbers) for _, numbers in command.rows) <= EXPIRE_VERSIONS_MAX,
+        f"malformed command: the list of versions to expire must have 1 to {EXPIRE_VERSIONS_MAX} different entries",
+    )
+    require(all(0 < number <= INTEGER_MAX for number in keys_by_number), "a version number must be at least 1")
+    return keys_by_number
+
+
+def _links_other_rows(context: ApplyContext, version: Row) -> bool:
+    """Return whether `version` is the tombstone of a move that links remaining rows to their file."""
+    if not version[_REMOVED] or not context.rows.counter(MOVE.name):
+        return False
+    move = context.rows.get(MOVE, version[_KEY], version[_NUMBER])
+    return move is not None and len(Moves.applying(context.rows).rows(version[_KEY], Move(*move))) > 1
 
 
 def _policy(context: ApplyContext) -> Policy:

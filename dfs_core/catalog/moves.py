@@ -210,6 +210,10 @@ class Moves:
         """Return the rows of the stretch of `key` that `ending` ended, or of the unfinished one, oldest first."""
         return [row for each in reversed([*self._ranges(key, ending)]) for row in self._rows_in(key, *each)]
 
+    def rows_after(self, key: str, number: int) -> list[VersionAge]:
+        """Return the rows of `key` above `number`, of whichever file, oldest first."""
+        return self._rows_in(key, number, NEWEST)
+
     def last_row(self, key: str, ending: Move | None = None) -> VersionAge | None:
         """Return the last of `rows`, or None if there are none."""
         return next((row for each in self._ranges(key, ending) for row in self._rows_in(key, *each, _LAST)), None)

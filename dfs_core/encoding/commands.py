@@ -212,6 +212,26 @@ class Expire(Command, frozen=True, tag="expire"):
     numbers: list[int]
 
 
+class WatchHistory(Command, frozen=True, tag="watch_history"):
+    """Begin to watch the file at `key`, in preparation for `ExpireJudged`. Needs feature level 16."""
+
+    key: str
+
+
+class ExpireJudged(Command, frozen=True, tag="expire_judged"):
+    """Delete versions of the file at `key` that the leader has judged during the watch with the number `watch`.
+
+    It is refused if that watch has ended, or if `policy` differs from the settings `history_versions`, `history_ms` and
+    `removed_ms`. Otherwise it begins the next watch. `rows` has keys of the file, each with version numbers: 1 to
+    EXPIRE_VERSIONS_MAX different numbers in all. Needs feature level 16.
+    """
+
+    key: str
+    watch: int
+    policy: list[int]
+    rows: list[tuple[str, list[int]]]
+
+
 class Condemn(Command, frozen=True, tag="condemn"):
     """Order all holders to delete these chunks. Chunks that are referenced when the command is applied are skipped.
 
@@ -558,6 +578,8 @@ AnyCommand = (
     | Remove
     | PurgePlanned
     | Expire
+    | WatchHistory
+    | ExpireJudged
     | Condemn
     | Forget
     | SecretEpoch

@@ -10,7 +10,7 @@ The cost of a job with a history grows no faster than that history, or than the 
 import asyncio
 import re
 import time
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from datetime import UTC, datetime
 from functools import partial
 from random import Random
@@ -22,7 +22,7 @@ import aiohttp
 import pytest
 from multidict import CIMultiDict
 
-from dfs_core.catalog import size_index, trash
+from dfs_core.catalog import deletion_costs, size_index, trash
 from dfs_core.client.connections import connection
 from dfs_core.client.connections.paged_listing import pages_before
 from dfs_core.client.filename_key_mapping import folder_key
@@ -34,6 +34,8 @@ from dfs_core.gateway.s3.server import S3Gateway
 from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from dfs_core.model.copies.layout import FEATURE_LEVEL
 from dfs_core.model.history import version_retention
+from dfs_core.replication.workers import expiry_search
+from tests.support import history_shapes
 from tests.support.drive import Visitor, serving
 from tests.support.history_shapes import SHAPES, Folder
 from tests.support.rights_model import signed
@@ -428,4 +430,58 @@ async def test_ten_times_the_versions_renames_or_depth_cost_at_most_fifteen_time
         short = await measure_histories(meter, tmp_path / "short", SHORT)
         long = await measure_histories(meter, tmp_path / "long", LONG)
     faults = [line for job in long for line in superlinear(job, short[job], long[job])]
+    assert not faults, "\n".join(faults)
+
+
+# -- Jobs that delete a whole history in many steps. No step may read the rest of it again.
+
+FEW, MANY = 6, 60  # steps of a shape
+
+
+async def delete_s3_versions_oldest_first(home, folder, shape, length, counting):
+    await home.make_versioned_bucket("box")
+    await folder.store("first")
+    await shape(folder, length)
+    catalog = home.world.node.full.catalog
+    rows = sorted((row.number, each.key) for each in catalog.stretches(f"{folder.path}/file") for row in each.rows)
+    with counting:
+        for number, key in rows:
+            await home.ask_s3("DELETE", f"/{quote(key)}?versionId={number}")
+    assert not catalog.names_with_history(f"{folder.path}/", "", 1)
+
+
+async def thin_in_many_entries(home, folder, shape, length, counting):
+    await folder.store("first")
+    await shape(folder, length)
+    with counting:
+        await thin(home)
+        await expire_by_age(home)
+    assert len(home.world.node.full.catalog.file_history(f"{folder.path}/file", 10)) < 5
+
+
+@pytest.mark.parametrize(
+    ("job", "shape"),
+    [
+        (delete_s3_versions_oldest_first, history_shapes.chain),
+        (thin_in_many_entries, history_shapes.versions),
+        (thin_in_many_entries, history_shapes.back_and_forth),
+    ],
+)
+async def test_deleting_ten_times_the_history_costs_at_most_fifteen_times_as_much(tmp_path, monkeypatch, job, shape):
+    monkeypatch.setattr(size_index, "BATCH_MIN", 0)
+    for module in (deletion_costs, expiry_search):
+        monkeypatch.setattr(module, "ENTRY_COST_MAX", 2)
+    costs = {}
+
+    @contextmanager
+    def counting(length):
+        with meter.counting() as costs[length]:
+            yield
+
+    with WorkMeter.installed() as meter, meter.tracing(TRACED):
+        for length in (FEW, MANY):
+            async with World.running(tmp_path / str(length)) as world, Household.serving(world) as home:
+                await advance_until(world.node.full.catalog.level, lambda level: level == FEATURE_LEVEL)
+                await job(home, Folder(world.client, "box/in"), shape, length, counting(length))
+    faults = [*superlinear(job.__name__, costs[FEW], costs[MANY])]
     assert not faults, "\n".join(faults)

@@ -49,7 +49,7 @@ REFUSED_WITH = {
 OTHER_COMMANDS = """found admit set_member set_setting abandon condemn forget secret_epoch confirm_sheet keep_snapshot
     drop_snapshot record_receipt begin_generation lift_hold raise_level place_on_vaults place_groups set_presence
     grant_access revoke_access lock_version set_copies set_quota track_link pause_link set_shared_address recount
-    set_cluster_lock name_author grant_folders
+    set_cluster_lock name_author grant_folders watch_history expire_judged
     skip_numbers revise_members begin_move end_move settle tick"""
 # The modules whose markers are on no way from the sheet to a file.
 UNREAD_MODULES = """autolock/encrypted_file.py catalog/log.py crypto/identity.py client/tree.py

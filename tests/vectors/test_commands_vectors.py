@@ -20,7 +20,7 @@ def plain(value: Any) -> Any:
     if isinstance(value, msgspec.Struct):
         fields = msgspec.structs.asdict(value)
         return {name: plain(field) for name, field in fields.items() if field is not msgspec.UNSET}
-    return [plain(item) for item in value] if isinstance(value, list) else value
+    return [plain(item) for item in value] if isinstance(value, list | tuple) else value
 
 
 @pytest.mark.parametrize("case", VECTORS["commands"], ids=lambda case: case["type"])

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from dfs_core.catalog import (
     deletion_costs,
     history_queries,
+    history_watch,
     removal_queries,
     size_index,
     trash,
@@ -34,6 +35,7 @@ from dfs_core.encoding.trash_messages import PlannedRemoval
 from dfs_core.model.copies.layout import LEVEL_LONG_HISTORIES
 from dfs_core.model.history.file_history import FileHistory, Move
 from dfs_core.model.history.file_version import Version
+from dfs_core.model.history.version_retention import VersionAge
 
 LONG_HISTORY = 16  # rows
 
@@ -245,6 +247,22 @@ class HistoryQueries(VersionQueries):
         """Return the history of the file at `key`, which may be empty: one *stretch* of rows for each of its names."""
         with self._borrowed() as connection:
             return Moves.reading(connection).file(key)
+
+    def rows_after(self, key: str, number: int) -> Sequence[VersionAge]:
+        """Return the versions and tombstones of `key` above `number`, oldest first."""
+        with self._borrowed() as connection:
+            return Moves.reading(connection).rows_after(key, number)
+
+    def watch_number(self) -> int:
+        """Return the number of the newest watch of a history (`history_watch.py`)."""
+        with self._borrowed() as connection:
+            return counter(connection, history_watch.WATCH_NUMBER)
+
+    def is_watched(self, key: str) -> bool:
+        """Return whether the newest watch is that of the file at `key`, and has not ended."""
+        with self._borrowed() as connection:
+            number = counter(connection, history_watch.WATCHED_ROW)
+            return number > 0 and read_version(connection, key, number, heads=False) is not None
 
     def last_row_until(self, log_ms: int) -> RowPosition:
         """Return the position of the last version or tombstone that was stored at the log time `log_ms` or earlier."""

@@ -13,13 +13,14 @@ from contextlib import suppress
 
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.query import ClusterInfo
-from dfs_core.encoding.commands import AnyCommand, Expire, Outcome, Remove, RevokeAccess
+from dfs_core.encoding.commands import AnyCommand, Expire, ExpireJudged, Outcome, Remove, RevokeAccess, WatchHistory
 from dfs_core.errors import StoreFull
 from dfs_core.limits import PARTS_KEPT_MS
 from dfs_core.model.history.version_retention import Policy
 from dfs_core.replication.files.link_reader import LinkReader
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.workers.expiry_plan import ExpiryPlan
 from dfs_core.replication.workers.expiry_search import STEP_VERSIONS, ExpirySearch, SearchState
 from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 from dfs_core.replication.workers.worker import WorkerStats
@@ -35,6 +36,10 @@ DOCUMENT = "expiry"
 SAVE_ROWS = 16_384  # a restart repeats the reading of about this many rows
 
 STEP_COMMANDS = 64  # proposed in one step; limited because applying them delays other proposals
+
+# A file that keeps losing its watch would never be thinned. After this many steps in a row that prepared a plan but
+# deleted nothing of it, the next step uses `Expire`, which needs no watch.
+PLAN_ATTEMPTS = 4
 
 PARTS_PERIOD_MS = 600_000  # the log time between searches for abandoned multipart uploads
 
@@ -61,8 +66,9 @@ class ExpiryWorker:
 
     It examines only the files that are due (`expiry_search.py`). Proposals name the versions explicitly,
     and applying them checks the retention policy again, so a wrong or repeated proposal deletes nothing that should
-    stay. Ages are measured by the log's clock, which stands still while the cluster is off. In an S3 bucket with
-    versioning, versions that S3 clients can see never expire.
+    stay. A long history is instead judged once for many proposals (`expiry_plan.py`). Ages are measured by the log's
+    clock, which stands still while the cluster is off. In an S3 bucket with versioning, versions that S3 clients can
+    see never expire.
     """
 
     name = "expire"
@@ -77,6 +83,8 @@ class ExpiryWorker:
         self._clock_trust = context.clock_trust
         self.stats = WorkerStats()
         self._search: SearchState | None = None
+        self._plan: ExpiryPlan | None = None
+        self._plan_attempts = 0
         self._saved_rows = 0
         self._changed = asyncio.Event()
         self._watch = context.watch(STEP_S)
@@ -97,6 +105,7 @@ class ExpiryWorker:
 
         Does nothing unless this node is the leader. If a proposal fails, the next step checks the same files again.
         """
+        plan, self._plan = self._plan, None  # it continues only after a step in which its command has succeeded
         self.stats.detail = self._forbidden()
         if not self._consensus.leads or self.stats.detail:
             return False
@@ -104,11 +113,9 @@ class ExpiryWorker:
         cluster = await asyncio.to_thread(self._catalog.cluster)
         if cluster is None:
             return False
-        commands, search, has_more = await asyncio.to_thread(self._due, cluster, self._clock_trust.trusted_wall())
+        commands, search, has_more = await asyncio.to_thread(self._due, cluster, self._clock_trust.trusted_wall(), plan)
         outcomes = await self._propose(commands)
-        for command, outcome in zip(commands, outcomes, strict=True):
-            if isinstance(command, Expire):
-                search.record_outcome(command.key, is_refused=bool(outcome.reason))
+        self._record_outcomes(search, commands, outcomes)
         self._search = search.state
         # Or each second of writing to a file would cost more than the one before, if S3 keeps all its versions.
         self._pause_s = STEP_S * max(1, search.longest / STEP_VERSIONS)
@@ -120,6 +127,17 @@ class ExpiryWorker:
         self.stats.done += ended
         self.stats.waiting = len(commands) - ended
         return ended > 0 or has_more
+
+    def _record_outcomes(self, search: ExpirySearch, commands: list[AnyCommand], outcomes: list[Outcome]) -> None:
+        for command, outcome in zip(commands, outcomes, strict=True):
+            if isinstance(command, ExpireJudged) and not outcome.reason:
+                self._plan = search.plan
+            elif isinstance(command, WatchHistory) and not outcome.reason:
+                search.examine_first(command.key)
+            elif isinstance(command, Expire | WatchHistory):
+                search.record_outcome(command.key, is_refused=bool(outcome.reason))
+        is_attempt = bool(search.plan or search.to_watch) and self._plan is None
+        self._plan_attempts = self._plan_attempts + 1 if is_attempt else 0
 
     async def wait(self) -> None:
         """Sleep until the catalog has changed, or until this node may have to begin."""
@@ -151,7 +169,9 @@ class ExpiryWorker:
         ended = self._links.ended_ids(trusted_wall)[:STEP_COMMANDS]
         return [RevokeAccess(self._token(ID_BYTES), id_) for id_ in ended]
 
-    def _due(self, cluster: ClusterInfo, trusted_wall: float) -> tuple[list[AnyCommand], ExpirySearch, bool]:
+    def _due(
+        self, cluster: ClusterInfo, trusted_wall: float, plan: ExpiryPlan | None
+    ) -> tuple[list[AnyCommand], ExpirySearch, bool]:
         """Return the next commands, the search that found them, and whether it has more to read."""
         if self._search is None:
             saved = _saved_search(self._state).load()
@@ -159,8 +179,16 @@ class ExpiryWorker:
                 self._search = saved
                 self._saved_rows = saved.rows
         commands = self._purge_stale_parts(cluster) or self._delete_ended_links(trusted_wall)
-        search = ExpirySearch(self._reader, self._search, Policy.of(cluster.settings), cluster.log_ms)
-        room = STEP_COMMANDS - len(commands)
-        has_more = room > 0 and search.run(room)
+        policy, may_plan = Policy.of(cluster.settings), self._plan_attempts < PLAN_ATTEMPTS
+        search = ExpirySearch(self._reader, self._search, policy, cluster.log_ms, may_plan=may_plan)
+        if plan is not None and plan.can_continue(policy, cluster.log_ms):
+            search.plan, has_more = plan, True
+        else:
+            room = STEP_COMMANDS - len(commands)
+            has_more = room > 0 and search.run(room)
         commands += (Expire(self._token(ID_BYTES), key, numbers) for key, numbers in search.expired.items())
+        if search.plan is not None:
+            commands.append(search.plan.take_command(self._token(ID_BYTES)))
+        if search.to_watch:
+            commands.append(WatchHistory(self._token(ID_BYTES), search.to_watch))
         return commands, search, has_more

@@ -25,6 +25,7 @@ from dfs_core.model.copies.layout import LEVEL_LONG_HISTORIES
 from dfs_core.model.history.file_history import FileHistory, deletable, names_kept_after
 from dfs_core.model.history.version_retention import Policy
 from dfs_core.replication.files.reader import FileReader
+from dfs_core.replication.workers.expiry_plan import ExpiryPlan, Judgement
 from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 
 STEP_VERSIONS = 1024  # read by each cursor in one step, which takes a few milliseconds
@@ -66,16 +67,25 @@ class ExpirySearch:
 
     After `run`, `expired` has the version numbers to delete by key, and `state` is the state for the next step.
     `longest` is the number of rows in the longest history that was examined.
+
+    With `may_plan`, a step ends at a file that is too much for one `Expire`. The step then has a `plan` for that file
+    if the catalog watches it, and otherwise its key in `to_watch`.
     """
 
-    def __init__(self, reader: FileReader, state: SearchState | None, policy: Policy, log_ms: int) -> None:
-        self._catalog, self._buckets = reader.catalog, BucketVersions(reader)
+    def __init__(
+        self, reader: FileReader, state: SearchState | None, policy: Policy, log_ms: int, *, may_plan: bool = False
+    ) -> None:
+        self._reader, self._catalog, self._buckets = reader, reader.catalog, BucketVersions(reader)
         self._policy, self._log_ms = policy, log_ms
         self.state = self._new_pass() if state is None or self._needs_pass(state) else copy.deepcopy(state)
         self.state.log_ms = log_ms
         self.expired: dict[str, list[int]] = {}
         self.longest = 0
         self._level = self._catalog.level()
+        self.plan: ExpiryPlan | None = None
+        self.to_watch = ""
+        self._may_plan = may_plan and self._level >= LEVEL_LONG_HISTORIES
+        self._judgement = Judgement(policy, log_ms, self._catalog.watch_number(), self._catalog.last_version())
         self._cost = 0  # of applying the commands for `expired`
         self._has_more = False
 
@@ -103,7 +113,7 @@ class ExpirySearch:
         is_full = False
         while not is_full and (file := next(files, None)) is not None:
             self._examine(file)
-            is_full = len(self.expired) >= limit or self._cost >= ENTRY_COST_MAX
+            is_full = len(self.expired) >= limit or self._cost >= ENTRY_COST_MAX or bool(self.plan or self.to_watch)
         self.state.buckets |= self._buckets.versioned()
         if not (self._has_more or is_full):
             self.state.covered.clear()
@@ -115,6 +125,10 @@ class ExpirySearch:
             self._remember_locked(key)
         else:
             self.state.again.append(key)
+
+    def examine_first(self, key: str) -> None:
+        """Have the next step begin with the file at `key`, before another file can take over its watch."""
+        self.state.again.insert(0, key)
 
     def _files(self) -> Iterator[FileHistory]:
         """Yield the files that are due. Whenever one is yielded, `state` has just moved past it."""
@@ -162,13 +176,20 @@ class ExpirySearch:
             if len(unlocked) < len(numbers):
                 self._remember_locked(file[0].key)
             numbers = unlocked
-        if numbers:
-            count_max = expire_count_max(self._level)
-            oldest = sorted(numbers)[:count_max]
-            costs = self._catalog.deletion_costs((numbers[number], number) for number in oldest)
-            first_entry = next(entries(costs, count_max))
-            self.expired[file[0].key] = oldest[first_entry]
+        if not numbers:
+            return
+        key, count_max = file[0].key, expire_count_max(self._level)
+        oldest = sorted(numbers)[:count_max]
+        costs = self._catalog.deletion_costs((numbers[number], number) for number in oldest)
+        first_entry = next(entries(costs, count_max))
+        if not self._may_plan or (first_entry.stop == len(numbers) and length <= ENTRY_COST_MAX):
+            self.expired[key] = oldest[first_entry]
             self._cost += sum(costs[first_entry]) + length // _JUDGED_ROWS_PER_COST
+        elif self._catalog.is_watched(key):
+            self.plan = ExpiryPlan(self._reader, self._judgement, file, unwanted, numbers)
+            self.examine_first(key)  # when the plan has ended, for whatever reason
+        else:
+            self.to_watch = key
 
     def _remember_locked(self, key: str) -> None:
         if len(self.state.locked) < LOCKED_FILES_MAX:

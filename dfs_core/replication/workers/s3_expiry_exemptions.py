@@ -50,6 +50,10 @@ class BucketVersions:
             found.pop(file[0].rows[-1].number, None)
         return found
 
+    def keeps_any(self, key: str, rows: Sequence[VersionAge]) -> bool:
+        """Return whether one of these `rows` of `key` is exempt from expiry."""
+        return not self._kept(key, rows).isdisjoint(row.number for row in rows)
+
     def _kept(self, key: str, rows: Sequence[VersionAge]) -> set[int]:
         """Return the numbers of those `rows` of `key` that S3 shows, in its bucket or in one that had that name.
 

@@ -1,9 +1,22 @@
 """A move in the catalog: retention, purging, numbers of copies and the trash follow the file."""
 
+from random import Random
+
 import pytest
 
 from dfs_core.catalog.move_shortcuts import LONG_WALK
-from dfs_core.encoding.commands import EndVersion, Expire, LockVersion, Recount, SecretEpoch, SetCopies, SetSetting
+from dfs_core.catalog.moves import Moves
+from dfs_core.encoding.commands import (
+    EndVersion,
+    Expire,
+    ExpireJudged,
+    LockVersion,
+    Recount,
+    SecretEpoch,
+    SetCopies,
+    SetSetting,
+    WatchHistory,
+)
 from dfs_core.model.history.file_history import deletable, names_kept_after
 from dfs_core.model.history.version_retention import RECENT_VERSIONS_MAX, Policy
 from dfs_core.model.ids import FOLDER_PART, UPLOADS
@@ -290,3 +303,54 @@ def test_a_rename_takes_the_rows_that_have_returned_to_a_key_after_many_other_re
     files.apply(EndVersion, "a", first + 2)  # the tombstone of the first move
     files.move("a", "c")
     assert first in files.history("c")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_shortcuts_never_change_the_key_of_a_file_whatever_is_deleted(files, monkeypatch, seed):
+    monkeypatch.setattr("dfs_core.catalog.moves.LONG_WALK", 1)
+    random, keys = Random(seed), "abcde"
+    for _ in range(120):
+        key, other = random.sample(keys, 2)
+        rows = files.ledger.execute("SELECT key, number FROM version ORDER BY number")
+        if rows and random.random() < 0.45:
+            files.apply(EndVersion, *random.choice(rows[: random.choice((2, len(rows)))]))
+        elif files.reader.current(key) and random.random() < 0.9:
+            files.move(key, other)
+        else:
+            files.store(key)
+        rows = files.ledger.execute("SELECT key, number FROM version")
+        applying = Moves.applying(files.ledger.applier._rows)
+        with files.reader._borrowed() as connection:
+            expected = [Moves.reading(connection).current_key(*row) for row in rows]
+        assert files.reader.latest_keys(rows) == [applying.current_key(*row) for row in rows] == expected
+
+
+@pytest.mark.parametrize(
+    ("key", "watch", "rows", "reason"),
+    [
+        ("b", 1, [("a", [1])], ""),
+        ("b", 2, [("a", [1])], "outdated"),
+        ("a", 1, [("a", [1])], "outdated"),
+        ("b", 1, [("a", [1, 9])], "outdated"),
+        ("b", 1, [("a", [1]), ("b", [3])], "outdated"),  # the current version
+        ("b", 1, [], "invalid"),
+        ("b", 1, [("a", [1, 1])], "invalid"),
+        ("b", 1, [("a", [2**63])], "invalid"),
+        ("b", 1, [("", [1])], "invalid"),
+    ],
+)
+def test_judged_versions_are_deleted_only_during_the_watch_of_their_file(files, key, watch, rows, reason):
+    files.store("a"), files.store("a"), files.move("a", "b")
+    files.apply(WatchHistory, "b")
+    assert (
+        files.ledger.apply(ExpireJudged(files.drafts.bytes(), key, watch, [2, MINUTE, MINUTE], rows)).reason == reason
+    )
+    assert (1 in files.history("b")) == bool(reason)
+
+
+def test_the_tombstone_of_a_move_outlasts_a_judgement_that_has_missed_an_older_row(files):
+    first, second, moved = files.store("a"), files.store("a"), files.move("a", "b")
+    files.apply(WatchHistory, "b")
+    files.apply(ExpireJudged, "b", 1, [2, MINUTE, MINUTE], [("a", [second, moved + 1])])
+    assert files.history("b") == [moved, first]

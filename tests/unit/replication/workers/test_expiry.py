@@ -4,11 +4,14 @@ import os
 from unittest.mock import Mock, patch
 
 import pytest
+from msgspec.structs import replace
 
-from dfs_core.catalog import deletion_costs
+from dfs_core.catalog import apply_files, deletion_costs
 from dfs_core.encoding.commands import (
     Commit,
+    EndVersion,
     Expire,
+    ExpireJudged,
     LockVersion,
     RaiseLevel,
     Remove,
@@ -20,6 +23,7 @@ from dfs_core.encoding.commands import (
 from dfs_core.errors import NoMajority
 from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 from dfs_core.model.copies.layout import FEATURE_LEVEL, LEVEL_LONG_HISTORIES
+from dfs_core.model.history import version_retention
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.replication.files.writer import BytesSource
 from dfs_core.replication.workers import expiry, expiry_search
@@ -72,6 +76,24 @@ class Bench:
         """Store the entry of a bucket's folder, as the S3 endpoint and the shell do."""
         given = tuple(sorted((f"dfs-{name}", text) for name, text in attributes.items()))
         await self.files.upload(BytesSource(b""), 0, key=f"{bucket}/{FOLDER_PART}", attributes=lambda: given)
+
+    def save(self, key, content, **more):
+        """Store a version with a chosen content, a second after the last one."""
+        id_ = os.urandom(16)
+        commit = Commit(id_, id_, key, 1, 1, 0, str(content).encode(), b"head", [], 0, 0, b"", 1)
+        assert self.log.apply(replace(commit, **more), elapsed_ms=1000).reason == ""
+
+    def move(self, old, new):
+        source = self.files.catalog.current(old)
+        self.save(new, source.content_token.decode(), source_key=old, source_version=source.number, moves=True)
+
+    def forget(self, key, *numbers):
+        for number in numbers:
+            assert self.log.apply(EndVersion(os.urandom(16), key, number)).reason == ""
+
+    async def finish(self):
+        while await self.expiry.step():
+            pass
 
     def remove(self, key):
         self.log.apply(Remove(os.urandom(16), key, 1))
@@ -193,7 +215,9 @@ async def test_a_key_with_many_versions_is_finished_in_consecutive_steps(expirin
         pass
     assert (len(expiring.numbers("busy")), len(expiring.numbers("other"))) == (2, 2)
     proposed = [len(command.numbers) for command in expiring.log.commands if isinstance(command, Expire)]
-    assert sorted(proposed) == sorted(sizes)
+    planned = [len(command.rows[0][1]) for command in expiring.log.commands if isinstance(command, ExpireJudged)]
+    assert sorted(proposed + planned) == sorted(sizes)
+    assert bool(planned) == (level >= LEVEL_LONG_HISTORIES)
 
 
 async def test_a_long_history_that_stays_is_not_examined_again_for_each_step_of_a_cursor(expiring, monkeypatch):
@@ -270,3 +294,136 @@ async def test_a_tombstone_stays_as_long_as_a_locked_version_before_it(expiring)
     expiring.pass_time(3 * MINUTE)
     assert await expiring.expire() == 1
     assert expiring.numbers("a") == []
+
+
+# -- Long histories, which are judged once for many log entries
+
+LONG = "box/long"
+
+
+@pytest.fixture
+async def planning(expiring, monkeypatch):
+    """The file LONG has the versions 1 to 40, each with its number as content, and a log entry deletes five."""
+    expiring.log.apply(RaiseLevel(os.urandom(16), FEATURE_LEVEL, expiring.files.catalog.layout().revision))
+    monkeypatch.setattr(deletion_costs, "ENTRY_COST_MAX", 5)
+    for number in range(1, 41):
+        expiring.save(LONG, number)
+    return expiring
+
+
+async def delete_first_batch(bench):
+    bench.pass_time(MINUTE)
+    while 1 in bench.numbers(LONG):
+        assert await bench.expiry.step()
+    assert bench.numbers(LONG)[-1] == 6
+
+
+def before_next_proposal(bench, change):
+    """Let `change` reach the log after the leader has built its next command."""
+
+    async def propose(command):
+        del bench.log.propose
+        change()
+        return await bench.log.propose(command)
+
+    bench.log.propose = propose
+
+
+async def test_no_log_entry_judges_a_long_history_and_other_changes_do_not_repeat_the_judgement(planning, monkeypatch):
+    monkeypatch.setattr(apply_files, "expired", in_log := Mock(wraps=apply_files.expired))
+    await delete_first_batch(planning)
+    monkeypatch.setattr(expiry_search, "deletable", by_leader := Mock(wraps=expiry_search.deletable))
+    while 38 in planning.numbers(LONG):
+        planning.save(LONG, os.urandom(8))
+        planning.save("other", 0)
+        planning.forget("other", *planning.numbers("other"))
+        assert await planning.expire() == 1
+    assert (in_log.call_count, by_leader.call_count) == (0, 0)
+
+
+def move_away_delete_and_return(bench):
+    bench.move(LONG, "away")
+    tombstone = bench.numbers(LONG)[0]
+    bench.forget(LONG, *range(39, 10, -1))
+    bench.forget(LONG, tombstone)
+
+
+CHANGES = {
+    "more versions": (lambda bench: bench.keep(history_versions=35), range(6, 41)),
+    "a longer time": (lambda bench: bench.keep(history_ms=DAY), range(6, 41)),
+    "the newest versions are deleted": (lambda bench: bench.forget(LONG, *range(40, 10, -1)), [9, 10]),
+    "all but the newest are deleted": (lambda bench: bench.forget(LONG, *range(39, 10, -1)), [10, 40]),
+    "a deletion during a rename": (move_away_delete_and_return, [10, 40]),
+    "a lock": (lambda bench: bench.log.apply(LockVersion(os.urandom(16), LONG, 7, "-", 0, 0, 1)), [7, 39, 40]),
+}
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize(("change", "kept"), CHANGES.values(), ids=CHANGES)
+async def test_a_change_between_two_batches_keeps_what_the_rules_then_keep(planning, change, kept, is_late):
+    await delete_first_batch(planning)
+    if is_late:
+        before_next_proposal(planning, lambda: change(planning))
+    else:
+        change(planning)
+    await planning.finish()
+    assert sorted(planning.numbers(LONG)) == [*kept]
+
+
+async def test_a_removed_file_that_returns_between_two_batches_keeps_its_newest_versions(planning):
+    planning.remove(LONG)
+    await delete_first_batch(planning)
+    planning.forget(LONG, 41)
+    await planning.finish()
+    assert planning.numbers(LONG) == [40, 39]
+
+
+async def test_a_restore_between_two_batches_saves_the_history_of_a_removed_file(planning):
+    planning.remove(LONG)
+    await delete_first_batch(planning)
+    planning.save(LONG, 40)
+    await planning.finish()
+    assert {42, 41, 40} <= {*planning.numbers(LONG)}
+
+
+async def test_a_versioned_bucket_that_returns_between_two_batches_keeps_its_versions(planning):
+    await planning.set_folder("box", created="1", versioning="Enabled")
+    for number in range(42, 50):
+        planning.save(LONG, number)
+    planning.remove(entry := f"box/{FOLDER_PART}")
+    await delete_first_batch(planning)
+    planning.forget(entry, planning.numbers(entry)[0])
+    await planning.finish()
+    assert sorted(planning.numbers(LONG)) == [40, *range(42, 50)]
+
+
+async def test_the_version_that_reaches_the_age_of_the_history_between_two_batches_stays(planning):
+    planning.keep(history_ms=10 * MINUTE)
+    with patch.multiple(version_retention, THINNED_ABOVE=1, RECENT_VERSIONS_MAX=1):
+        planning.pass_time(8 * MINUTE)
+        while len(planning.numbers(LONG)) == 40:
+            assert await planning.expiry.step()
+        planning.pass_time(10 * MINUTE - (8 * MINUTE + 20_000))
+        await planning.finish()
+    assert 20 in planning.numbers(LONG)
+
+
+async def test_a_long_history_is_finished_after_a_failed_proposal_or_a_restart(planning, monkeypatch):
+    monkeypatch.setattr(expiry, "SAVE_ROWS", 0)
+    await delete_first_batch(planning)
+    planning.log.failure = NoMajority([])
+    with pytest.raises(NoMajority):
+        await planning.expire()
+    planning.log.failure = None
+    assert await planning.expire() == 1
+    planning.restart()
+    await planning.finish()
+    assert planning.numbers(LONG) == [40, 39]
+
+
+async def test_a_long_history_is_thinned_although_it_loses_every_watch(planning):
+    planning.pass_time(MINUTE)
+    for _ in range(expiry.PLAN_ATTEMPTS + 1):
+        planning.forget(LONG, planning.numbers(LONG)[2])
+        await planning.expiry.step()
+    assert 1 not in planning.numbers(LONG)
