@@ -1,11 +1,14 @@
 """A move in the catalog: retention, purging, numbers of copies and the trash follow the file."""
 
+from contextlib import closing
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
 from dfs_core.catalog.move_shortcuts import LONG_WALK
 from dfs_core.catalog.moves import Moves
+from dfs_core.catalog.schema import open_catalog
 from dfs_core.encoding.commands import (
     EndVersion,
     Expire,
@@ -309,7 +312,9 @@ def test_a_rename_takes_the_rows_that_have_returned_to_a_key_after_many_other_re
 @pytest.mark.parametrize("seed", range(3))
 def test_shortcuts_never_change_the_key_of_a_file_whatever_is_deleted(files, monkeypatch, seed):
     monkeypatch.setattr("dfs_core.catalog.moves.LONG_WALK", 1)
+    monkeypatch.setattr(Moves, "applying", in_log := Mock(wraps=Moves.applying))
     random, keys = Random(seed), "abcde"
+    files.store("a"), files.move("a", "b")
     for _ in range(120):
         key, other = random.sample(keys, 2)
         rows = files.ledger.execute("SELECT key, number FROM version ORDER BY number")
@@ -320,8 +325,8 @@ def test_shortcuts_never_change_the_key_of_a_file_whatever_is_deleted(files, mon
         else:
             files.store(key)
         rows = files.ledger.execute("SELECT key, number FROM version")
-        applying = Moves.applying(files.ledger.applier._rows)
-        with files.reader._borrowed() as connection:
+        applying = Moves.applying(*in_log.call_args.args)  # with the applier's own shortcuts
+        with closing(open_catalog(files.ledger.path)) as connection:
             expected = [Moves.reading(connection).current_key(*row) for row in rows]
         assert files.reader.latest_keys(rows) == [applying.current_key(*row) for row in rows] == expected
 
