@@ -370,6 +370,18 @@ async def test_a_change_between_two_batches_keeps_what_the_rules_then_keep(plann
     assert sorted(planning.numbers(LONG)) == [*kept]
 
 
+async def test_a_replaced_file_that_a_rename_leaves_behind_between_two_batches_keeps_its_newest_versions(planning):
+    planning.save("draft", "draft")
+    planning.move("draft", LONG)
+    planning.save(LONG, "edited")
+    await delete_first_batch(planning)
+    while 35 in planning.numbers(LONG):
+        assert await planning.expiry.step()
+    before_next_proposal(planning, lambda: planning.move(LONG, "draft"))
+    await planning.finish()
+    assert planning.numbers(LONG)[-2:] == [40, 39]
+
+
 async def test_a_removed_file_that_returns_between_two_batches_keeps_its_newest_versions(planning):
     planning.remove(LONG)
     await delete_first_batch(planning)
