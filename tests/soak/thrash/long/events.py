@@ -33,7 +33,7 @@ async def crash(machine: Machine, down_s: float) -> None:
 
 
 async def reboot(machine: Machine, down_s: float) -> None:
-    """Cut the power of a machine. If its node has autolock, another node must unlock it."""
+    """Cut the power of a machine. If its node is locked, another node must unlock it."""
     say(f"switching {machine.name} off")
     has_autolock = machine.disk_key() is not None
     logged = machine.log.stat().st_size

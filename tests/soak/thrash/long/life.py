@@ -152,11 +152,10 @@ class Life:
             await until_healthy(cluster.desk, 2 * PATIENCE_S)
         with self._recorded("freeing space"):
             await repeated(lambda: cluster.desk.type("dfs-core free"))
-        for machine in cluster.full:
-            with self._recorded(f"autolock on {machine.name}"):
-                await switches.turn_on_autolock(machine, cluster)
         with self._recorded("the new secret"):
             await switches.rotate(cluster)
+        with self._recorded("the cluster lock"):
+            await switches.lock_cluster(cluster)
 
     async def _reboot_one_and_all(self) -> None:
         cluster = self._cluster

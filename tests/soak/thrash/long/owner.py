@@ -37,7 +37,7 @@ async def attend_to_restored_cluster(cluster: Cluster) -> None:
     new = cluster.spare[0]
     for step in (LOST_MACHINES, LOST_CHANGES, NODES_NOT_REPLACED, NEWER_FILES):
         await new.type(f"dfs-core dismiss {step.name}")
-    for machine in cluster.spare:  # To do offers the cluster lock instead, and names no node
+    for machine in cluster.spare:  # the lost cluster had the other kind of lock
         if read_slots(machine.data_dir) is None:
             await turn_on_autolock(machine, cluster)
     await cluster.add_webhook(new)
