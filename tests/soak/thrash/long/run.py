@@ -5,8 +5,8 @@ release with default settings and a webhook. A synced folder with a git reposito
 purges and a dashboard run all the time.
 
 1. In the first half, the sources are stored until their distinct contents have the given size. The nodes are upgraded
-   one by one, and some are killed, among them the leader, the gateway's node and the vault. Then `free` runs, the secret
-   is rotated, and the cluster is locked. Before and after that, links are shared, used and ended. Then the
+   one by one, and some are killed, among them the leader, the gateway's node and the vault. Then `free` runs, the
+   secret is rotated, and the cluster is locked. Before and after that, links are shared, used and ended. Then the
    leader reboots, and then all machines at once. A reboot kills the node and empties its key memory, and no person
    unlocks it. Last, a disk is pulled. It is replaced once its alert has arrived, and the end must be reported too.
 2. In the second half, two nodes crash and reboot, and chunks are damaged on every node, which must find and replace
