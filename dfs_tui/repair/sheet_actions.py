@@ -150,15 +150,13 @@ class SheetActions(Controller):
             self._save_when_locked()
             return
         if not self.can_read:
-            self._save("recovery-sheet.txt")
+            self._save("FILE")
             return
-        stick = removable_disk(mount_table())
+        path = proposed_sheet_path(mount_table())
         about = "A new file on the USB stick. A name that ends in .png gets a QR code."
-        if stick is None:
-            about = "No USB stick was found. Print this file, and then delete it."
-        paths = numbered((stick or Path.home()) / "recovery-sheet.txt")  # an earlier sheet is never overwritten
-        free = next(path for path in paths if not os.path.lexists(path))
-        self.app.terminal.ask_path("Save the recovery sheet", about, self._save, fmt.tilde(str(free)))
+        if path is None:
+            about = "No USB stick was found. Type a new file on one, or go back and write the sheet's code down."
+        self.app.terminal.ask_path("Save the recovery sheet", about, self._save, fmt.tilde(str(path or "")))
 
     def _save(self, path: str) -> None:
         text = ["Anyone who has this file can read every stored file. Print it, or keep it away from these machines."]
@@ -195,12 +193,15 @@ def shown_sheet(sheet: RecoverySheet) -> Sheet:
     return Sheet(sheet.text(), tuple(map(tuple, qr_matrix(text))) if len(text) <= BYTES_MAX else ())
 
 
-def removable_disk(mounts: Iterable[Mount]) -> Path | None:
-    """Return the mount point of a writable USB stick: a disk in the folders where desktops mount such disks."""
+def proposed_sheet_path(mounts: Iterable[Mount]) -> Path | None:
+    """Return a new file on a writable USB stick: a disk in the folders where desktops mount such disks.
+
+    Returns None if there is no stick. A sheet that is forgotten on this machine would open it even after locking.
+    """
     for mount in mounts:
         is_removable = any(mount.path.is_relative_to(place) for place in _REMOVABLE_PLACES)
         if is_removable and mount.kind in _STICK_FORMATS and "ro" not in mount.options:
-            return mount.path
+            return next(path for path in numbered(mount.path / "recovery-sheet.txt") if not os.path.lexists(path))
     return None
 
 

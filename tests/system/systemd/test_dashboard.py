@@ -122,7 +122,7 @@ def save_and_confirm_sheet(first: Dashboard) -> None:
     first.sudo()
     first.at("Hide it")
     first.at("dfsr1", "s")
-    first.at("recovery-sheet.txt", ENTER)
+    first.at("No USB stick was found", f"~/recovery-sheet.txt{ENTER}")
     first.at("Run it", ENTER)
     first.sudo()
     first.returns_after("Done")

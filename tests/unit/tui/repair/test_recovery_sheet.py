@@ -14,7 +14,7 @@ from dfs_core.local.recovery_sheet_builder import qr_matrix
 from dfs_core.model.ids import ClusterId
 from dfs_tui.cluster.shared_value_types import Sheet
 from dfs_tui.repair.recovery_sheet import SheetDialog
-from dfs_tui.repair.sheet_actions import removable_disk
+from dfs_tui.repair.sheet_actions import proposed_sheet_path
 from dfs_tui.widgets.cells import ASCII, UNICODE
 from tests.unit.tui.dialog_host import Shown, shown
 from tests.unit.tui.qr_scanner import scanned
@@ -88,8 +88,9 @@ async def test_a_sheet_that_cannot_be_read_here_is_left_to_the_commands(keys, an
 def test_the_sheet_is_offered_a_usb_stick_but_no_other_disk():
     others = [Mount(Path("/boot/efi"), "vfat"), Mount(Path("/media/data"), "ext4")]
     others.append(Mount(Path("/media/ann/LOCKED"), "vfat", options=frozenset({"ro"})))
-    assert removable_disk(others) is None
-    assert removable_disk([*others, Mount(Path("/run/media/ann/STICK"), "exfat")]) == Path("/run/media/ann/STICK")
+    assert proposed_sheet_path(others) is None
+    stick = Path("/run/media/ann/STICK")
+    assert proposed_sheet_path([*others, Mount(stick, "exfat")]) == stick / "recovery-sheet.txt"
 
 
 @pytest.mark.parametrize(("is_saved", "answers"), [(False, []), (True, ["confirm"])])
