@@ -37,6 +37,9 @@ def parse_ignore_file(data: bytes, directory: str) -> list[Pattern]:
     """
     text = decode(data)
     check_plain_text(text, allow_undecoded=True)  # a comment may also follow a pattern
+    if data.endswith(b"\n") and not text.endswith("\n"):  # `echo >>` on UTF-16, which then reads as foreign letters
+        cause = "this line was added in another encoding: type it again, and save the file as UTF-8"
+        raise TypingMistake(text.count("\n") + 1, cause)
     patterns = []
     for number, line in enumerate(to_nfc(text).split("\n"), 1):
         readings = dict.fromkeys((line, *_evident_readings(line, number, directory)))

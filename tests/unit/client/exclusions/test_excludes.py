@@ -54,6 +54,15 @@ def test_pattern_files_can_have_any_encoding_and_line_ends(tmp_path, encoding):
     assert stored(tmp_path) == [".dfsignore", "b"]
 
 
+@pytest.mark.parametrize("appended", [b"*.key\n", b"*.keys\n", b"*.keys\r\n"])
+@pytest.mark.parametrize("saved", ["*.tmp\r\n", "# no line end"])
+def test_a_pattern_that_echo_has_appended_to_utf_16_stops_the_directory(tmp_path, saved, appended):
+    fill(tmp_path, "a.key", "a.keys")
+    (tmp_path / ".dfsignore").write_bytes(saved.encode("utf-16") + appended)
+    (problem,) = walk(Root(str(tmp_path), "t", True))
+    assert "another encoding" in str(problem.error)
+
+
 def test_files_that_cannot_be_stored_can_be_excluded(tmp_path):
     fill(tmp_path, "a")
     (tmp_path / "dangling").symlink_to("nowhere")
