@@ -46,6 +46,7 @@ def test_an_idle_node_runs_few_checks_and_hardly_reads_its_catalog(tmp_path, mon
     run_scenario(5, tmp_path, work, **others)
 
 
+@pytest.mark.timeout(600)  # fifty nodes take a minute on an idle core
 @pytest.mark.parametrize("nodes", [3, 50])
 def test_an_idle_link_carries_a_packet_in_two_seconds_and_reports_do_not_grow_with_the_cluster(
     tmp_path, monkeypatch, nodes
