@@ -22,7 +22,7 @@ from dfs_core.autolock.disk_key import forget
 from dfs_core.autolock.slots import read_slots
 from dfs_core.local import LocalCluster, LocalNode
 from dfs_core.local.cluster import SHEET_NAME
-from tests.released.program import RELEASES, program
+from tests.released.program import program
 from tests.support import other_stores
 from tests.support.cli import draw_base_port
 from tests.support.other_stores import Store
@@ -139,7 +139,7 @@ def dfs_autolock(folder: Path) -> Iterator[System]:
 
 def environment_of(release: str) -> dict[str, str]:
     """Return the variables with which PROGRAM is an earlier release from the git history."""
-    source = program(RELEASES[release])
+    source = program(release)
     run(sys.executable, "-m", "compileall", "-q", source / "dfs_core")
     return {"PYTHONPATH": str(source), "PYTHONSAFEPATH": "1"}  # `python -m` would import this checkout
 

@@ -3,17 +3,20 @@
 import asyncio
 import json
 import signal
+import sqlite3
 import subprocess
 import tarfile
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
+from dfs_core.disk.mounts import mounts_of
 from dfs_core.local import LocalCluster
 from tests.support.cli import Cli, draw_base_port
 
 from .program import extract
+from .recording import sync_base_directory
 
 HERE = Path(__file__).parent
 ARCHIVES = {  # state → archive, and the release that wrote it
@@ -43,6 +46,13 @@ def unpacked(state: str, folder: Path) -> Path:
         node["port"] = base_port + number
     place.write_text(json.dumps(record))
     return home
+
+
+def move_sync_base(home: Path, cluster: str, key: str, recorded: Path, directory: Path) -> None:
+    """Make the sync base of the directory `recorded` and the folder `key` that of the unpacked `directory`."""
+    old, new = (sync_base_directory(home, cluster, bytes(each), key) for each in (recorded, directory))
+    with closing(sqlite3.connect(old.rename(new) / "agreed.sqlite")) as database, database:
+        database.execute("UPDATE mounts SET path = ?", [bytes(mounts_of(directory)[0].path)])
 
 
 @contextmanager

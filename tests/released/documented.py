@@ -7,21 +7,21 @@ import re
 import subprocess
 from typing import Any
 
-from .program import ROOT
+from .program import RELEASES, ROOT
 
 _USER_DOCS = ("README.md", "docs/*.md", ":!docs/internals")
 _PYTHON_PAGES = ("docs/python.md", "docs/reference/python.md")
 _SAME_METHODS = {"SyncClient": "Client"}  # the guide says so
 
 
-def text_of(commit: str, *paths: str) -> str:
-    command = ["git", "-c", f"safe.directory={ROOT}", "grep", "-h", "", commit, "--", *paths]
+def text_of(release: str, *paths: str) -> str:
+    command = ["git", "-c", f"safe.directory={ROOT}", "grep", "-h", "", RELEASES[release], "--", *paths]
     return subprocess.check_output(command, cwd=ROOT, text=True)
 
 
-def documented(interface: dict[str, Any], commit: str) -> dict[str, Any]:
-    """Return the parts of `interface` that the docs of `commit` show, and the other import paths in these docs."""
-    docs, python_pages = text_of(commit, *_USER_DOCS), text_of(commit, *_PYTHON_PAGES)
+def documented(interface: dict[str, Any], release: str) -> dict[str, Any]:
+    """Return the parts of `interface` that the docs of `release` show, and the other import paths in these docs."""
+    docs, python_pages = text_of(release, *_USER_DOCS), text_of(release, *_PYTHON_PAGES)
     words = set(re.findall(r"[\w-]+", docs))
 
     def shown(parameters: list[dict[str, Any]]) -> list[dict[str, Any]]:

@@ -22,7 +22,7 @@ from dfs_core.local import LocalCluster
 
 from .archives import running
 from .names import written
-from .program import LAST_COMMIT, run_here_or_there
+from .program import LAST_RELEASE, run_here_or_there
 
 _AN_ID = re.compile("[0-9a-f]{64}")
 _STATUS_COMMANDS = ("check", "doctor", "health", "repair", "scrub", "verify")  # a non-zero exit code is a finding
@@ -168,4 +168,4 @@ def made() -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.json_output", lambda: written(made()), LAST_COMMIT)
+    run_here_or_there("tests.released.json_output", lambda: written(made()), LAST_RELEASE)

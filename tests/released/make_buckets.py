@@ -23,7 +23,7 @@ from dfs_core.local import LocalCluster
 from tests.process.gateway.conftest import Endpoint, create_access, start_endpoint, stop_endpoint
 
 from ..support.cli import Cli
-from .program import FOURTH_COMMIT, run_here_or_there
+from .program import run_here_or_there
 from .recording import BASE_PORT, LEFT_OUT, pack, until
 
 BUCKET, UNTIL = "photos", datetime(2200, 1, 1, tzinfo=UTC)
@@ -93,4 +93,4 @@ def made() -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.make_buckets", made, FOURTH_COMMIT)
+    run_here_or_there("tests.released.make_buckets", made, "0.4.0")

@@ -19,7 +19,7 @@ from dfs_core.local import LocalCluster
 from tests.support.contents import inserted, noise, text
 
 from . import make_renamed
-from .program import NINTH_COMMIT, TENTH_COMMIT, program, run_here_or_there
+from .program import program, run_here_or_there
 from .recording import BASE_PORT, catalog_format, copy, pack
 
 TEXT, NOISE, PURGED = text(2 * CHUNK + 9000), noise(40_000), text(40_000, 1)
@@ -60,7 +60,7 @@ async def make_compressed(directory: Path) -> None:
 
 
 async def make_upgraded(directory: Path) -> None:
-    old = LocalCluster(directory / "first", environment={"PYTHONPATH": str(program(NINTH_COMMIT))})
+    old = LocalCluster(directory / "first", environment={"PYTHONPATH": str(program("0.9.0"))})
     try:
         await old.up(3, base_port=BASE_PORT)
     finally:
@@ -78,4 +78,4 @@ def made() -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.make_compressed", made, TENTH_COMMIT)
+    run_here_or_there("tests.released.make_compressed", made, "0.10.0")

@@ -36,7 +36,7 @@ from tests.support.waiting import eventually, eventually_sync
 
 from .make_buckets import join_vault, vault_running
 from .make_synced import sync_daemon
-from .program import ELEVENTH_COMMIT, run_here_or_there
+from .program import run_here_or_there
 from .recording import (
     BASE_PORT,
     HOME_MARK,
@@ -245,4 +245,4 @@ def made() -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.make_disks", made, ELEVENTH_COMMIT)
+    run_here_or_there("tests.released.make_disks", made, "0.11.0")

@@ -23,7 +23,7 @@ from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
 from .make_locked import LINK_VALID_S, NODE_WITH_LASTING_LINKS
-from .program import FOURTEENTH_COMMIT, run_here_or_there
+from .program import run_here_or_there
 from .recording import assert_has_no_local_path, copy, pack
 
 HOST = "files.example.org"
@@ -126,4 +126,4 @@ def made() -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.make_household", made, FOURTEENTH_COMMIT)
+    run_here_or_there("tests.released.make_household", made, "0.14.0")

@@ -18,7 +18,7 @@ from dfs_core.autolock.slots import read_slots
 from dfs_core.client import SyncClient
 from tests.support.cli import Cli
 
-from .program import THIRTEENTH_COMMIT, run_here_or_there
+from .program import run_here_or_there
 from .recording import assert_has_no_local_path, copy, pack, write_files
 
 try:
@@ -107,4 +107,4 @@ def made() -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.make_locked", made, THIRTEENTH_COMMIT)
+    run_here_or_there("tests.released.make_locked", made, "0.13.0")

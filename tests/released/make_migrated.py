@@ -25,7 +25,7 @@ from tests.support.waiting import eventually_sync
 
 from .make_buckets import join_vault, vault_running
 from .make_disks import DOWNLOADS, PACKED, add_restore_point, leave_jobs
-from .program import TWELFTH_COMMIT, run_here_or_there
+from .program import run_here_or_there
 from .recording import (
     BASE_PORT,
     HOME_MARK,
@@ -96,4 +96,4 @@ def made() -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.make_migrated", made, TWELFTH_COMMIT)
+    run_here_or_there("tests.released.make_migrated", made, "0.12.0")

@@ -26,7 +26,7 @@ from tests.support.waiting import eventually_sync
 
 from .make_household import BACKUP, FILES, HOST, PAUSED, RECEIVERS, receiving
 from .make_locked import LINK_VALID_S, NODE_WITH_LASTING_LINKS
-from .program import FIFTEENTH_COMMIT, run_here_or_there
+from .program import run_here_or_there
 from .recording import assert_has_no_local_path, copy, pack, until_killed
 
 ADDRESS = "127.0.0.1"  # so that a test can reach the drive at the shared address
@@ -137,4 +137,4 @@ def made() -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.make_recovered", made, FIFTEENTH_COMMIT)
+    run_here_or_there("tests.released.make_recovered", made, "0.15.0")

@@ -14,7 +14,7 @@ from dfs_core.client import Client
 from dfs_core.local import LocalCluster
 
 from .make_synced import sync_documents
-from .program import NINTH_COMMIT, run_here_or_there
+from .program import run_here_or_there
 from .recording import BASE_PORT, catalog_format, copy, pack
 
 OLD_NAME, NEW_NAME = "Letters/draft", "Letters/final"
@@ -49,4 +49,4 @@ def made() -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.make_renamed", made, NINTH_COMMIT)
+    run_here_or_there("tests.released.make_renamed", made, "0.9.0")

@@ -24,7 +24,7 @@ from dfs_core.store.offline_chunk_scan import chunks_in_directory
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
-from .program import SIXTEENTH_COMMIT, run_here_or_there
+from .program import run_here_or_there
 from .recording import BASE_PORT, assert_has_no_local_path, copy, pack, until_killed
 
 NODES = ("node", "attic", "cellar", "vault")
@@ -145,4 +145,4 @@ def made() -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.make_segments", made, SIXTEENTH_COMMIT)
+    run_here_or_there("tests.released.make_segments", made, "0.16.0")

@@ -36,7 +36,7 @@ from .make_household import HOST
 from .make_household import RECEIVERS as HOUSEHOLD_RECEIVERS
 from .make_locked import LINK_VALID_S, MTIME_S, NODE_WITH_LASTING_LINKS, PASSPHRASE
 from .make_synced import sync_daemon
-from .program import SEVENTEENTH_COMMIT, run_here_or_there
+from .program import run_here_or_there
 from .recording import assert_has_no_local_path, copy, pack, until_killed, write_files
 
 RECORDED_IN = Path("/tmp/dfs-studio")  # the databases name the synced folder, so its path is the same on all machines
@@ -192,4 +192,4 @@ def made() -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.make_studio", made, SEVENTEENTH_COMMIT)
+    run_here_or_there("tests.released.make_studio", made, "0.17.0")

@@ -18,7 +18,7 @@ from dfs_core.client import Client
 from dfs_core.local import LocalCluster
 
 from ..support.cli import Cli
-from .program import EIGHTH_COMMIT, run_here_or_there
+from .program import run_here_or_there
 from .recording import BASE_PORT, LEFT_OUT, pack, until
 
 FILM = ("Films/holiday.mkv", bytes(range(256)) * 100)
@@ -79,4 +79,4 @@ def made() -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.make_synced", made, EIGHTH_COMMIT)
+    run_here_or_there("tests.released.make_synced", made, "0.8.0")

@@ -25,7 +25,7 @@ import click
 import msgspec
 
 from .documented import documented
-from .program import LAST_COMMIT, run_here_or_there
+from .program import LAST_RELEASE, run_here_or_there
 
 PACKAGES = ("dfs_core.client", "dfs_core.local", "dfs_core.server")
 _USED_BY_SYNTAX = ("__aenter__", "__aexit__", "__aiter__", "__enter__", "__exit__", "__iter__")
@@ -261,4 +261,4 @@ def written(value: Any, depth: int = DEPTH) -> str:
 
 
 if __name__ == "__main__":
-    run_here_or_there("tests.released.names", lambda: written(documented(listed(), LAST_COMMIT)), LAST_COMMIT)
+    run_here_or_there("tests.released.names", lambda: written(documented(listed(), LAST_RELEASE)), LAST_RELEASE)

@@ -12,48 +12,36 @@ from pathlib import Path
 
 from tests.support.fork_server import forked
 
-COMMIT = "c49915cb2f4a93cd9a064b662b6861593df71c37"  # version 0.1.0
-SECOND_COMMIT = "5a0fa7bd1faa2222746211b0ead223d229ca1386"  # version 0.2.0
-FOURTH_COMMIT = "16a8d6f9bd6d25b3a87b4c0e6340fd757d1e67cb"  # version 0.4.0
-EIGHTH_COMMIT = "382be9bc8f77b14ead715632edf971796ec4eed8"  # version 0.8.0
-NINTH_COMMIT = "9d13c9bc342611c565228bed40fbf205e24d6635"  # version 0.9.0
-TENTH_COMMIT = "56d87145336eafae08218ba64f3063a5a356bc09"  # version 0.10.0
-ELEVENTH_COMMIT = "edfadbaca7bbd04767822f598a034a31558f8c2d"  # version 0.11.0
-TWELFTH_COMMIT = "b0cffe4405d08383e0a100e7402f6eca30d2c10c"  # version 0.12.0
-THIRTEENTH_COMMIT = "bfb703b55f684f4a15350e3ca5a572fa1ed6f6ef"  # version 0.13.0
-FOURTEENTH_COMMIT = "632d050ae542cbe7342eb48b482b613105176820"  # version 0.14.0
-FIFTEENTH_COMMIT = "aa971bed71a8696d6bac524a733a84b6f16a0214"  # version 0.15.0
-SIXTEENTH_COMMIT = "9315d9dd4c27f0e9bcbad1749bb2401577bdf22d"  # version 0.16.0
-SEVENTEENTH_COMMIT = "47cab6ca89dbc0e94fe96dfaee6525fece8af677"  # version 0.17.0
-LAST_COMMIT = SEVENTEENTH_COMMIT
 RELEASES = {
-    "0.1.0": COMMIT,
-    "0.2.0": SECOND_COMMIT,
+    "0.1.0": "c49915cb2f4a93cd9a064b662b6861593df71c37",
+    "0.2.0": "5a0fa7bd1faa2222746211b0ead223d229ca1386",
     "0.3.0": "f51fe674e5e7d1ff17ffb678778927778c4bc2b7",
-    "0.4.0": FOURTH_COMMIT,
+    "0.4.0": "16a8d6f9bd6d25b3a87b4c0e6340fd757d1e67cb",
     "0.5.0": "467d17e9bc9704aecbda4bc969774049f7219a75",
     "0.6.0": "27df36390fa4693801be77ebda96e54cb3f7b066",
     "0.7.0": "a4c9192a2a170577d792c8a46658d50b6a540556",
-    "0.8.0": EIGHTH_COMMIT,
-    "0.9.0": NINTH_COMMIT,
-    "0.10.0": TENTH_COMMIT,
-    "0.11.0": ELEVENTH_COMMIT,
-    "0.12.0": TWELFTH_COMMIT,
-    "0.13.0": THIRTEENTH_COMMIT,
-    "0.14.0": FOURTEENTH_COMMIT,
-    "0.15.0": FIFTEENTH_COMMIT,
-    "0.16.0": SIXTEENTH_COMMIT,
-    "0.17.0": SEVENTEENTH_COMMIT,
+    "0.8.0": "382be9bc8f77b14ead715632edf971796ec4eed8",
+    "0.9.0": "9d13c9bc342611c565228bed40fbf205e24d6635",
+    "0.10.0": "56d87145336eafae08218ba64f3063a5a356bc09",
+    "0.11.0": "edfadbaca7bbd04767822f598a034a31558f8c2d",
+    "0.12.0": "b0cffe4405d08383e0a100e7402f6eca30d2c10c",
+    "0.13.0": "bfb703b55f684f4a15350e3ca5a572fa1ed6f6ef",
+    "0.14.0": "632d050ae542cbe7342eb48b482b613105176820",
+    "0.15.0": "aa971bed71a8696d6bac524a733a84b6f16a0214",
+    "0.16.0": "9315d9dd4c27f0e9bcbad1749bb2401577bdf22d",
+    "0.17.0": "47cab6ca89dbc0e94fe96dfaee6525fece8af677",
+    "0.18.0": "8a8bd47d3511ebb1f8be95361afa4dc066a22bc8",
 }
 LAST_RELEASE = next(reversed(RELEASES))
 ROOT = Path(__file__).parents[2]
 
 
-def program(commit: str = COMMIT) -> Path:
-    """Return a directory with the source of `commit`. Set PYTHONPATH to it to run that release.
+def program(release: str) -> Path:
+    """Return a directory with the source of `release`. Set PYTHONPATH to it to run that release.
 
-    The directory is cached between test runs, with its bytecode. Raises AssertionError if the clone lacks the commit.
+    The directory is cached between test runs, with its bytecode. Raises AssertionError if the clone lacks its commit.
     """
+    commit = RELEASES[release]
     folder = ROOT / ".pytest_cache" / "released" / commit
     if folder.exists():
         return folder
@@ -65,7 +53,7 @@ def program(commit: str = COMMIT) -> Path:
         check=False,
     )
     assert packed.returncode == 0, (
-        f"commit {commit[:7]} is needed to test compatibility with that release: run this in a full clone"
+        f"commit {commit[:7]} is needed to test compatibility with {release}: run this in a full clone"
         f" ('git fetch --unshallow' completes a shallow clone); git said: {packed.stderr.decode().strip()}"
     )
     folder.parent.mkdir(parents=True, exist_ok=True)
@@ -81,7 +69,7 @@ def program(commit: str = COMMIT) -> Path:
 
 def environment_of(release: str) -> dict[str, str]:
     """Return the variables with which a command runs `release`, although its working directory has today's source."""
-    return {"PYTHONPATH": str(program(RELEASES[release])), "PYTHONSAFEPATH": "1"}
+    return {"PYTHONPATH": str(program(release)), "PYTHONSAFEPATH": "1"}
 
 
 def extract(archive: tarfile.TarFile, folder: Path | str, members: list[tarfile.TarInfo] | None = None) -> None:
@@ -105,12 +93,12 @@ def run(module: str, folder: Path, *arguments: str) -> str:
         ).stdout
 
 
-def run_here_or_there(module: str, make: Callable[[], str], commit: str = COMMIT) -> None:
-    """Print what `make` returns under the release `commit`, or with `--here` under the running version.
+def run_here_or_there(module: str, make: Callable[[], str], release: str) -> None:
+    """Print what `make` returns under `release`, or with `--here` under the running version.
 
     This is the main function of the modules that record a release. It runs `module` again under that release.
     """
     if "--here" in sys.argv:
         print(make(), end="")
         return
-    print(run(module, program(commit), "--here"), end="")
+    print(run(module, program(release), "--here"), end="")

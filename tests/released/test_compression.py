@@ -11,8 +11,8 @@ from ..process.helpers import clients_of
 from .archives import unpacked
 from .level_8_outcomes import outcomes
 from .make_compressed import ACCESS_KEYS, COMPOSED, FILES, LOCKED
-from .program import RELEASES, run
 from .program import program as released
+from .program import run
 
 
 async def chunks_of(client: Client, key: str, version: int = 0) -> tuple[set[str], set[str]]:
@@ -23,7 +23,7 @@ async def chunks_of(client: Client, key: str, version: int = 0) -> tuple[set[str
 
 @pytest.mark.needs("history")
 def test_below_level_9_its_pages_and_its_setting_have_the_outcomes_of_0_9_0(tmp_path):
-    then = run("tests.released.level_8_outcomes", released(RELEASES["0.9.0"]), str(tmp_path / "then")).splitlines()
+    then = run("tests.released.level_8_outcomes", released("0.9.0"), str(tmp_path / "then")).splitlines()
     assert outcomes(tmp_path / "now") == then
     assert [line.partition(":")[0] for line in then[:5]] == ["", "", "setting", "invalid", "invalid"]
     assert outcomes(tmp_path / "raised", 9)[:5] == [": "] * 5

@@ -20,7 +20,7 @@ from tests.support.crash_disk import Step, on_disk, power_cuts, recorded_sqlite
 
 from .archives import HERE
 from .database_workload import use
-from .program import SECOND_COMMIT, extract, program, run
+from .program import extract, program, run
 
 ENTRIES = 31
 
@@ -96,7 +96,7 @@ def test_a_data_directory_survives_downgrades_to_0_2_0_and_upgrades(tmp_path, mo
         if step == full_at:
             monkeypatch.setattr(page_checksums, "rewrite", disk_full)
         if older:
-            run("tests.released.database_workload", program(SECOND_COMMIT), str(folder))
+            run("tests.released.database_workload", program("0.2.0"), str(folder))
         else:
             upgrade_databases(folder)
             use(folder)

@@ -16,7 +16,7 @@ from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
 from .archives import node_running
-from .program import RELEASES, program
+from .program import program
 
 __all__ = ("mount",)
 
@@ -25,7 +25,7 @@ MAILS = {f"{number}.eml": Random(number).randbytes(3000) for number in range(150
 
 @pytest.mark.needs("history", "mount")
 def test_space_is_freed_after_the_upgrade(tmp_path, mount):
-    old = Cli(tmp_path, {"PYTHONPATH": str(program(RELEASES["0.8.0"])), "PYTHONSAFEPATH": "1"})
+    old = Cli(tmp_path, {"PYTHONPATH": str(program("0.8.0")), "PYTHONSAFEPATH": "1"})
     new = Cli(tmp_path)
     disks = [mount(150), mount(151)]
     first, second = (disk / "node" for disk in disks)

@@ -61,7 +61,7 @@ class Release(NamedTuple):
 
 @cache
 def release_of(version):
-    found = Release(**json.loads(run("tests.released.message_table", program(RELEASES[version]), str(VECTORS))))
+    found = Release(**json.loads(run("tests.released.message_table", program(version), str(VECTORS))))
     assert found.version == version
     return found
 

@@ -16,7 +16,7 @@ from tests.support.contents import inserted, text
 
 from ..process.helpers import clients_of, copies_are, eventually
 from .client_workload import act
-from .program import LAST_COMMIT, LAST_RELEASE, environment_of, run
+from .program import LAST_RELEASE, environment_of, run
 from .program import program as released
 from .test_compression import chunks_of
 
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.needs("history")
 
 async def test_a_node_that_compresses_is_upgraded_and_downgraded_next_to_another(tmp_path):
     """Starts two nodes. At each stage, each node edits a file of the other, so both write and read deltas."""
-    source = released(LAST_COMMIT)
+    source = released(LAST_RELEASE)
     last = LocalCluster(tmp_path / "local", environment=environment_of(LAST_RELEASE))
     new = LocalCluster(tmp_path / "local")
     contents: dict[str, bytes] = {}

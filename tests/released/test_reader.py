@@ -28,7 +28,7 @@ from tests.unit.reader.stored_cluster import files_in
 from .archives import HERE, WRITTEN
 from .program import extract
 
-WITH_SNAPSHOTS = {"format-1", "held", "disks", "migrated", "recovered", "segments", "studio"}
+WITH_SNAPSHOTS = {"format-1", "held", "disks", "migrated", "recovered", "segments", "studio", "office"}
 UNREADABLE = {"databases"}  # it has no secrets
 
 
@@ -91,7 +91,7 @@ def hashes_of_current_files(catalog: Path, sheet: RecoverySheet) -> list[bytes]:
 @pytest.mark.parametrize(
     "name",
     [
-        pytest.param(name, marks=[pytest.mark.needs("sqlite3mc")] if name == "locked" else [])
+        pytest.param(name, marks=[pytest.mark.needs("sqlite3mc")] if name in ("locked", "office") else [])
         for name in sorted({path.name.split(".")[0] for path in HERE.glob("*.tar.xz")} - UNREADABLE)
     ],
 )

@@ -2,9 +2,7 @@
 
 import json
 import shlex
-import sqlite3
 import tarfile
-from contextlib import closing
 from datetime import datetime
 
 import aiohttp
@@ -12,7 +10,6 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.client import Client, SyncClient
-from dfs_core.disk.mounts import mounts_of
 from dfs_core.reader import read_dfs
 from dfs_core.server import NodeConfig
 from dfs_tui.app.config import parse_settings
@@ -22,7 +19,7 @@ from tests.support.drive import Visitor, opened, serving
 from tests.support.waiting import eventually_sync
 from tests.unit.reader.stored_cluster import files_in
 
-from .archives import HERE, node_running
+from .archives import HERE, move_sync_base, node_running
 from .make_household import HOST, MAIL_FILE, receiving
 from .make_locked import PASSPHRASE
 from .make_studio import (
@@ -49,7 +46,7 @@ from .make_studio import (
 )
 from .make_synced import sync_daemon
 from .program import extract
-from .recording import replace_path, sync_base_directory
+from .recording import replace_path
 
 pytestmark = pytest.mark.xdist_group("studio")  # the nodes and the receivers have fixed ports
 
@@ -99,9 +96,7 @@ def laptop(studio, facts):
     home, recorded = studio / "laptop", RECORDED_IN / "laptop"
     replace_path(home, bytes(recorded), bytes(home))
     for name, key in ((SYNCED, SYNCED), (BACKUP, BACKUP_KEY)):
-        old, new = (sync_base_directory(home, facts["cluster"], bytes(top / name), key) for top in (recorded, home))
-        with closing(sqlite3.connect(old.rename(new) / "agreed.sqlite")) as database, database:
-            database.execute("UPDATE mounts SET path = ?", [bytes(mounts_of(home / name)[0].path)])
+        move_sync_base(home, facts["cluster"], key, recorded / name, home / name)
     return Cli(home, {"DFS_MDNS": "off"})
 
 

@@ -15,7 +15,7 @@ from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
 
 from .archives import node_running
-from .program import RELEASES, environment_of, program, run
+from .program import environment_of, program, run
 
 pytestmark = [pytest.mark.needs("history"), pytest.mark.timeout(400)]
 CONTENT = Random("large").randbytes(300_000)
@@ -24,7 +24,7 @@ TOO_OLD = r"runs a release that is too old for dfs \d.*upgrade dfs on"
 
 
 def cli_of(home, release):
-    run("dfs_core", program(RELEASES[release]), "--version")  # compiles it
+    run("dfs_core", program(release), "--version")  # compiles it
     return Cli(home, environment_of(release))
 
 

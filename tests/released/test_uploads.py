@@ -8,7 +8,7 @@ import pytest
 from dfs_core.local import LocalCluster
 from tests.support.cli import draw_base_port
 
-from .program import LAST_COMMIT, ROOT, run
+from .program import LAST_RELEASE, ROOT, run
 from .program import program as released
 
 SEEDS = ("2", "4")
@@ -22,7 +22,7 @@ def test_uploads_of_directories_are_those_of_the_release(tmp_path):
         (node,) = asyncio.run(cluster.up(1, base_port=draw_base_port()))
         before, now = (
             run("tests.released.upload_histories", source, str(tmp_path / name), node.data_dir, node.control, *SEEDS)
-            for name, source in (("@1", released(LAST_COMMIT)), ("@2", ROOT))
+            for name, source in (("@1", released(LAST_RELEASE)), ("@2", ROOT))
         )
     finally:
         asyncio.run(cluster.down())

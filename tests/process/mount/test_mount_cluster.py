@@ -13,7 +13,7 @@ import pytest
 
 from dfs_core.local import LocalCluster
 from tests.process.helpers import content, paused
-from tests.released.program import LAST_RELEASE, RELEASES, program
+from tests.released.program import LAST_RELEASE, program
 from tests.support.cli import Cli, draw_base_port
 from tests.support.mounts import described, mounts
 from tests.support.programs import ended_well, place_of
@@ -123,7 +123,7 @@ def test_an_ordinary_user_copies_and_checks_files_as_a_read_only_operator(make_c
 
 @pytest.mark.needs("history")
 def test_a_node_of_the_last_release_can_be_mounted(mounts, tmp_path):
-    released = Cli(tmp_path, {"PYTHONPATH": str(program(RELEASES[LAST_RELEASE]))})
+    released = Cli(tmp_path, {"PYTHONPATH": str(program(LAST_RELEASE))})
     try:
         up = released.command("local", "up", "--nodes", "1", "--base-port", str(draw_base_port()))
         ended_well(up, released.environment, tmp_path)

@@ -4,7 +4,7 @@ import asyncio
 import json
 from pathlib import Path
 
-from tests.released.program import LAST_COMMIT, program
+from tests.released.program import LAST_RELEASE, program
 from tests.soak.thrash.long.diary import Diary
 from tests.soak.thrash.long.machine import Machine
 from tests.soak.thrash.long.report import PATIENCE_S, say, until
@@ -45,7 +45,7 @@ class Cluster:
     async def create(self) -> None:
         """Set the cluster up with the last release."""
         for machine in self.members:
-            machine.install(program(LAST_COMMIT))
+            machine.install(program(LAST_RELEASE))
         await self.desk.dfs("init", "--zone", self.desk.name)
         await self.desk.start()
         for machine in self.full[1:]:
