@@ -26,7 +26,7 @@ import psutil
 from bench.endpoint import PROGRAM
 from bench.peers import idle, interpreter, loopback, network, real_tree, restic_backup, systems
 from bench.peers.systems import MINIO_HOST, run, version
-from tests.released.program import RELEASES
+from tests.released.program import LAST_RELEASE
 
 IN_NAMESPACE = "--in-namespace"
 TABLES = ("network", *loopback.COMPARISONS, "tree", "idle")
@@ -59,7 +59,8 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--queue", choices=("pfifo_fast", "pfifo"), default="pfifo_fast", help="of each machine's port")
     parser.add_argument("--tls", action="store_true", help="add a client over TLS to the table native")
     parser.add_argument("--autolock", action="store_true", help="add autolock and CPU times to native and s3")
-    parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[], help="add these earlier releases")
+    # Today's code starts and drives the nodes, and cannot connect to those of older releases.
+    parser.add_argument("--releases", nargs="+", choices=[LAST_RELEASE], default=[], help="add the last release")
     parser.add_argument("--idle-seconds", type=float, default=60, help="the table idle waits, then measures, this long")
     parser.add_argument(IN_NAMESPACE, action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
