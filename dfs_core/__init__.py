@@ -4,4 +4,4 @@ Programs use `dfs_core.client` (to control a node), `dfs_core.local` (for cluste
 (for a node in the same process). This file imports none of them, so that `dfs-core --version` is fast.
 """
 
-__version__ = "0.18.0"
+__version__ = "0.19.0"

@@ -59,8 +59,7 @@ class KeysCopied(Message, frozen=True, tag="keys_copied"):
 class CopyKeys(ClientRequest, frozen=True, tag="copy_keys"):
     """A request for up to COPIES_PER_REQUEST_MAX copies or moves, each of which is committed on its own.
 
-    A copy of a key to itself is a restore; with version 0, it undoes the key's removal. Nodes before 0.17.0 leave all
-    restores out.
+    A copy of a key to itself is a restore; with version 0, it undoes the key's removal.
     """
 
     copies: list[CopyKey]

@@ -22,12 +22,10 @@ from dfs_core.gateway.s3 import pinned_content
 from dfs_core.gateway.s3.key_mapping import SIGNER, TOP_LEVEL, can_be_bucket, dfs_key, object_key
 from dfs_core.gateway.s3.signing import EXPIRES_MAX_S, presigned
 from dfs_core.problems.cluster_kinds import ADDRESS_UNHELD
-from dfs_core.problems.name_lists import some_names
 from dfs_core.util.host_names import is_loopback
 
 _DEFAULT_PORT = {"http": ":80", "https": ":443"}
 _NO_SHARED_ADDRESS = SharedAddress()
-_RELEASES_WITHOUT_PINS = ("0.16.", "0.17.")  # their gateways ignore the tag of `pinned_content`
 
 
 async def link_to(client: Client, key: str, for_s: float = EXPIRES_MAX_S, endpoint: str = "") -> str:
@@ -94,14 +92,6 @@ def unheld_warning(link: str, unheld: Sequence[str]) -> str:
     if urlsplit(link).hostname not in unheld:
         return ""
     return "no machine has the shared address now, so this link does not work until one has it"
-
-
-def old_gateway_warning(peers: Iterable[PeerStatus]) -> str:
-    """Return a warning if some nodes run S3 gateways that would serve a later file too, or else ""."""
-    old = [peer.name for peer in peers if peer.gateways and peer.version.startswith(_RELEASES_WITHOUT_PINS)]
-    if not old:
-        return ""
-    return f"upgrade dfs on {some_names(old)}: until then, S3 there also serves a later file under this URL"
 
 
 def advice(link: str) -> str:

@@ -65,13 +65,6 @@ P = ParamSpec("P")
 T = TypeVar("T")
 _DEAD_AFTER_S = 30  # without a TCP acknowledgement; a busy node may read nothing for several seconds
 
-_LINK_CODEC_PROTOCOL = 20  # up to protocol 19, a node encodes lanes by position, whatever the codec of their link
-
-
-def _can_have_lanes(link: Link) -> bool:
-    """Return whether `link` is open, and its peer would use the link's codec on a lane."""
-    return not link.ended and link.hello.protocol_max >= _LINK_CODEC_PROTOCOL
-
 
 class LaneLost(Exception):
     """A lane has failed, though its link may still work. The message gives the reason."""
@@ -380,7 +373,7 @@ class LanePool:
 
         Returns None if no lane is available, in which case the caller uses the link.
         """
-        if not _can_have_lanes(link):
+        if link.ended:
             return None
         lanes = self._lanes_of(link)
         while lanes.free:
@@ -415,7 +408,7 @@ class LanePool:
 
     def prepare(self, link: Link) -> None:
         """Start opening a lane ahead of time if the link has none, since opening takes three round trips."""
-        if _can_have_lanes(link):
+        if not link.ended:
             lanes = self._lanes_of(link)
             if not lanes.count and self._may_dial(lanes):
                 self._begin_dialling(link, lanes)
@@ -642,7 +635,7 @@ class LaneServer:
 
         Raises NotAllowed if the link can have no lanes, or too many are already open or offered.
         """
-        if not _can_have_lanes(link):
+        if link.ended:
             raise NotAllowed("data connections need the same release of dfs on both nodes")
         now = asyncio.get_running_loop().time()
         self._offers = {

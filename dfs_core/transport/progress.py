@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
 from dfs_core.clock import awake_timeout
-from dfs_core.encoding.message_base import Reply, RequestFor, is_understood
+from dfs_core.encoding.message_base import Reply, RequestFor
 from dfs_core.encoding.space_messages import WorkProgressed
 from dfs_core.errors import DfsError, PeerTimeout
 
@@ -37,7 +37,7 @@ async def reporting_progress(exchange: Exchange) -> AsyncIterator[WorkProgress]:
     async def report() -> None:
         sent = ""
         with suppress(DfsError):  # the response will report a lost link
-            while is_understood(WorkProgressed(sent), exchange.link.hello.protocol_max):
+            while True:
                 await asyncio.sleep(INTERVAL_S)
                 if progress.text != sent:
                     await exchange.event(WorkProgressed(sent := progress.text))

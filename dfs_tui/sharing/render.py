@@ -55,7 +55,7 @@ def _notes(route: Route, width: int) -> list[Cell]:
     url = link_address(route.drive) if route.drive else route.endpoint
     running = route.drive.running if route.drive else None
     note = address_note(url, running or RunningDrive(), route.unheld) if url else ""
-    return [line for each in (note, route.warning) if each for line in _labelled("note", each, "warn", width)]
+    return _labelled("note", note, "warn", width) if note else []
 
 
 def _reach(route: Route, width: int) -> list[Cell]:

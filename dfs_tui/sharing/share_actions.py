@@ -134,16 +134,14 @@ async def _ready_drive(bridge: Bridge, key: str, route: DriveRoute, unheld: tupl
 
 
 def _route(bridge: Bridge, audience: Audience, endpoint: str, *, is_remote: bool) -> Route:
-    from dfs_core.gateway.share_links import old_gateway_warning, unheld_hosts
+    from dfs_core.gateway.share_links import unheld_hosts
 
     report = bridge.view.reference
     unheld = tuple(unheld_hosts(report)) if report else ()
     if audience in (Audience.PRESIGNED, Audience.TEMPORARY) and is_remote:
         return Route(problem="Only a dashboard on a full node's machine can sign such a URL. Choose a link above.")
     if audience is Audience.PRESIGNED:
-        return replace(
-            _route_through(endpoint), unheld=unheld, warning=old_gateway_warning(report.peers if report else ())
-        )
+        return replace(_route_through(endpoint), unheld=unheld)
     if audience is Audience.TEMPORARY:
         hosts = [each for each in machine_addresses(socket.AF_INET) if each != shared_address(bridge.view).address]
         return Route(host=hosts[0]) if hosts else Route(problem="This machine is not connected to a network.")

@@ -87,7 +87,7 @@ class Audience(StrEnum):
 class Route(msgspec.Struct, frozen=True):
     """How a link reaches its audience: through a `drive`, through the S3 gateway at `endpoint`, or through the
     dashboard's own gateway on the address `host`. `problem` is the reason why it cannot, or "". `unheld` has the
-    shared address and its name while no machine has them. `warning` names the gateways that need an upgrade.
+    shared address and its name while no machine has them.
     """
 
     endpoint: str = ""
@@ -95,7 +95,6 @@ class Route(msgspec.Struct, frozen=True):
     drive: DriveRoute | None = None
     problem: str = ""
     unheld: tuple[str, ...] = ()
-    warning: str = ""
 
 
 class SharedLink(msgspec.Struct, frozen=True):

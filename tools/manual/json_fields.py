@@ -419,8 +419,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "address": "the IP address from which it asks",
     },
     LockObstacle: {
-        "kind": "`practice`, `few_machines`, `intermittent`, `other_network`, `cannot_encrypt`, `autolock`, `offline`,"
-        " `old_release` or `no_vote_yet`",
+        "kind": "`practice`, `few_machines`, `intermittent`, `other_network`, `cannot_encrypt`, `autolock`, `offline`"
+        " or `no_vote_yet`",
         "name": "name of the node; empty if the obstacle concerns the whole cluster",
         "reason": "a text that continues a sentence about that node, or about the cluster",
     },

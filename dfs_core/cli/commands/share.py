@@ -58,14 +58,14 @@ def share(key: str, for_s: float, endpoint: str, s3: bool, where: NodeSelector) 
 
 async def _presigned_url(client: Client, key: str, for_s: float, endpoint: str) -> tuple[str, list[str]]:
     from dfs_core.gateway.drive_links import folder_named
-    from dfs_core.gateway.share_links import advice, link_to, old_gateway_warning, unheld_hosts, unheld_warning
+    from dfs_core.gateway.share_links import advice, link_to, unheld_hosts, unheld_warning
 
     if await folder_named(client, key):
         error = InvalidInput(f"{key!r} is a folder, but a URL of S3 serves only one file")
         raise with_commands(error, {"make a link of the drive": retyped(key, drop=["--s3", "--endpoint"])})
     url = await link_to(client, key, for_s, endpoint)
     status = await client.status()
-    return url, [old_gateway_warning(status.peers), advice(url), unheld_warning(url, unheld_hosts(status))]
+    return url, [advice(url), unheld_warning(url, unheld_hosts(status))]
 
 
 async def _drive_link(

@@ -55,7 +55,7 @@ class SheetProof:
         state = self._recovery.state.cluster_lock.state
         if state == "locking":
             raise Refused("locking", explained("the cluster is being locked", FINISH_LOCKING()))
-        if state != "locked":  # older releases, which may still be members, would halt at the command
+        if state != "locked":
             raise Refused("unlocked", "the cluster is not locked, so its sheet needs no proof")
         await self.record("locked", sheet, epoch)
         self._context.events.record("info", "the owner has proved to have the recovery sheet")

@@ -1,7 +1,4 @@
-"""Describe the members that are too old to connect, and correct the reasons for the health that call them offline.
-
-Each node corrects the leader's reasons itself, because a leader of 0.17.0 knows no such problem.
-"""
+"""Describe the members that are too old to connect, and correct the reasons for the health that call them offline."""
 
 from __future__ import annotations
 

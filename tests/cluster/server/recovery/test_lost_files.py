@@ -185,13 +185,9 @@ async def test_the_count_falls_also_after_a_rotation_and_a_returned_file_is_neve
     assert await kinds(world) == set()
 
 
-@pytest.mark.parametrize("is_older", [False, True], ids=["", "a vault of 0.15.0"])
-async def test_a_silent_vault_blocks_nothing_and_is_compared_when_it_answers(world, monkeypatch, is_older):
+async def test_a_silent_vault_blocks_nothing_and_is_compared_when_it_answers(world):
     (other,) = await join_voters(world, "full")
     vault = await with_vault(world)
-    if is_older:
-        supports = Mesh.supports
-        monkeypatch.setattr(Mesh, "supports", lambda *given: "with_held" not in given and supports(*given))
     async with forgotten(world, other):
         await store(world, "late")
         await snapshot(world)
