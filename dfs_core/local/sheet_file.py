@@ -7,12 +7,18 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dfs_core.client.local_files.safe_renames import numbered
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.local.qr_pictures import is_image, qr_image
 from dfs_core.util.sudo import sudo_user
 
 if TYPE_CHECKING:
     from dfs_core.crypto.recovery import RecoverySheet
+
+
+def new_sheet_path(folder: Path) -> Path:
+    """Return a path in `folder` for a sheet, whose name no entry has yet."""
+    return next(path for path in numbered(folder / "recovery-sheet.txt") if not os.path.lexists(path))
 
 
 def write_sheet(sheet: RecoverySheet, file: Path) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
@@ -10,8 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client import NotAllowed, Refused
-from dfs_core.client.local_files.safe_renames import numbered
 from dfs_core.disk.mounts import Mount, mount_table
+from dfs_core.local.sheet_file import new_sheet_path
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.core_command import CoreCommand, Outcome
 from dfs_tui.cluster.shared_value_types import Level, Sheet
@@ -201,7 +200,7 @@ def proposed_sheet_path(mounts: Iterable[Mount]) -> Path | None:
     for mount in mounts:
         is_removable = any(mount.path.is_relative_to(place) for place in _REMOVABLE_PLACES)
         if is_removable and mount.kind in _STICK_FORMATS and "ro" not in mount.options:
-            return next(path for path in numbered(mount.path / "recovery-sheet.txt") if not os.path.lexists(path))
+            return new_sheet_path(mount.path)
     return None
 
 

@@ -13,10 +13,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import DfsError
-from dfs_core.client.local_files.safe_renames import numbered
 from dfs_core.client.texts.pasted_invitation import has_secret
 from dfs_core.local.lock_sheet import REMOTE_PRINTER, check_sheet_place, printing_command, write_reader
-from dfs_core.local.sheet_file import write_sheet
+from dfs_core.local.sheet_file import new_sheet_path, write_sheet
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.cluster.local_fs import expand_home, list_directory
 from dfs_tui.cluster.source import SourceError
@@ -122,6 +121,6 @@ def _checked(submit: Callable[[str], Awaitable[Copied | str]]) -> Callable[[str]
 def _file_on_stick(status: NodeStatus, place: Path) -> Path:
     """Return `place`, or a new file in it if it is a folder. Raises like `check_sheet_place`."""
     if os.path.isdir(place):  # noqa: PTH112 - `check_sheet_place` reports why a path cannot be examined
-        place = next(path for path in numbered(place / "recovery-sheet.txt") if not os.path.lexists(path))
+        place = new_sheet_path(place)
     check_sheet_place(status, place)
     return place

@@ -29,7 +29,7 @@ from dfs_core.catalog.query.version_rows import (
     read_version,
 )
 from dfs_core.catalog.query.versions import VersionQueries
-from dfs_core.catalog.schema import MOVE
+from dfs_core.catalog.schema import MOVE, Rows
 from dfs_core.db.connection import SqliteConnection, batched_in_clauses
 from dfs_core.encoding.trash_messages import PlannedRemoval
 from dfs_core.model.copies.layout import LEVEL_LONG_HISTORIES
@@ -261,8 +261,7 @@ class HistoryQueries(VersionQueries):
     def is_watched(self, key: str) -> bool:
         """Return whether the newest watch is that of the file at `key`, and has not ended."""
         with self._borrowed() as connection:
-            number = counter(connection, history_watch.WATCHED_ROW)
-            return number > 0 and read_version(connection, key, number, heads=False) is not None
+            return history_watch.is_watched(Rows(connection), key)
 
     def last_row_until(self, log_ms: int) -> RowPosition:
         """Return the position of the last version or tombstone that was stored at the log time `log_ms` or earlier."""

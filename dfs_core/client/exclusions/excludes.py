@@ -17,7 +17,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 from dfs_core.client.exclusions.gitignore_pattern import Pattern
 from dfs_core.client.exclusions.ignore_file_syntax import anchor_dot, parse_ignore_file
@@ -305,13 +305,9 @@ def _read_patterns(path: str) -> Sequence[Pattern]:
     """Return the patterns of an ignore file, the last one first. Raises FileUnusable if they cannot be used."""
     try:
         with os.fdopen(open_followed(path, within_root=True), "rb") as file:
-            data = read_rest(file, IGNORE_BYTES_MAX)
+            return _patterns_in(file, path, "Its directory is skipped until you do")[::-1]
     except OSError as error:
         raise FileUnusable(path, error.strerror or str(error)) from error
-    try:
-        return parse_ignore_file(data, os.path.dirname(path))[::-1]
-    except TypingMistake as mistake:
-        raise FileUnusable(path, f"{mistake}. Its directory is skipped until you do") from mistake
 
 
 def check_replaceable(path: str) -> None:
@@ -319,12 +315,16 @@ def check_replaceable(path: str) -> None:
 
     No upload accepts such a file, so the stored version may lack its patterns.
     """
+    with contextlib.suppress(OSError), disk.reader(path) as file:
+        _patterns_in(file, path, "It was not replaced, because the stored version may exclude fewer files")
+
+
+def _patterns_in(file: BinaryIO, path: str, consequence: str) -> list[Pattern]:
+    """Parse the open ignore file at `path`. Raises FileUnusable, with `consequence`, if it has an invalid line."""
     try:
-        with contextlib.suppress(OSError), disk.reader(path) as file:
-            parse_ignore_file(read_rest(file, IGNORE_BYTES_MAX), os.path.dirname(path))
+        return parse_ignore_file(read_rest(file, IGNORE_BYTES_MAX), os.path.dirname(path))
     except TypingMistake as mistake:
-        why = "It was not replaced, because the stored version may exclude fewer files"
-        raise FileUnusable(path, f"{mistake}. {why}") from None
+        raise FileUnusable(path, f"{mistake}. {consequence}") from mistake
 
 
 def _has_cache_signature(path: str) -> bool:

@@ -72,7 +72,10 @@ class ExpectedSummary(NamedTuple):
     def allowed_sums(self, node: NodeId) -> set[PartitionSum]:
         """Return the checksums that `node` may report: those without and with its unreferenced chunks."""
         referenced = self.sum_of(node)
-        return {referenced, referenced.joined(_joined(each for each in self.unreferenced if node in each.holders))}
+        return {referenced, self._with_unreferenced(node, referenced)}
+
+    def _with_unreferenced(self, node: NodeId, referenced: PartitionSum) -> PartitionSum:
+        return referenced.joined(_joined(each for each in self.unreferenced if node in each.holders))
 
     def match(self, reported: Iterable[tuple[NodeId, PartitionSum]]) -> Match:
         """Compare the checksums that nodes have reported with the expected ones."""
@@ -82,7 +85,7 @@ class ExpectedSummary(NamedTuple):
             expected = referenced.get(node, EMPTY_SUM)
             if found == expected:
                 exact.append(node)
-            elif found == expected.joined(_joined(each for each in self.unreferenced if node in each.holders)):
+            elif found == self._with_unreferenced(node, expected):
                 exact.append(node)
                 with_unreferenced.append(node)
         return Match(frozenset(exact), frozenset(with_unreferenced))

@@ -37,10 +37,9 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import islice, takewhile
 from typing import NamedTuple
 
-from dfs_core.encoding.admin_messages import SEARCHING
 from dfs_core.encoding.control_messages import Repair
 from dfs_core.encoding.peer_messages import AskRepairs, RepairsListed
-from dfs_core.errors import DfsError, NotLeader, Refused
+from dfs_core.errors import DfsError, NotLeader
 from dfs_core.limits import AUDITED_CHUNKS_MAX
 from dfs_core.model.audit.count_basis import CountBasis
 from dfs_core.model.audit.expected_summary import NOTHING_EXPECTED, ExpectedSummary, audit_summary
@@ -53,7 +52,6 @@ from dfs_core.model.audit.health import (
     RepairAdvice,
     Totals,
     expected_copies,
-    not_placed_on,
 )
 from dfs_core.model.audit.partition_audit import audit_partition, keep_surplus
 from dfs_core.model.audit.surplus_copies import GracePeriod, why_surplus_waits
@@ -69,7 +67,6 @@ from dfs_core.model.ids import (
     sum_of,
 )
 from dfs_core.model.storage_state import Storage
-from dfs_core.problems.advice import RETRY_SOON, explained
 from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.log.node_context import FullContext
@@ -77,6 +74,7 @@ from dfs_core.replication.snapshot_chunks import SnapshotChunks
 from dfs_core.replication.workers.advised_changes import AdvisedChanges
 from dfs_core.replication.workers.repair_backlog import RepairBacklog
 from dfs_core.replication.workers.repair_requests import check_revision
+from dfs_core.replication.workers.sole_copy_search import PartitionComparison, SoleCopySearch
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import escaped
 from dfs_core.util.rate_estimator import Rate, TimeLeft
@@ -98,10 +96,6 @@ AWAIT_S = 10.0  # how long to wait for the inventory of a node that came up, bef
 
 COUNTING_S = 60.0  # the same for the next partition from a node that has begun to report
 
-SEARCH_S = 5.0  # `only_on` reports its progress after this long …
-
-RESUME_S = 30.0  # … and continues if it is called again within this time
-
 UNLISTED_S = 5.0  # a node whose listings have failed for this long counts as offline …
 
 RELIST_S = 30.0  # … and is asked again this often
@@ -116,14 +110,6 @@ STEP_LISTS = 64  # partitions whose chunk lists are requested in one step
 
 # The limit for each kind of chunk that is remembered by address: under-replicated, orphaned, and without any copy.
 ITEMS_MAX = AUDITED_CHUNKS_MAX
-
-
-class _PartitionComparison(NamedTuple):
-    """The checksums of a partition's references and nodes when its lists were compared, and the fewest copies found."""
-
-    total: PartitionSum
-    sums: Mapping[NodeId, PartitionSum]
-    fewest: int
 
 
 class _ComparedSummaries(NamedTuple):
@@ -175,15 +161,6 @@ def _compare(
     if under.grace.keepers:
         keep_surplus(finding, advice, under.grace, while_offline)
     return finding, advice
-
-
-class _Search(NamedTuple):
-    """An unfinished call of `only_on`. The partitions before `first` are done."""
-
-    others: Sequence[NodeId]
-    first: int
-    found: list[Address]
-    until: float
 
 
 class Audit:
@@ -247,8 +224,10 @@ class Audit:
         self._counted_at: dict[NodeId, float] = {}  # when each node last reported a partition
         self._differing: dict[int, ExpectedSummary | None] = {}  # due partitions whose lists must be compared
         self._summarized: set[int] = set()  # partitions whose under-replicated chunks are not listed by address
-        self._listed: dict[int, _PartitionComparison] = {}
-        self._searches: dict[frozenset[NodeId], _Search] = {}
+        self._listed: dict[int, PartitionComparison] = {}
+        self._sole_copies = SoleCopySearch(
+            self._clock, self._summaries, self._reports, self._read_references, self._listed
+        )
         self._complete: dict[int, Layout] = {}  # the last layout under which each partition was complete
         self._truncated: set[int] = set()  # partitions whose chunk lists were truncated
         self._items = self._copyless = 0  # chunks listed by address, with and without any copy
@@ -612,7 +591,7 @@ class Audit:
             finding, advice[partition] = _compare(each, counting, lists, under, while_offline, of_snapshots)
             sums = {node: sum_of(lists[node]) if node in lists else each.sum_of(node) for node in counting}
             total = sum_of(address for address, _ in each.chunks)
-            self._listed[partition] = _PartitionComparison(total, sums, min(finding.by_copies, default=0))
+            self._listed[partition] = PartitionComparison(total, sums, min(finding.by_copies, default=0))
             self._store_finding(partition, finding, of_snapshots)
         self._record(advice, under)
         return advice
@@ -922,72 +901,10 @@ class Audit:
         return report.chunks - sum(finding.orphans_on.get(node, 0) for finding in self._findings.values())
 
     async def only_on(self, nodes: Collection[NodeId], limit: int) -> list[Address]:
-        """Return up to `limit` referenced chunks that have no reachable copy without `nodes`, in address order.
-
-        The audit's own results are up to seconds old, and would miss a node that has just connected or chunks that were
-        just imported. So all reachable nodes are queried again. References are read only where their checksums leave a
-        doubt. Raises PeerError if a node that may have such a chunk does not respond.
-
-        Raises Refused("searching") with the progress after `SEARCH_S`. The next call then continues the search.
-        """
-        layout, reports = self._members.layout, self._reports.empty_copy()
+        """Return up to `limit` referenced chunks that have no reachable copy without `nodes` (`SoleCopySearch`)."""
+        layout = self._members.layout
         others = [node for node in self._reachable_holders(layout) if node not in nodes]
-        await reports.pull(others)
-        reports.discard_recounting()
-        began, paused = self._clock.now(), self._searches.pop(frozenset(nodes), None)
-        first, found = paused[1:3] if paused and paused.others == others and began < paused.until else (0, [])
-        while first < PARTITION_COUNT and len(found) < limit:
-            due = range(first, PARTITION_COUNT)
-            first, doubtful = await asyncio.to_thread(self._doubtful, due, layout, reports, others)
-            while doubtful and len(found) < limit:
-                batch, expected = await asyncio.to_thread(self._read_references, doubtful, layout)
-                doubtful = doubtful[len(batch) :]
-                for partition, each in expected.items():
-                    found += await _held_by_none(partition, each, reports, others)
-                if doubtful and self._clock.now() - began >= SEARCH_S:
-                    first = doubtful[0]
-                    break
-            if first < PARTITION_COUNT and len(found) < limit and self._clock.now() - began >= SEARCH_S:
-                self._searches[frozenset(nodes)] = _Search(others, first, found, self._clock.now() + RESUME_S)
-                done = f"{first:,} of {PARTITION_COUNT:,} partitions are done"
-                problem = f"the copies on the other nodes are being checked: {done}"
-                raise Refused(SEARCHING, explained(problem, RETRY_SOON()))
-        return found[:limit]
-
-    def _doubtful(
-        self, due: range, layout: Layout, reports: InventoryReports, others: Sequence[NodeId]
-    ) -> tuple[int, list[int]]:
-        """Find out for the first few partitions in `due` whether the checksums show a copy of each chunk on `others`.
-
-        Returns the next partition, and those for which they do not.
-        """
-        page, doubtful = self._summaries.page(due, layout), []
-        for partition, summary in page.summaries.items():
-            reported = dict(reports.sums_in(partition, others))
-            if summary is not None:
-                exact = summary.match(reported.items()).exact
-                if not any(exact.isdisjoint(group.holders) for group in summary.referenced):
-                    continue
-                listed = self._listed.get(partition)  # during a repair, most nodes differ from their summaries
-                if listed is not None and listed.total == summary.total:
-                    changed = sum(reported.get(node) != found for node, found in listed.sums.items())
-                    if changed < listed.fewest:
-                        continue
-            doubtful.append(partition)
-        return due.start + len(page.partitions), doubtful
-
-
-async def _held_by_none(
-    partition: int, expected: ExpectedCopies, reports: InventoryReports, nodes: Sequence[NodeId]
-) -> list[Address]:
-    """Return the chunks in `expected` of which none of `nodes` has a copy."""
-    matching = [node for node in nodes if reports.matches(node, partition, expected.sum_of(node))]
-    missing = not_placed_on(expected, matching)
-    for node in nodes:
-        if missing and node not in matching:
-            held = await reports.list_partition(node, partition)
-            missing = [address for address in missing if address.digest not in held]
-    return missing
+        return await self._sole_copies.find(nodes, others, layout, limit)
 
 
 class RepairProgress:

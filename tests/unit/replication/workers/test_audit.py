@@ -7,7 +7,7 @@ from dfs_core.encoding.peer_messages import AskBucket, AskInventory, RepairsDue
 from dfs_core.errors import PeerUnreachable, Refused
 from dfs_core.model.audit.health import OUTDATED_S
 from dfs_core.model.ids import PARTITION_COUNT, Address
-from dfs_core.replication.workers import audit
+from dfs_core.replication.workers import audit, sole_copy_search
 from dfs_core.replication.workers.audit import AWAIT_S, COUNTING_S, SETTLE_S, SETTLE_S_MAX, RepairProgress
 from dfs_core.replication.workers.repair_backlog import AGAIN_S
 
@@ -323,7 +323,7 @@ async def test_during_a_repair_a_removal_reads_only_the_partitions_that_have_cha
 async def test_a_long_search_reports_its_progress_and_continues(world, monkeypatch):
     going = world.nodes[1:]
     expected = await world.audit.only_on(going, 100)
-    monkeypatch.setattr(audit, "SEARCH_S", 0)
+    monkeypatch.setattr(sole_copy_search, "SEARCH_S", 0)
     monkeypatch.setattr(audit, "STEP_RUNS", 1)
     for _ in expected[1:]:
         with pytest.raises(Refused, match="of 4,096 partitions are done"):
