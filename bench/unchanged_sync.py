@@ -18,8 +18,8 @@ import time
 from pathlib import Path
 
 from bench.transfers import PER_FOLDER, Bench
-from dfs_core.client.folders.change_detection import SETTLE_S
 from dfs_core.local import LocalCluster
+from dfs_core.sync.change_detection import SETTLE_S
 
 DEFAULTS = (100_000, 5)
 BASE_PORT = 21_100

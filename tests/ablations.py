@@ -195,7 +195,7 @@ tests/cluster/replication/workers/test_copies.py::test_if_reused_chunks_were_pin
     deltas: bases and unchanged chunks are pinned before their copies are counted
 tests/unit/server/files/test_compression.py::test_a_secret_from_the_uncompressed_content_would_encrypt_two_frames
     a chunk's secret is derived from the compressed bytes
-tests/unit/client/folders/test_folder_sync.py::test_without_each_safeguard_sync_loses_what_nobody_deleted
+tests/unit/sync/test_folder_sync.py::test_without_each_safeguard_sync_loses_what_nobody_deleted
     sync: a version is only replaced if it was compared
     sync: a file is only deleted if its content is in the history
     sync: a missing file counts as deleted only if it is in the sync base

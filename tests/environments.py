@@ -31,9 +31,9 @@ unit/transport/test_relay.py unit/transport/test_sockets.py unit/transport/test_
 unit/util/test_child_python.py unit/db/test_db_connection.py unit/disk/test_mounts.py unit/test_paths.py
 unit/disk/test_presence.py unit/util/test_process_setup.py
 unit/cli/test_main.py unit/cli/test_output.py unit/cli/test_transcripts.py
-unit/client/folders/test_inotify.py unit/client/local_files/test_local_writer.py
-unit/client/folders/test_synced_links.py unit/client/test_tree.py
-unit/client/folders/test_watch.py::test_watchfiles_follows_a_folder_that_is_replaced
+unit/sync/test_inotify.py unit/client/local_files/test_local_writer.py
+unit/sync/test_synced_links.py unit/client/test_tree.py
+unit/sync/test_watch.py::test_watchfiles_follows_a_folder_that_is_replaced
 unit/gateway/s3/test_body.py unit/gateway/s3/test_server.py
 unit/server/files/test_compression.py::test_text_is_compressed
 unit/server/files/test_compression.py::test_an_edit_adds_only_small_deltas_and_an_unchanged_file_nothing

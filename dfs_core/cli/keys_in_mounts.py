@@ -177,7 +177,7 @@ def _refuse_substitute(path: str, key: str, *, inside: bool) -> None:
 
     A mount shows a substitute in place of a name that a local file cannot have. Only the cluster knows the real one.
     """
-    from dfs_core.client.folders.name_mapping import looks_like_substitute
+    from dfs_core.sync.name_mapping import looks_like_substitute
 
     if looks_like_substitute(key):
         folder = key.partition("~")[0].rpartition("/")[0]

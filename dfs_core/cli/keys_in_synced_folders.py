@@ -23,7 +23,7 @@ from dfs_core.util.format import shell_line, suggest
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_core.client.sync_service.config import SyncedFolder
+    from dfs_core.sync.service.config import SyncedFolder
 
 
 async def synced_path_hint(client: Client, name: str | None = None) -> str:
@@ -55,7 +55,7 @@ async def synced_path_hint(client: Client, name: str | None = None) -> str:
 
 async def _keys_of_paths(client: Client, arguments: Sequence[str]) -> dict[int, str]:
     """Return the key of each argument that is a path in a synced folder and not itself a key, by the argument's id."""
-    from dfs_core.client.sync_service.config import load_folders  # imported here for a faster start
+    from dfs_core.sync.service.config import load_folders  # imported here for a faster start
 
     folders = await asyncio.to_thread(load_folders)
     if not folders:

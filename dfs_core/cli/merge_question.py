@@ -9,9 +9,9 @@ from dfs_core.cli.run import NodeSelector
 from dfs_core.cli.terminal import read_answer, read_text, say
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import typed_key
-from dfs_core.client.sync_service.config import SyncedFolder
-from dfs_core.client.sync_service.merge import Merge
 from dfs_core.errors import InvalidInput
+from dfs_core.sync.service.config import SyncedFolder
+from dfs_core.sync.service.merge import Merge
 from dfs_core.util.format import escaped, shell_line
 
 

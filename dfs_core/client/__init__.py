@@ -5,8 +5,6 @@ work on whole folders. Each name is imported on first use, so that a program loa
 
 Each part imports only from those below it, apart from types. `pyproject.toml` has the contracts.
 
-    sync_service/           the daemon of synced folders
-    folders/                `put -r`, `get -r`, `check` and sync; `state/` has the stat cache and the sync base
     operations/             moves, copies, removals and restores within the cluster
     api/                    `Client` and `SyncClient`
     transfers/              the upload or download of one file or one batch
@@ -39,9 +37,9 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         removed_below as removed_below,
         restore_all as restore_all,
     )
-    from dfs_core.client.folders.retrieve import retrieve_folder as retrieve_folder
-    from dfs_core.client.folders.store import store_roots as store_roots
-    from dfs_core.client.folders.watchers import RetrieveWatcher as RetrieveWatcher, StoreWatcher as StoreWatcher
+    from dfs_core.sync.retrieve import retrieve_folder as retrieve_folder
+    from dfs_core.sync.store import store_roots as store_roots
+    from dfs_core.sync.watchers import RetrieveWatcher as RetrieveWatcher, StoreWatcher as StoreWatcher
     from dfs_core.client.local_files.partial_files import Afterwards as Afterwards
     from dfs_core.client.connections.read_scope import (
         TrackedReads as TrackedReads,
@@ -217,9 +215,9 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.client.exclusions.excludes": "Excluded Rules",
     "dfs_core.client.operations.folder_transfer": "transfer_folder",
     "dfs_core.client.operations.restore": "RestoreWatcher removed_below restore_all",
-    "dfs_core.client.folders.retrieve": "retrieve_folder",
-    "dfs_core.client.folders.store": "store_roots",
-    "dfs_core.client.folders.watchers": "RetrieveWatcher StoreWatcher",
+    "dfs_core.sync.retrieve": "retrieve_folder",
+    "dfs_core.sync.store": "store_roots",
+    "dfs_core.sync.watchers": "RetrieveWatcher StoreWatcher",
     "dfs_core.client.local_files.partial_files": "Afterwards",
     "dfs_core.client.connections.read_scope": "TrackedReads confirmed_reads track_reads",
     "dfs_core.client.texts.timespec": "parse_moment",

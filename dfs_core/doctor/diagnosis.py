@@ -112,7 +112,7 @@ def diagnose_too_old(error: NoCommonProtocol) -> list[Finding]:
 def diagnose_operator(directory: Path, examine_any: Callable[[list[str]], Examination]) -> list[Finding]:
     """Check the certificate, and the first node that responds at an address that a synced folder would try."""
     from dfs_core.client.connections.operator_connection import Operator
-    from dfs_core.client.sync_service.config import load_folders
+    from dfs_core.sync.service.config import load_folders
 
     try:
         addresses = Operator.load(directory).addresses()

@@ -24,7 +24,7 @@ from dfs_core.problems.advice import (
 from dfs_core.problems.problem import WARNING
 
 if TYPE_CHECKING:
-    from dfs_core.client.sync_service.state import FolderState
+    from dfs_core.sync.service.state import FolderState
 
 
 def check_user_services(*, node_is_stopped: bool) -> list[Result]:
@@ -42,8 +42,8 @@ def _check_queue() -> Iterator[Result]:
 
 def _check_synced_folders() -> Iterator[Result]:
     """Yield a finding for each synced folder that is waiting for confirmation, is failing, or is not being synced."""
-    from dfs_core.client.sync_service.config import daemon_is_outdated, load_folders
-    from dfs_core.client.sync_service.state import OUTDATED, current_state, how_to_renew
+    from dfs_core.sync.service.config import daemon_is_outdated, load_folders
+    from dfs_core.sync.service.state import OUTDATED, current_state, how_to_renew
 
     with suppress(ConfigError):  # without a home directory, there are no synced folders
         for folder in load_folders():
@@ -57,7 +57,7 @@ def _check_synced_folders() -> Iterator[Result]:
 
 
 def _folder_finding(path: str, state: FolderState) -> Result:
-    from dfs_core.client.sync_service.status_text import summary
+    from dfs_core.sync.service.status_text import summary
 
     text = f"{path}: {summary(state)}"
     if state.state != "trouble":

@@ -14,11 +14,11 @@ from contextlib import suppress
 
 from blake3 import blake3
 
-from dfs_core.client.sync_service.config import daemon_is_outdated, daemon_pid, default_config_dir, load_folders, now_ms
 from dfs_core.errors import ConfigError, NodeFailed
 from dfs_core.local.launchd_permissions import folders_warning
 from dfs_core.local.service import FoldersPlan, LaunchdJob, Service, program, service
 from dfs_core.paths import home
+from dfs_core.sync.service.config import daemon_is_outdated, daemon_pid, default_config_dir, load_folders, now_ms
 from dfs_core.util.child_python import python_environment
 
 _WAIT_S = 20.0

@@ -11,11 +11,11 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from dfs_core.client.sync_service.config import load_folders
-from dfs_core.client.sync_service.state import read_state
 from dfs_core.errors import DfsError
 from dfs_core.problems import macos_privacy
 from dfs_core.problems.text_parsers import names_privacy_setting
+from dfs_core.sync.service.config import load_folders
+from dfs_core.sync.service.state import read_state
 
 WAIT_S = 5.0
 _POLL_S = 0.2

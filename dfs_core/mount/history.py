@@ -15,7 +15,6 @@ from datetime import date, datetime, timedelta
 from dfs_core.client import InvalidInput, parse_moment
 from dfs_core.client.api.version_history import wall_ms
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, key_part
-from dfs_core.client.folders.name_mapping import looks_like_substitute
 from dfs_core.mount.connection import os_error
 from dfs_core.mount.listings import Listings
 from dfs_core.mount.pages import PRESENT, REMOVED, VERSIONS, Place, Version, version_item_name
@@ -31,6 +30,7 @@ from dfs_core.mount.tree import (
     candidates_for,
     shown_name,
 )
+from dfs_core.sync.name_mapping import looks_like_substitute
 
 _HISTORY_NAME = re.compile(r"\.history~*")  # a stored `.history` has priority, so the others lead here too
 _VERSIONS_NAME = "versions"

@@ -23,7 +23,6 @@ from dfs_core.client import (
 from dfs_core.client.api.version_history import wall_ms
 from dfs_core.client.connections.connection import repeated_requests
 from dfs_core.client.connections.read_scope import own_folders_only
-from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.disk.mounts import DFS_FOLDER_LENGTH_MAX
 from dfs_core.mount import mount_point
 from dfs_core.mount.connection import Connect, ReconnectingClient
@@ -36,6 +35,7 @@ from dfs_core.mount.listings import Listings
 from dfs_core.mount.private_cache import PrivateCache
 from dfs_core.mount.reader import Reader
 from dfs_core.mount.tree import Folder, SharedFolder, View
+from dfs_core.sync.name_mapping import find_folder
 
 
 @dataclass(frozen=True)

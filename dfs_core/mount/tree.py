@@ -22,12 +22,12 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, key_part
-from dfs_core.client.folders.name_mapping import looks_like_substitute
 from dfs_core.client.local_files.file_metadata import permissions
 from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.mount.connection import os_error
 from dfs_core.mount.listings import Listings
 from dfs_core.mount.pages import PRESENT, Item, Place, Subfolder, Version
+from dfs_core.sync.name_mapping import looks_like_substitute
 
 ROOT_INODE = 1
 NAME_BYTES_MAX = 255

@@ -368,7 +368,7 @@ class LocalPaneActions(Controller):
     async def _run_sync(
         self, bridge: Bridge, pair: FolderPair, request: SyncRequest, sizes: Mapping[str, int], answer: Answering | None
     ) -> None:
-        from dfs_core.client.sync_service.status_text import DELETE_RETURNED  # imported on use, for a faster start
+        from dfs_core.sync.service.status_text import DELETE_RETURNED  # imported on use, for a faster start
 
         question = await tasks.synchronise(bridge, pair, request, sizes, answer)
         self.reload()

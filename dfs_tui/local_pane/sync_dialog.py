@@ -9,7 +9,7 @@ from typing import ClassVar
 from textual.binding import Binding, BindingType
 
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.folders.sync_reports import SyncOutcome
+from dfs_core.sync.sync_reports import SyncOutcome
 from dfs_tui.local_pane.tasks import FolderPair, SyncPreview, SyncRequest, describe_steps
 from dfs_tui.transfers.retrieve_dialog import option_line
 from dfs_tui.widgets import format as fmt

@@ -33,11 +33,11 @@ from dfs_tui.widgets.shell_commands import path_and_key
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, Found, Problem, StoreSettled
-    from dfs_core.client.folders.check import Mismatch
-    from dfs_core.client.folders.plan.steps import Step
-    from dfs_core.client.folders.sync import Synchroniser, Unconfirmed
-    from dfs_core.client.folders.sync_options import SyncOptions
-    from dfs_core.client.folders.sync_reports import SyncOutcome
+    from dfs_core.sync.check import Mismatch
+    from dfs_core.sync.plan.steps import Step
+    from dfs_core.sync.sync import Synchroniser, Unconfirmed
+    from dfs_core.sync.sync_options import SyncOptions
+    from dfs_core.sync.sync_reports import SyncOutcome
     from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.files.preview import FilePreview, PieceMissing
     from dfs_tui.widgets.filter import Filter
@@ -175,9 +175,9 @@ async def compare(bridge: Bridge, found: Comparison, summarise: Callable[[Compar
 
 
 async def _compare(client: Client, bridge: Bridge, found: Comparison) -> None:
-    from dfs_core.client.folders.check import check_folder  # imported here: loading SQLite would slow the start
-    from dfs_core.client.folders.store import open_stat_cache
     from dfs_core.client.tree import Root
+    from dfs_core.sync.check import check_folder  # imported here: loading SQLite would slow the start
+    from dfs_core.sync.store import open_stat_cache
 
     async with open_stat_cache(client, is_needed=True) as seen:
         root = Root(found.path, found.key.rstrip("/"), folder=True)
@@ -293,9 +293,9 @@ def _synchroniser(
     dry_run: bool = False,
     answer: Answering | None = None,
 ) -> Synchroniser:
-    from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-    from dfs_core.client.folders.sync import Synchroniser
-    from dfs_core.client.folders.sync_options import SyncOptions
+    from dfs_core.sync.comparison_policy import Direction, sync_policy
+    from dfs_core.sync.sync import Synchroniser
+    from dfs_core.sync.sync_options import SyncOptions
 
     options = SyncOptions(
         sync_policy(Direction(request.direction), delete=request.removes),
@@ -307,7 +307,7 @@ def _synchroniser(
 
 async def preview_sync(bridge: Bridge, pair: FolderPair, request: SyncRequest) -> SyncPreview | str:
     """Do a dry run of the sync and return what it would change, or an error message."""
-    from dfs_core.client.folders.change_detection import newer_side
+    from dfs_core.sync.change_detection import newer_side
 
     needed = "read" if request.direction == "down" else "store"
     if refusal := permission_refusal(bridge.source.permission, needed, "this direction"):
@@ -344,7 +344,7 @@ async def synchronise(
     Returns None, or the `Unconfirmed` error if the sync held back changes that the user must confirm, such as a mass
     deletion. To confirm them, call this again with an `answer`.
     """
-    from dfs_core.client.folders.sync import Unconfirmed
+    from dfs_core.sync.sync import Unconfirmed
 
     job = sync_job(request.direction, pair.key, fmt.tilde(pair.path))
     job.set_total(sum(sizes.values()), max(len(sizes), 1))

@@ -22,9 +22,9 @@ from dfs_core.paths import default_node, local_cluster_of
 from dfs_tui.cluster.core_command import CoreCommand
 
 if TYPE_CHECKING:
-    from dfs_core.client.sync_service.config import SyncedFolder
     from dfs_core.client.texts.pasted_invitation import Invitation
     from dfs_core.local.service import Service
+    from dfs_core.sync.service.config import SyncedFolder
 
 
 class Way(StrEnum):

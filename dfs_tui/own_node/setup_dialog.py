@@ -11,9 +11,9 @@ from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 
 from dfs_core.client.connections.name_query import name_in_use
-from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.texts.pasted_invitation import Invitation, has_secret, is_recovery_sheet
 from dfs_core.local.run_modes import RunMode
+from dfs_core.sync.service.config import SyncedFolder
 from dfs_tui.cluster.connect import is_path
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.source import SourceError

@@ -17,13 +17,13 @@ from dfs_tui.startup.splash import SplashScreen
 IMPORT_DELAY_S = 2.0  # delay before the remaining modules are imported; by then the first data is on screen
 DEFERRED_PACKAGES = (
     "dfs_tui",
-    "dfs_core.client.folders",
-    "dfs_core.client.sync_service",
+    "dfs_core.sync",
+    "dfs_core.sync.service",
     "dfs_core.local",
 )  # including all their submodules
 DEFERRED_MODULES = ("dfs_core.client.texts.timespec", "dfs_core.gateway.share_links")
 _FOREIGN_WATCHER = "fsevents" if sys.platform == "linux" else "inotify"  # its library is not installed
-EXCLUDED_MODULES = ("dfs_tui.__main__", "dfs_tui.web", f"dfs_core.client.folders.{_FOREIGN_WATCHER}")
+EXCLUDED_MODULES = ("dfs_tui.__main__", "dfs_tui.web", f"dfs_core.sync.{_FOREIGN_WATCHER}")
 
 YOUNG_OBJECTS_MAX = 20_000  # with the default of 700, the lines of a single frame start several garbage collections
 # Collections of one generation before the next is due. With the default of 10, dozens of closed dialogs would pile up.

@@ -6,10 +6,10 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
-from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder
 from dfs_core.problems.cluster_kinds import FOLDER_WAITING
 from dfs_core.problems.problem import Problem
 from dfs_core.problems.text_parsers import decode_sync_text
+from dfs_core.sync.service.config import NodeTarget, SyncedFolder
 from dfs_core.util.format import shell_line, short_id, tilde
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
@@ -30,8 +30,8 @@ from dfs_tui.widgets.text_lines import Tabs
 if TYPE_CHECKING:
     from textual.worker import Worker
 
-    from dfs_core.client.sync_service.add import CheckedFolder
-    from dfs_core.client.sync_service.conflicts import ConflictChoice
+    from dfs_core.sync.service.add import CheckedFolder
+    from dfs_core.sync.service.conflicts import ConflictChoice
     from dfs_tui.sync.view import SyncedPane
 
 # The polling interval while the view is shown, while only its tab is, and on a machine without synced folders.
@@ -316,7 +316,7 @@ class SyncedFolders(Controller):
             self.confirm("Merge these folders?", text, accept, Answer("Another name", rename, harmless=True))
 
     def _add_unless_mistaken(self, checked: CheckedFolder) -> None:
-        from dfs_core.client.sync_service.add import describe_move
+        from dfs_core.sync.service.add import describe_move
 
         add = Answer("Add", lambda: self._run_and_poll(tasks.add(self.bridge, checked)))
         new_folder = checked.folder

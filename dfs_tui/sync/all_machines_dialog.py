@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from textual.binding import Binding, BindingType
 
-from dfs_core.client.sync_service.status_text import last_error
+from dfs_core.sync.service.status_text import last_error
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.core_command import CoreCommand
 from dfs_tui.settings.fetched_list_dialog import FetchedListDialog

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs_core.client.sync_service.status_text import summary
+from dfs_core.sync.service.status_text import summary
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.sync.state import FolderWithState
 from dfs_tui.widgets import format as fmt

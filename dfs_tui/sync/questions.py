@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from dfs_core.client.sync_service.status_text import (
+from dfs_core.sync.service.status_text import (
     DELETE_RETURNED,
     UNDO_EFFECT,
     deletes_here,

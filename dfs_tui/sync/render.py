@@ -7,7 +7,7 @@ from itertools import groupby, zip_longest
 from os.path import commonprefix
 from typing import NamedTuple
 
-from dfs_core.client.sync_service.status_text import STOPPED, stored_copy_age, summary
+from dfs_core.sync.service.status_text import STOPPED, stored_copy_age, summary
 from dfs_tui.files.version_list_and_diff import line_diff
 from dfs_tui.key_names import KEY_OF
 from dfs_tui.sync.state import FolderIssue, FolderWithState

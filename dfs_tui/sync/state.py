@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from dfs_core.client.filename_key_mapping import original_name
-from dfs_core.client.sync_service.config import SyncedFolder
-from dfs_core.client.sync_service.state import FolderState, Question
+from dfs_core.sync.service.config import SyncedFolder
+from dfs_core.sync.service.state import FolderState, Question
 from dfs_tui.sync.advice import is_left_behind, with_keys
 from dfs_tui.widgets import format as fmt
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client.sync_service.config import SyncedFolder
+from dfs_core.sync.service.config import SyncedFolder
 from dfs_core.util.format import tilde
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
@@ -18,7 +18,7 @@ from dfs_tui.widgets.answers import Answer
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog
 
 if TYPE_CHECKING:
-    from dfs_core.client.sync_service.add import CheckedFolder
+    from dfs_core.sync.service.add import CheckedFolder
     from dfs_tui.app.event_bridge import Bridge
 
 _LATER = 'To do that later, choose "Take along" in the menu of Sync ({view_folders}).'

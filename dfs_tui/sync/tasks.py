@@ -11,7 +11,9 @@ import msgspec
 
 from dfs_core.client import DfsError
 from dfs_core.client.exclusions.excludes import Excluded
-from dfs_core.client.sync_service.config import (
+from dfs_core.disk.whole_files import read_whole
+from dfs_core.paths import Route, default_node, default_route, operator_dir, own_node
+from dfs_core.sync.service.config import (
     NodeTarget,
     SyncedFolder,
     default_config_dir,
@@ -19,10 +21,8 @@ from dfs_core.client.sync_service.config import (
     find,
     load_folders,
 )
-from dfs_core.client.sync_service.state import current_state, with_answer
-from dfs_core.client.sync_service.status_text import new_name
-from dfs_core.disk.whole_files import read_whole
-from dfs_core.paths import Route, default_node, default_route, operator_dir, own_node
+from dfs_core.sync.service.state import current_state, with_answer
+from dfs_core.sync.service.status_text import new_name
 from dfs_core.util.format import shell_line, tilde
 from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.local_fs import expand_home, with_deadline
@@ -36,8 +36,8 @@ from dfs_tui.sync.state import FolderChoices, FolderWithState
 from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
-    from dfs_core.client.sync_service.add import CheckedFolder
-    from dfs_core.client.sync_service.conflicts import ConflictChoice
+    from dfs_core.sync.service.add import CheckedFolder
+    from dfs_core.sync.service.conflicts import ConflictChoice
     from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 READ_S, SERVICE_S = 5.0, 60.0
@@ -88,8 +88,8 @@ async def check_folder(choices: FolderChoices, target: Callable[[], NodeTarget])
     `target` returns how to reach the cluster, and may block. Raises SourceError if syncing is not possible or the
     cluster is unreachable.
     """
-    from dfs_core.client.sync_service.add import examine, new_synced_folder
-    from dfs_core.client.sync_service.connections import connect
+    from dfs_core.sync.service.add import examine, new_synced_folder
+    from dfs_core.sync.service.connections import connect
 
     path, key, excludes, limit_rate = choices
     try:
@@ -104,7 +104,7 @@ async def check_folder(choices: FolderChoices, target: Callable[[], NodeTarget])
 
 async def add(bridge: Bridge, found: CheckedFolder) -> None:
     """Add a folder to the list of synced folders, and make sure that the sync service is running."""
-    from dfs_core.client.sync_service.add import add as add_to_list
+    from dfs_core.sync.service.add import add as add_to_list
 
     folder = found.folder
     limit = [] if folder.limit_rate is None else ["--limit-rate", str(folder.limit_rate)]
@@ -117,7 +117,7 @@ async def add(bridge: Bridge, found: CheckedFolder) -> None:
 
 async def check_for_cluster(bridge: Bridge, folder: SyncedFolder, target: Callable[[], NodeTarget]) -> CheckedFolder:
     """Check how `folder` can continue with the cluster of `bridge`. `target` is as in `check_folder`."""
-    from dfs_core.client.sync_service.cluster_change import examine_for_cluster
+    from dfs_core.sync.service.cluster_change import examine_for_cluster
 
     reach = await _run_blocking(target)
     return await bridge.source.call(lambda client: examine_for_cluster(client, folder, reach))
@@ -125,7 +125,7 @@ async def check_for_cluster(bridge: Bridge, folder: SyncedFolder, target: Callab
 
 async def change_cluster(bridge: Bridge, folder: SyncedFolder) -> None:
     """Continue to sync a result of `check_for_cluster`."""
-    from dfs_core.client.sync_service import cluster_change
+    from dfs_core.sync.service import cluster_change
 
     with bridge.track_action(f"take {folder.path} along to this cluster", folder.path) as action:
         await _run_blocking(lambda: cluster_change.change_cluster(folder), SERVICE_S)
@@ -134,7 +134,7 @@ async def change_cluster(bridge: Bridge, folder: SyncedFolder) -> None:
 
 async def move(bridge: Bridge, folder: SyncedFolder, path: str) -> None:
     """Continue to sync `folder` at the absolute `path`, to which the user has moved its directory."""
-    from dfs_core.client.sync_service.move import move as move_in_list
+    from dfs_core.sync.service.move import move as move_in_list
 
     def save() -> None:
         with edit_folders() as known:
@@ -174,7 +174,7 @@ async def send_request(bridge: Bridge, one: FolderWithState, request: str) -> No
 
 async def follow(bridge: Bridge, one: FolderWithState) -> None:
     """Sync a folder with the new name of its folder in the cluster from now on."""
-    from dfs_core.client.sync_service import renamed_folder
+    from dfs_core.sync.service import renamed_folder
 
     folder, target = one.folder, new_name(one.state.questions)
     line = f"dfs-core folder resume {operands(folder.key, options=' --accept')}"
@@ -188,7 +188,7 @@ async def follow(bridge: Bridge, one: FolderWithState) -> None:
 
 async def remove(bridge: Bridge, one: FolderWithState) -> None:
     """Stop syncing a folder. Its files are kept on both sides."""
-    from dfs_core.client.sync_service.removals import await_removal
+    from dfs_core.sync.service.removals import await_removal
 
     with bridge.track_action(f"dfs-core folder remove {operands(one.folder.key)}", one.folder.path) as action:
         await _change(one, lambda _: [])
@@ -226,7 +226,7 @@ async def versions(copy: str) -> tuple[Version, Version]:
 
     Raises SourceError if reading them times out.
     """
-    from dfs_core.client.sync_service.conflicts import original_of
+    from dfs_core.sync.service.conflicts import original_of
 
     return await _run_blocking(lambda: (_version(original_of(Path(copy))), _version(Path(copy))))
 
@@ -245,7 +245,7 @@ async def resolve(bridge: Bridge, copy: str, kept: ConflictChoice) -> None:
     """Resolve a sync conflict. `copy` is the path of the conflict copy, and `kept` says which version to keep, or
     both.
     """
-    from dfs_core.client.sync_service.conflicts import resolve_conflict
+    from dfs_core.sync.service.conflicts import resolve_conflict
 
     with bridge.track_action(f"{CHOICES[kept]} {copy}", copy) as action:
         name = (await _run_blocking(lambda: resolve_conflict(Path(copy), kept))).name

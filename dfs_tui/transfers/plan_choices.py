@@ -15,7 +15,7 @@ from dfs_tui.widgets.path_completion import numbered
 
 if TYPE_CHECKING:
     from dfs_core.client import Found, KeyEntry
-    from dfs_core.client.folders.folder_uploader import Turn
+    from dfs_core.sync.folder_uploader import Turn
     from dfs_tui.transfers.state import UploadRequest
 
 

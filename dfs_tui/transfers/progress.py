@@ -57,8 +57,8 @@ from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, FileStored, Found, KeyEntry, Problem, Retrieved, Root, StoreSettled
-    from dfs_core.client.folders.folder_uploader import Turn
     from dfs_core.client.progress.jobs import RunningJob
+    from dfs_core.sync.folder_uploader import Turn
     from dfs_tui.transfers.own_job import OwnJob
     from dfs_tui.transfers.state import DownloadRequest, UploadRequest
     from dfs_tui.transfers.upload_plan import PlannedUpload
@@ -202,7 +202,7 @@ class UploadTracker:
                 return
 
     async def _attempt(self, client: Client) -> None:
-        from dfs_core.client.folders.store import store_chosen  # imported here for a faster start
+        from dfs_core.sync.store import store_chosen  # imported here for a faster start
 
         await self.settle(client)
         roots = await self.begin()

@@ -119,7 +119,7 @@ class Preview:
     @reconnecting
     async def run(self, client: Client) -> None:
         """Walk the roots, and compare their files with the cluster's keys."""
-        from dfs_core.client.folders.store import compared_files  # imported here for a faster start
+        from dfs_core.sync.store import compared_files  # imported here for a faster start
 
         roots = await self.begin()
         async for found, entry in compared_files(client, roots, self, self.excluded, self._count_link):

@@ -3,9 +3,10 @@
 import ast
 from pathlib import Path
 
-CLIENT = Path(__file__).parents[2] / "dfs_core/client"
-PACKAGES = ("folders", "local_files", "transfers", "units/git")
-MODULES = ("exclusions/excludes.py", "sync_service/conflicts.py", "tree.py")
+CORE = Path(__file__).parents[2] / "dfs_core"
+PACKAGES = ("sync", "client/local_files", "client/transfers", "client/units/git")
+SERVICE = CORE / "sync/service"  # only one of its modules works on the user's files
+MODULES = ("client/exclusions/excludes.py", "client/tree.py", "sync/service/conflicts.py")
 
 _OS = """access chmod chown getxattr lchown link listdir listxattr lstat makedirs mkdir open readlink remove
 removedirs removexattr rename renames replace rmdir scandir setxattr stat symlink truncate unlink utime walk
@@ -26,9 +27,9 @@ EXEMPT = (
     "upload_journal.py",
 )
 ALLOWED = {
-    ("folders/inotify.py", "folder.stat"),  # the root, which the user has named
-    ("local_files/file_metadata.py", "Path('/proc/self/status').open"),
-    ("transfers/download.py", "path.open"),  # a device that the user has named
+    ("sync/inotify.py", "folder.stat"),  # the root, which the user has named
+    ("client/local_files/file_metadata.py", "Path('/proc/self/status').open"),
+    ("client/transfers/download.py", "path.open"),  # a device that the user has named
 }
 
 
@@ -56,6 +57,7 @@ def _direct_calls(path: Path) -> set[str]:
 
 
 def test_no_module_of_folder_transfers_calls_the_disk_directly():
-    paths = [path for name in PACKAGES for path in (CLIENT / name).rglob("*.py") if path.name not in EXEMPT]
-    paths += [CLIENT / name for name in MODULES]
-    assert {(str(path.relative_to(CLIENT)), name) for path in paths for name in _direct_calls(path)} == ALLOWED
+    paths = [path for name in PACKAGES for path in (CORE / name).rglob("*.py") if path.name not in EXEMPT]
+    paths = [path for path in paths if path.parent != SERVICE]
+    paths += [CORE / name for name in MODULES]
+    assert {(str(path.relative_to(CORE)), name) for path in paths for name in _direct_calls(path)} == ALLOWED

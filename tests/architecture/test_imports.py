@@ -57,7 +57,7 @@ def test_crypto_loads_no_event_loop_tls_or_ui():
 
 def test_a_client_loads_no_node():
     assert loaded_by("dfs_core.client") & set(below("dfs_core")) == {"dfs_core", "dfs_core.client"}
-    assert not within(loaded_by("dfs_core.client.folders.store", "dfs_core.client.folders.retrieve"), NODE_PARTS)
+    assert not within(loaded_by("dfs_core.sync.store", "dfs_core.sync.retrieve"), NODE_PARTS)
 
 
 def test_a_local_cluster_loads_no_node():

@@ -4,16 +4,16 @@ import ast
 
 from .source_tree import sources_with
 
-PACKAGES = ("catalog/", "db/", "replication/", "server/", "store/", "client/folders/", "client/sync_service/")
+PACKAGES = ("catalog/", "db/", "replication/", "server/", "store/", "sync/")
 _PATH_METHODS = {"exists", "is_dir", "is_file", "is_symlink", "glob", "rglob"}
 _OS_FUNCTIONS = {"exists", "lexists", "isdir", "isfile", "islink"}
 _NOT_PATHS = {"presence", "disk", "entry"}  # `os.DirEntry` raises errors
 
 # In these places False is the right answer after an error: the next call fails, or the damaged file is replaced.
 ALLOWED = [
-    ("client/folders/state/sync_base.py", "bases.glob"),
-    ("client/sync_service/add.py", "os.path.lexists"),
-    ("client/sync_service/daemon.py", "self._config_dir.glob"),
+    ("sync/state/sync_base.py", "bases.glob"),
+    ("sync/service/add.py", "os.path.lexists"),
+    ("sync/service/daemon.py", "self._config_dir.glob"),
     ("db/page_checksums.py", "Path(apsw.__file__).parent.glob"),
     ("server/recovery/vault_sources.py", "os.path.isdir"),
     ("store/durable_io.py", "os.path.isdir"),

@@ -27,7 +27,7 @@ from random import Random
 from typing import NoReturn
 
 from dfs_core.cli.main import main
-from dfs_core.client import Client, Root, folders, store_roots
+from dfs_core.client import Client, Root, store_roots
 from tests.support.file_histories import FileHistory
 
 ROUNDS = 6
@@ -233,6 +233,7 @@ def _print_run(command: Callable[[], object]) -> None:
 
 def _main(place: str, data_dir: str, control: str, *seeds: str) -> None:
     os.environ.update(DFS_HOME=f"{place}/home", DFS_DATA_DIR=data_dir)
+    folders = import_module(store_roots.__module__.rpartition(".")[0])
     for module in pkgutil.walk_packages(folders.__path__, f"{folders.__name__}."):  # or each child would import them
         with contextlib.suppress(ImportError):  # one is for macOS
             import_module(module.name)

@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
 
-from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders, load_folders
-from dfs_core.client.sync_service.daemon import SyncDaemon
-from dfs_core.client.sync_service.state import FolderState, read_state, with_answer
+from dfs_core.sync.service.config import NodeTarget, SyncedFolder, edit_folders, load_folders
+from dfs_core.sync.service.daemon import SyncDaemon
+from dfs_core.sync.service.state import FolderState, read_state, with_answer
 from tests.support.virtual_time import advance_until, require_file_events
 from tests.world import World
 

@@ -7,9 +7,6 @@ import msgspec
 from dfs_core.cli.commands.autolock_status import AutolockNode, AutolockStatus
 from dfs_core.cli.commands.dismiss import SuggestionEntry
 from dfs_core.cli.commands.du_diff import Difference
-from dfs_core.client.folders.check import Mismatch
-from dfs_core.client.folders.sync_reports import SyncOutcome
-from dfs_core.client.sync_service.state import FolderState, Question
 from dfs_core.doctor.finding import Finding
 from dfs_core.doctor.mount_report import MountStatus
 from dfs_core.encoding.admin_messages import (
@@ -70,6 +67,9 @@ from dfs_core.model.shared_address import SharedAddress, SharedAuthority
 from dfs_core.model.space.space_account import CATEGORIES, SpaceAccount
 from dfs_core.problems.problem import Problem, Remedy
 from dfs_core.s3_import.minio_users import AccountOutcome
+from dfs_core.sync.check import Mismatch
+from dfs_core.sync.service.state import FolderState, Question
+from dfs_core.sync.sync_reports import SyncOutcome
 
 COMMON: dict[str, str] = {  # fields that have the same meaning in several objects
     "key": "the file's key",

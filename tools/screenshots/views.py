@@ -10,11 +10,11 @@ import sys
 from pathlib import Path
 
 from dfs_core.client import Client
-from dfs_core.client.sync_service.add import add as add_to_list
-from dfs_core.client.sync_service.add import examine, new_synced_folder
 from dfs_core.machine.node_record import RecordedNode, system_record_path, write_record
 from dfs_core.paths import default_node
 from dfs_core.problems.suggestion_kinds import NO_PAGE_CHECKSUMS, NO_SERVICE, SLOW_FSYNC, UNENCRYPTED_SWAP
+from dfs_core.sync.service.add import add as add_to_list
+from dfs_core.sync.service.add import examine, new_synced_folder
 from dfs_tui.cluster import connect
 from dfs_tui.cluster.source import SystemClock
 

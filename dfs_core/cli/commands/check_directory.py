@@ -16,8 +16,8 @@ from dfs_core.cli.run import PARTIAL, NodeSelector, exit_code_of_all, with_clien
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client import Client, FileUnusable, Found, InvalidInput, root_of
 from dfs_core.client.exclusions.excludes import Excluded
-from dfs_core.client.folders.check import Mismatch, check_folder
 from dfs_core.client.tree import Walked
+from dfs_core.sync.check import Mismatch, check_folder
 from dfs_core.util.format import counted, escaped, format_size
 
 

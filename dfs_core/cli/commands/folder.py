@@ -33,9 +33,11 @@ from dfs_core.cli.run import EXIT_CODES, OK, PARTIAL, NodeSelector, run_async, w
 from dfs_core.cli.terminal import confirmed, line_width, out, printable, say
 from dfs_core.client import Client, RememberedFolder
 from dfs_core.client.exclusions.excludes import Excluded
-from dfs_core.client.sync_service.add import CheckedFolder, examine, new_synced_folder
-from dfs_core.client.sync_service.add import add as add_to_list
-from dfs_core.client.sync_service.config import (
+from dfs_core.errors import InvalidInput
+from dfs_core.paths import default_node, node_data_dir, operator_dir, own_node
+from dfs_core.sync.service.add import CheckedFolder, examine, new_synced_folder
+from dfs_core.sync.service.add import add as add_to_list
+from dfs_core.sync.service.config import (
     WAKE_SIGNAL,
     NodeTarget,
     SyncedFolder,
@@ -46,12 +48,10 @@ from dfs_core.client.sync_service.config import (
     find,
     load_folders,
 )
-from dfs_core.client.sync_service.move import move as move_in_list
-from dfs_core.client.sync_service.removals import NOT_TOLD, await_removal
-from dfs_core.client.sync_service.state import Question, current_state, with_answer
-from dfs_core.client.sync_service.status_text import STOPPED, deletes_here, details, last_error, new_name, summary
-from dfs_core.errors import InvalidInput
-from dfs_core.paths import default_node, node_data_dir, operator_dir, own_node
+from dfs_core.sync.service.move import move as move_in_list
+from dfs_core.sync.service.removals import NOT_TOLD, await_removal
+from dfs_core.sync.service.state import Question, current_state, with_answer
+from dfs_core.sync.service.status_text import STOPPED, deletes_here, details, last_error, new_name, summary
 from dfs_core.util.format import format_wall, tilde
 
 _NEEDS_CONFIRMATION = EXIT_CODES["unconfirmed"]
@@ -328,7 +328,7 @@ def resume(names: tuple[str, ...], accept: bool, undo: bool, delete: bool, bring
 
 def _follow_if_renamed(name: str) -> bool:
     """Let the synced folder `name` follow the rename that it asks about. Returns False if it asks about none."""
-    from dfs_core.client.sync_service.renamed_folder import follow  # only this answer needs the sync's modules
+    from dfs_core.sync.service.renamed_folder import follow  # only this answer needs the sync's modules
 
     folders = load_folders()
     synced = folders[find(folders, name)]
@@ -428,7 +428,7 @@ def run() -> int:
 
     The background service runs this command. You can also start it from another service manager.
     """
-    from dfs_core.client.sync_service.daemon import SyncDaemon, log_to_stderr
+    from dfs_core.sync.service.daemon import SyncDaemon, log_to_stderr
     from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
     from dfs_core.util.service_manager import notify_ready
 

@@ -554,7 +554,7 @@ async def _write_files(
 
 async def _download_missing(client: Client, comparison: Comparison, target: Path, report: RetrieveReport) -> None:
     """Download the files that the running cluster lacks to `target`, and report which files were skipped."""
-    from dfs_core.client.folders.retrieve import LocalFiles, retrieve_entries
+    from dfs_core.sync.retrieve import LocalFiles, retrieve_entries
 
     with ProgressBar("reading", report.job):
         report.job.set_total(sum(entry.size for entry in comparison.missing), len(comparison.missing))

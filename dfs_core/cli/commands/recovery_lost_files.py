@@ -24,12 +24,12 @@ from dfs_core.client import Client, KeyEntry, Problem
 from dfs_core.client.connections.connection import repeated_requests
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key
-from dfs_core.client.folders.retrieve import LocalFiles, retrieve_entries
 from dfs_core.client.texts.missing_files import TAKEN_DIRECTORY, LostFilesWritten
 from dfs_core.client.transfers.download import Retrieved
 from dfs_core.client.tree import is_partial
 from dfs_core.errors import ConfigError, DfsError, FileThere
 from dfs_core.model.ids import ClusterId, to_nfc
+from dfs_core.sync.retrieve import LocalFiles, retrieve_entries
 from dfs_core.util.format import command_line, counted, format_size
 
 _NEEDS_CLUSTER = "--lost compares with the running cluster; without it, the command writes all files of the snapshot"

@@ -208,7 +208,7 @@ async def _restoring(client: Client, downloads: Sequence[Download]) -> AsyncIter
     if len(downloads) < 2 or downloads[0].output == STDOUT:
         yield
         return
-    from dfs_core.client.folders.record.begun_restores import restoring  # a single file starts faster without it
+    from dfs_core.sync.record.begun_restores import restoring  # a single file starts faster without it
 
     targets = [(_target_of(each), each.key.rstrip("/")) for each in downloads]
     async with restoring((await client.status()).cluster, targets):

@@ -507,8 +507,8 @@ def _nothing_removed_text(managed: Service, unit: str, *, system: bool) -> str:
 
 
 def _end_own_sync_service() -> None:
-    from dfs_core.client.sync_service.config import load_folders
     from dfs_core.local.folder_service import end
+    from dfs_core.sync.service.config import load_folders
 
     if load_folders():
         end()

@@ -58,8 +58,6 @@ from dfs_core.client import (
 )
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.exclusions.excludes import Excluded
-from dfs_core.client.folders.omissions import own_data_note
-from dfs_core.client.folders.store import files_to_store, store_chosen
 from dfs_core.client.progress.job_progress import job_name
 from dfs_core.client.progress.jobs import RunningJob, unread_text
 from dfs_core.client.texts.missing_space import SpaceForCopies
@@ -67,6 +65,8 @@ from dfs_core.client.tree import SpecialFile, Walked
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput, NotEnoughCopies
 from dfs_core.model.folder_move import copies_at
 from dfs_core.model.ids import check_key, slash_error
+from dfs_core.sync.omissions import own_data_note
+from dfs_core.sync.store import files_to_store, store_chosen
 from dfs_core.util.format import counted, escaped, format_size
 from dfs_core.util.malloc import use_one_heap
 

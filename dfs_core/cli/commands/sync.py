@@ -37,15 +37,15 @@ from dfs_core.client import Client, Problem, WatchedFolder
 from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.observe.observation import ComparisonSummary
-from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_jobs import job_of_sync
-from dfs_core.client.folders.sync_options import SyncOptions
-from dfs_core.client.folders.sync_reports import SyncOutcome
-from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.texts.change_preview_text import SYNC_ACTION_WORDS
 from dfs_core.errors import NoMajority, NotEnoughCopies, Unconfirmed
+from dfs_core.sync.comparison_policy import Direction, sync_policy
+from dfs_core.sync.observe.observation import ComparisonSummary
+from dfs_core.sync.sync import Synchroniser
+from dfs_core.sync.sync_jobs import job_of_sync
+from dfs_core.sync.sync_options import SyncOptions
+from dfs_core.sync.sync_reports import SyncOutcome
+from dfs_core.sync.watch import sync_continuously
 from dfs_core.util.format import counted, escaped, format_size
 from dfs_core.util.malloc import use_one_heap
 

@@ -1,4 +1,4 @@
-"""Keep one version number for each sync base that uses this node (`client/folders/record/sync_checkpoint.py`).
+"""Keep one version number for each sync base that uses this node (`sync/record/sync_checkpoint.py`).
 
 The numbers are stored in the node's own state, so that a rollback of its disk also rolls them back.
 """

@@ -5,10 +5,10 @@ import re
 import shutil
 from subprocess import CompletedProcess
 
-from dfs_core.client.sync_service.config import SyncedFolder, edit_folders
 from dfs_core.local import service, systemd
 from dfs_core.local.folder_service import folder_service
 from dfs_core.local.service_plan import FoldersPlan, ServicePlan
+from dfs_core.sync.service.config import SyncedFolder, edit_folders
 from tests.support.programs import require
 from tests.support.virtual_time import advance_until
 

@@ -1,8 +1,8 @@
 """Second rows, which follow a command of the remedy where the kind's first row removes the cause in another way."""
 
-from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.problems import advice
+from dfs_core.sync.service.connections import SharedClient
 from tests.cluster.problems import cluster_rows, follow_up_rows, health_rows, task_rows
 from tests.cluster.problems.cluster_setup import add_node, force_quorum, join_voters
 from tests.cluster.problems.machine_setup import succeed

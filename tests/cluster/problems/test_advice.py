@@ -27,8 +27,6 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.catalog.log import LogStore
-from dfs_core.client.sync_service.config import SyncedFolder
-from dfs_core.client.sync_service.state import FolderState
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.disk import mounts
 from dfs_core.disk.io_error_classification import translate_os_errors
@@ -58,6 +56,8 @@ from dfs_core.server.status import status_source
 from dfs_core.store.base import Usage
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.hold.deletion_hold import DeletionHoldStore
+from dfs_core.sync.service.config import SyncedFolder
+from dfs_core.sync.service.state import FolderState
 from dfs_tui.cluster import events
 from dfs_tui.cluster.empty_view_placeholders import lost
 from dfs_tui.widgets.cells import text_of
@@ -1011,14 +1011,14 @@ async def test_the_dashboard_explains_how_to_get_access(own_world):
 
 def with_synced_folder():
     folders = [SyncedFolder("1", "/srv/letters", "letters")]
-    return patch("dfs_core.client.sync_service.config.load_folders", return_value=folders)
+    return patch("dfs_core.sync.service.config.load_folders", return_value=folders)
 
 
 @contextmanager
 def with_outdated_sync_service():
     with (
         with_synced_folder(),
-        patch("dfs_core.client.sync_service.config.daemon_is_outdated", return_value=True),
+        patch("dfs_core.sync.service.config.daemon_is_outdated", return_value=True),
     ):
         yield
 
@@ -1028,7 +1028,7 @@ def with_failing_folder(**facts):
     state = FolderState("1", "trouble", **facts)
     with (
         with_synced_folder(),
-        patch("dfs_core.client.sync_service.state.current_state", return_value=state),
+        patch("dfs_core.sync.service.state.current_state", return_value=state),
     ):
         yield
 

@@ -11,7 +11,6 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
-from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.errors import InvalidInput, NotFound
@@ -25,6 +24,7 @@ from dfs_core.server.problems import alert_conditions, member_checks
 from dfs_core.server.problems.problem_list import ProblemList
 from dfs_core.server.records.record_store import RECORDS
 from dfs_core.store.node_state import NodeState
+from dfs_core.sync.service.connections import SharedClient
 from dfs_core.util.format import format_wall
 from dfs_core.util.rate_estimator import TimeLeft
 from tests.cluster.problems.health_rows import full_log_disk

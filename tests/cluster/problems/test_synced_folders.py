@@ -10,10 +10,6 @@ from msgspec.structs import replace
 
 from dfs_core.client import Client
 from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
-from dfs_core.client.folders.plan import missing_disks
-from dfs_core.client.sync_service import reporter, worker
-from dfs_core.client.sync_service.config import NodeTarget
-from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.disk.mounts import Mount
 from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.encoding.synced_folder_messages import ReportFolder, ReportFolderRemoved
@@ -22,6 +18,10 @@ from dfs_core.model import folder_records
 from dfs_core.problems.kinds import without_names
 from dfs_core.server.api import remembered_folders
 from dfs_core.server.creation.cluster_join import join
+from dfs_core.sync.plan import missing_disks
+from dfs_core.sync.service import reporter, worker
+from dfs_core.sync.service.config import NodeTarget
+from dfs_core.sync.service.connections import SharedClient
 from tests.cluster.problems.cluster_setup import start_again
 from tests.cluster.problems.table import listed_on, until_gone
 from tests.support.damaged_files import unlistable

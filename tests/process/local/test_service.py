@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from dfs_core import __version__
-from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, edit_folders
 from dfs_core.local.state import is_node_running
+from dfs_core.sync.service.config import SyncedFolder, daemon_pid, edit_folders
 from tests.support.cli import Cli
 from tests.support.programs import found
 from tests.support.systemd import install_systemd

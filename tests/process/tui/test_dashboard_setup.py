@@ -10,9 +10,9 @@ import psutil
 import pytest
 
 from dfs_core.client import Client
-from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, edit_folders
 from dfs_core.local import LocalCluster
 from dfs_core.local.state import LOCK_NAME
+from dfs_core.sync.service.config import SyncedFolder, daemon_pid, edit_folders
 from tests.released.archives import node_running
 from tests.support.cli import Cli, draw_base_port
 from tests.support.terminal import Terminal

@@ -6,12 +6,12 @@ The disks are real directories. A sync service and a gateway are only the report
 from collections.abc import Iterator
 from pathlib import Path
 
-from dfs_core.client.sync_service.connections import SharedClient
-from dfs_core.client.sync_service.pass_results import DIRECTORY_MISSING, SUCCESS, PassResult
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.errors import NoMajority
 from dfs_core.model.folder_records import WAITING as WAITING_RESULT
 from dfs_core.problems.node_kinds import GATEWAY_CERTIFICATE
+from dfs_core.sync.service.connections import SharedClient
+from dfs_core.sync.service.pass_results import DIRECTORY_MISSING, SUCCESS, PassResult
 from tests.soak.simulation.alert_cluster import AlertCluster
 from tests.soak.simulation.alert_oracle import DAY_S
 from tests.soak.simulation.alert_texts import (

@@ -4,9 +4,9 @@ import sys
 from pathlib import Path
 
 from dfs_core.client import Client, IfExists, Root, retrieve_folder, store_roots
-from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_options import SyncOptions
+from dfs_core.sync.comparison_policy import Direction, sync_policy
+from dfs_core.sync.sync import Synchroniser
+from dfs_core.sync.sync_options import SyncOptions
 from tests.unit.client.conftest import Watcher
 
 BATCH_FILES = 2  # so that a few new files take the path of many

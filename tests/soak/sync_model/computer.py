@@ -15,9 +15,9 @@ from unittest.mock import patch
 import msgspec
 from inotify_simple import Event, INotify, flags
 
-from dfs_core.client.sync_service.config import load_folders
-from dfs_core.client.sync_service.state import FolderState, read_state
 from dfs_core.disk import mounts
+from dfs_core.sync.service.config import load_folders
+from dfs_core.sync.service.state import FolderState, read_state
 from tests.soak.sync_model.loop import HOST
 from tests.support.sync_machines import Machine
 from tests.world import World

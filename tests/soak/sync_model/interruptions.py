@@ -24,11 +24,11 @@ from random import Random
 from unittest.mock import patch
 
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
-from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.observe import new_files
-from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.encoding.control_messages import KeyChanged
+from dfs_core.sync.comparison_policy import Direction, sync_policy
+from dfs_core.sync.observe import new_files
+from dfs_core.sync.sync import Synchroniser
+from dfs_core.sync.sync_options import SyncOptions
 from tests.soak.simulation.seeds import SeedResult
 from tests.soak.sync_model.__main__ import main
 from tests.soak.sync_model.commands import BATCH_FILES

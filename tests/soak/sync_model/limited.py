@@ -24,8 +24,8 @@ import msgspec
 
 from dfs_core.client import Client
 from dfs_core.client.connections.operator_connection import Operator
-from dfs_core.client.sync_service.config import NodeTarget
 from dfs_core.server.creation.cluster_join import join
+from dfs_core.sync.service.config import NodeTarget
 from dfs_core.transport.delta_stream import DeltaDecoder
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.link import Link

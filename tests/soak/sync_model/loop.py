@@ -17,7 +17,7 @@ from random import Random
 from typing import Any, Protocol
 from unittest.mock import patch
 
-from dfs_core.client.folders import sync
+from dfs_core.sync import sync
 
 
 class Host(Protocol):

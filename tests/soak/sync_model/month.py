@@ -26,12 +26,12 @@ from unittest.mock import patch
 from dfs_core.client import Client
 from dfs_core.client.api import upload_calls
 from dfs_core.client.connections import connection
-from dfs_core.client.folders import scheduler
-from dfs_core.client.folders.excluded_paths import MOVED_MARK
-from dfs_core.client.folders.observe import new_files
 from dfs_core.client.transfers import batch, delta_upload
 from dfs_core.encoding.control_messages import KeyChanged, KeyEntry
 from dfs_core.errors import KeyNotFound, NotFound, Unconfirmed
+from dfs_core.sync import scheduler
+from dfs_core.sync.excluded_paths import MOVED_MARK
+from dfs_core.sync.observe import new_files
 from dfs_core.transport.link import Link
 from tests.soak.sync_model import laws
 from tests.soak.sync_model.commands import BATCH_FILES, DOWNLOADS, TWO_WAY, UPLOADS, run_command

@@ -22,7 +22,7 @@ from random import Random
 from typing import NamedTuple
 from unittest.mock import patch
 
-from dfs_core.client.folders.observe import new_files
+from dfs_core.sync.observe import new_files
 from tests.soak.simulation.seeds import SeedResult
 from tests.soak.sync_model.__main__ import main
 from tests.soak.sync_model.commands import BATCH_FILES, DOWNLOADS, TWO_WAY, UPLOADS, run_command

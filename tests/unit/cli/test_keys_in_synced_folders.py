@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from dfs_core.client.sync_service.config import SyncedFolder, edit_folders
+from dfs_core.sync.service.config import SyncedFolder, edit_folders
 
 from .test_habits import Scene, run_line
 

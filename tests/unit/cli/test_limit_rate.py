@@ -8,11 +8,11 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import Client
-from dfs_core.client.sync_service.config import load_folders
 from dfs_core.client.transfers.rate_limit import limited_rate
 from dfs_core.limits import KIB, MIB
 from dfs_core.local import folder_service
 from dfs_core.server.creation.cluster_join import join
+from dfs_core.sync.service.config import load_folders
 from dfs_core.util.bandwidth import Bandwidth
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

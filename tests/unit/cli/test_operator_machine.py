@@ -14,9 +14,6 @@ from msgspec.structs import replace
 from dfs_core.cli.commands import mount
 from dfs_core.client import Client, NotAdmitted, PeerUnreachable
 from dfs_core.client.connections.operator_connection import IDENTITY_PATH, Operator
-from dfs_core.client.sync_service.config import NodeTarget, default_config_dir, load_folders
-from dfs_core.client.sync_service.connections import connect
-from dfs_core.client.sync_service.state import current_state
 from dfs_core.local import folder_service, state
 from dfs_core.local.mount_service import mount_service, plan_for
 from dfs_core.mount import mount_point
@@ -24,6 +21,9 @@ from dfs_core.paths import CLUSTER_NAME, local_root, operator_dir, record_own_no
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.creation.cluster_join import join
+from dfs_core.sync.service.config import NodeTarget, default_config_dir, load_folders
+from dfs_core.sync.service.connections import connect
+from dfs_core.sync.service.state import current_state
 from dfs_tui.__main__ import clusters_of, options_of
 from dfs_tui.cluster.connect import dial
 from dfs_tui.sync.tasks import node_target

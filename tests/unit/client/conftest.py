@@ -11,11 +11,11 @@ import pytest_asyncio
 
 from dfs_core.client import Client, IfExists, Root, retrieve_folder, store_roots
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.folders.plan import ignore_file_saves
-from dfs_core.client.folders.store import recording_directories
 from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR, Walked, needs_entry, walk
 from dfs_core.encoding.control_messages import FileFollows, SmallFile
 from dfs_core.model.history.file_version import stored_mode
+from dfs_core.sync.plan import ignore_file_saves
+from dfs_core.sync.store import recording_directories
 from dfs_core.transport.fd_passing import PassedFiles
 from tests.world import own_world, world, world_of_file
 

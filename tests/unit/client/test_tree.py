@@ -17,7 +17,6 @@ from hypothesis import strategies as st
 
 from dfs_core.client import Found, IfExists, Problem, Root, path_below, retrieve_folder, root_of, store_roots, walk
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, is_folder_key, key_part, typed_key
-from dfs_core.client.folders.state.stat_cache import StatCache
 from dfs_core.client.local_files.found_files import mtime_of
 from dfs_core.client.local_files.partial_files import partial_name
 from dfs_core.client.tree import STAT_CACHE_NAME, Walked
@@ -28,6 +27,7 @@ from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.local.state import ClusterRecord, save
 from dfs_core.model.ids import ClusterId, NodeId, check_key
 from dfs_core.store.data_dir import DataDir
+from dfs_core.sync.state.stat_cache import StatCache
 from tests.support import isolation
 
 from .conftest import Watcher

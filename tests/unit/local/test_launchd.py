@@ -12,11 +12,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from dfs_core.client.sync_service import config, state
 from dfs_core.local import disk_checks, launchd_permissions
 from dfs_core.local.launchd import LaunchdJob
 from dfs_core.local.service_plan import FoldersPlan, ServicePlan
 from dfs_core.problems import macos_privacy
+from dfs_core.sync.service import config, state
 from tests.support.sync_machines import Machine
 from tests.world import own_world
 

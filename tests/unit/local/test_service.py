@@ -14,13 +14,13 @@ from click.testing import CliRunner
 
 from dfs_core.cli.main import dfs_core_command
 from dfs_core.cli.run import EXIT_CODES
-from dfs_core.client.sync_service.config import daemon_is_outdated, daemon_lock
 from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
 from dfs_core.local import folder_service, launchd
 from dfs_core.local.running_services import running_services
 from dfs_core.local.service import FINAL_CODES, MADE_BY, FoldersPlan, ServicePlan, program, service
 from dfs_core.local.service_plan import MountPlan
 from dfs_core.local.system_account import chown_command, prepare_directory
+from dfs_core.sync.service.config import daemon_is_outdated, daemon_lock
 
 
 @pytest.fixture

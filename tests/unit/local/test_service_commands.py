@@ -16,9 +16,6 @@ from dfs_core.cli.commands import service as service_commands
 from dfs_core.cli.commands.node import how_to_start
 from dfs_core.cli.main import dfs_core_command, main
 from dfs_core.cli.new_node import place_for_node
-from dfs_core.client.sync_service.add import examine, new_synced_folder
-from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders
-from dfs_core.client.sync_service.connections import connect
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.local import begun_setup, machine_state
 from dfs_core.local.data_disk import mount_point_of, mount_unit
@@ -36,6 +33,9 @@ from dfs_core.problems.text_parsers import GIVEN_UP, WAS_REMOVED
 from dfs_core.server.creation.cluster_init import init
 from dfs_core.server.recovery.restore import RestoreResult, SnapshotSummary
 from dfs_core.store.data_dir import DataDir
+from dfs_core.sync.service.add import examine, new_synced_folder
+from dfs_core.sync.service.config import NodeTarget, SyncedFolder, edit_folders
+from dfs_core.sync.service.connections import connect
 from dfs_tui.own_node.commands import default_service_command
 
 

@@ -17,11 +17,11 @@ from unittest import mock
 from unittest.mock import AsyncMock
 
 from dfs_core.client import KeyDetail, MissingFile, MissingFilesFound
-from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.problems import wordings
 from dfs_core.problems.cluster_kinds import GC_PAUSED, UNREACHABLE
 from dfs_core.problems.follow_up_kinds import LOST_CHANGES
 from dfs_core.problems.health_kinds import FEW_COPIES
+from dfs_core.sync.sync_reports import SyncOutcome
 from dfs_tui.app import cluster_switcher as clusters_module
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Level, LocalNode, NewNode, ProcessState

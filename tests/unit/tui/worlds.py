@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from dfs_core.client import DfsError
-from dfs_core.client.folders.folder_uploader import no_turn
 from dfs_core.client.progress.jobs import RunningJob
+from dfs_core.sync.folder_uploader import no_turn
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import LocalNode, ProcessState

@@ -5,7 +5,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
-from dfs_core.client.sync_service.config import daemon_pid
+from dfs_core.sync.service.config import daemon_pid
 from tests.soak.thrash.long.documents import digests_in, new_name, work_in
 from tests.soak.thrash.long.ledger import REMOVED, Ledger, Record
 from tests.soak.thrash.long.machine import Machine

@@ -8,13 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.client import BucketScope, InvalidInput
-from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.encoding.admin_messages import CreateAccess
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.model.s3.access_rules import KeyStatement, expiry
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import ACL, LIFECYCLE, POLICY
+from dfs_core.sync.service.connections import SharedClient
 from tests.unit.cli.command import Typed, printed_commands
 from tests.unit.gateway.conftest import policy
 

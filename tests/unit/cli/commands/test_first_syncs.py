@@ -8,8 +8,8 @@ import shutil
 
 import pytest
 
-from dfs_core.client.sync_service.config import load_folders
 from dfs_core.local import folder_service
+from dfs_core.sync.service.config import load_folders
 from tests.unit.cli.command import session
 from tests.unit.client.conftest import fill, on_disk, write
 

@@ -9,17 +9,17 @@ from random import Random
 import pytest
 
 from dfs_core.client import FileVersion, MemberChange, NotEnoughCopies, PeerUnreachable, Refused
-from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.encoding.control_messages import CopyKey
 from dfs_core.encoding.folder_move_messages import CopyKeys, EndFolderMove
 from dfs_core.limits import MIB
 from dfs_core.model.ids import FOLDER_PART
+from dfs_core.sync.comparison_policy import Direction
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import KeysListed
 from tests.support.virtual_time import advance_until
 from tests.unit.cli.moments import now
 from tests.unit.client.conftest import write
-from tests.unit.client.folders.test_folder_sync import synchronise_key
+from tests.unit.sync.test_folder_sync import synchronise_key
 from tests.unit.tui.worlds import HandClock, RealSource, notes
 from tests.world import CHUNK
 

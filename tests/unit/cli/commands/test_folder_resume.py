@@ -2,9 +2,9 @@
 
 import pytest
 
-from dfs_core.client.sync_service.config import SyncedFolder, default_config_dir, edit_folders
-from dfs_core.client.sync_service.state import FolderState, Question, write_state
 from dfs_core.local import folder_service
+from dfs_core.sync.service.config import SyncedFolder, default_config_dir, edit_folders
+from dfs_core.sync.service.state import FolderState, Question, write_state
 
 
 @pytest.mark.parametrize(

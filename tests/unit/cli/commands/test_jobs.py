@@ -9,13 +9,13 @@ import pytest_asyncio
 
 from dfs_core.cli.commands.sync import SyncReport
 from dfs_core.client import Client, TransferReported
-from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_options import SyncOptions
-from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.progress.jobs import RunningJob
 from dfs_core.encoding.control_messages import StoreFiles
 from dfs_core.encoding.job_messages import JobReported
+from dfs_core.sync.comparison_policy import Direction, sync_policy
+from dfs_core.sync.sync import Synchroniser
+from dfs_core.sync.sync_options import SyncOptions
+from dfs_core.sync.watch import sync_continuously
 from tests.support.damaged_files import unlistable
 from tests.support.virtual_time import advance, advance_until
 

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.exclusions.gitignore_pattern import Pattern
 from dfs_core.client.filename_key_mapping import FOLDER_PART
-from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.tree import Problem, Root, Walked, walk
+from dfs_core.sync.tree_diff import IgnoredKeys
 from tests.support.programs import found
 from tests.unit.client.conftest import fill, write
 

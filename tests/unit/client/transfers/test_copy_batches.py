@@ -20,14 +20,14 @@ from dfs_core.client import (
     repeated_requests,
 )
 from dfs_core.client.filename_key_mapping import FOLDER_PART
-from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.encoding.control_messages import CopyKey, GetHistory
 from dfs_core.encoding.folder_move_messages import CopyKeys, KeysCopied
 from dfs_core.server.log_replica import LogReplica
+from dfs_core.sync.comparison_policy import Direction
 from tests.support.moved_files import folders_of, start_moves, store_numbered
 from tests.support.virtual_time import advance_until, settle
 from tests.unit.cli.moments import now
-from tests.unit.client.folders.test_folder_sync import synchronise_key
+from tests.unit.sync.test_folder_sync import synchronise_key
 
 
 def sent_alone(world):

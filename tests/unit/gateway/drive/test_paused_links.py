@@ -12,10 +12,10 @@ import pytest_asyncio
 from dfs_core.catalog import link_rule
 from dfs_core.client import Client, KeyNotFound
 from dfs_core.client.filename_key_mapping import folder_key
-from dfs_core.client.folders.plan import replaced_paths
 from dfs_core.encoding.commands import Tick
 from dfs_core.gateway.drive.link_visits import ENDED
 from dfs_core.model.s3.s3_versioning import CREATED, STATUS
+from dfs_core.sync.plan import replaced_paths
 from tests.support.drive import Visitor, new_link, opened
 from tests.support.virtual_time import advance, advance_until
 

@@ -10,12 +10,12 @@ import pytest
 
 from dfs_core.client import Client
 from dfs_core.client.api.link_pauses import reporting_paused_links
-from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.encoding.control_messages import RemoveKeys
 from dfs_core.encoding.link_messages import ListPausedLinks
 from dfs_core.problems.kinds import without_names
+from dfs_core.sync.comparison_policy import Direction, sync_policy
+from dfs_core.sync.sync import Synchroniser
+from dfs_core.sync.sync_options import SyncOptions
 from tests.cluster.problems.table import listed_on
 from tests.cluster.problems.test_synced_folders import as_operator
 from tests.support.virtual_time import advance

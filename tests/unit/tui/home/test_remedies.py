@@ -9,13 +9,13 @@ from unittest.mock import AsyncMock
 import pytest
 
 from dfs_core.client import Client
-from dfs_core.client.sync_service.connections import SharedClient
 from dfs_core.disk import mounts
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.problems.cluster_kinds import AWAY_TOO_LONG, UNREACHABLE
 from dfs_core.problems.kinds import KINDS
 from dfs_core.problems.problem import SUGGESTION, Remedy
 from dfs_core.problems.suggestion_kinds import SHARED_MACHINE
+from dfs_core.sync.service.connections import SharedClient
 from dfs_core.util.format import short_id
 from dfs_tui.app.terminal_commands import TerminalCommands
 from dfs_tui.cluster.core_command import Outcome

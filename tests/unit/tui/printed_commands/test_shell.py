@@ -18,10 +18,10 @@ from msgspec.structs import replace
 
 from dfs_core.client import Freeable
 from dfs_core.client.operations.lost_files import LostFiles
-from dfs_core.client.sync_service.config import load_folders
-from dfs_core.client.sync_service.state import FolderState
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 from dfs_core.local import folder_service
+from dfs_core.sync.service.config import load_folders
+from dfs_core.sync.service.state import FolderState
 from dfs_core.util.format import shell_word
 from dfs_tui.app.clipboard import items_of
 from dfs_tui.app.config import default_settings_text

@@ -21,7 +21,7 @@ from pathlib import Path
 from random import Random
 from unittest import mock
 
-from dfs_core.client.sync_service import state as sync_state
+from dfs_core.sync.service import state as sync_state
 from dfs_tui.app import dashboard
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.source import SystemClock

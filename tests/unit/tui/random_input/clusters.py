@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 
 from PIL import Image
 
-from dfs_core.client.sync_service.config import SyncedFolder, default_config_dir, edit_folders
-from dfs_core.client.sync_service.state import FolderState, Question, write_state
+from dfs_core.sync.service.config import SyncedFolder, default_config_dir, edit_folders
+from dfs_core.sync.service.state import FolderState, Question, write_state
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.source import SourceError
 from tests.unit.tui.app_driver import make_tree

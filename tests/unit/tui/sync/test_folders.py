@@ -6,9 +6,11 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client import Client, DfsError
-from dfs_core.client.folders.disk_reserve import room_for
-from dfs_core.client.sync_service import state as state_module
-from dfs_core.client.sync_service.config import (
+from dfs_core.local import folder_service
+from dfs_core.problems.cluster_kinds import FOLDER_WAITING
+from dfs_core.sync.disk_reserve import room_for
+from dfs_core.sync.service import state as state_module
+from dfs_core.sync.service.config import (
     NodeTarget,
     SyncedFolder,
     default_config_dir,
@@ -16,10 +18,8 @@ from dfs_core.client.sync_service.config import (
     load_folders,
     now_ms,
 )
-from dfs_core.client.sync_service.reporter import host_name
-from dfs_core.client.sync_service.state import FolderState, PendingFile, Question, write_state
-from dfs_core.local import folder_service
-from dfs_core.problems.cluster_kinds import FOLDER_WAITING
+from dfs_core.sync.service.reporter import host_name
+from dfs_core.sync.service.state import FolderState, PendingFile, Question, write_state
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import SourceError, SystemClock

@@ -12,9 +12,9 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.client import Client, IfExists
-from dfs_core.client.folders import retrieve
 from dfs_core.encoding.control_messages import RetrieveFile, SettleStore, StoreFiles
 from dfs_core.encoding.job_messages import Job
+from dfs_core.sync import retrieve
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import JobReported
 from dfs_tui.cluster.live_source import LiveSource

@@ -10,7 +10,7 @@ import pytest
 from dfs_core.client.routine_notes import Routine
 from tests.soak.sync_model.commands import run_command
 from tests.unit.client.conftest import fill, on_disk
-from tests.unit.client.folders.test_change_detection import check
+from tests.unit.sync.test_change_detection import check
 
 pytestmark = pytest.mark.needs("git")
 

@@ -14,15 +14,15 @@ import pytest
 
 from dfs_core.client import IfExists, Root, store_roots
 from dfs_core.client.exclusions.excludes import Excluded
-from dfs_core.client.folders.check import check_folder
-from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.client.local_files.sqlite_files import JOURNAL_MAGIC
-from dfs_core.client.sync_service.conflicts import resolve_conflict
-from dfs_core.client.sync_service.status_text import database_advice
-from dfs_core.client.sync_service.worker import existing_conflict_copies
 from dfs_core.errors import FileUnusable, Unconfirmed
+from dfs_core.sync.check import check_folder
+from dfs_core.sync.comparison_policy import Direction, sync_policy
+from dfs_core.sync.service.conflicts import resolve_conflict
+from dfs_core.sync.service.status_text import database_advice
+from dfs_core.sync.service.worker import existing_conflict_copies
+from dfs_core.sync.sync import Synchroniser
+from dfs_core.sync.sync_options import SyncOptions
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance_until
 from tests.unit.client.conftest import Watcher, fill, on_disk, retrieve_all, store_all, store_singly, write

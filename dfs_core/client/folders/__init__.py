@@ -1,1 +1,0 @@
-"""Operations on whole directory trees: upload, download, comparison and sync."""

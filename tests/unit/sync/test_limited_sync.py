@@ -1,0 +1,122 @@
+"""A limit to folders never makes a sync take a file for deleted.
+
+`tests/soak/sync_model/limited.py` tries ordinary days.
+"""
+
+import pytest
+import pytest_asyncio
+
+from dfs_core.errors import InvalidInput, NotAllowed
+from dfs_core.sync.service.add import examine
+from dfs_core.sync.service.config import NodeTarget, SyncedFolder
+from dfs_core.sync.service.status_text import summary
+from tests.support.sync_machines import Machine
+from tests.support.virtual_time import advance, advance_until
+from tests.unit.client.conftest import on_disk, write
+from tests.unit.sync.service.test_renamed_folder import (
+    NEW,
+    OLD,
+    by_command,
+    by_copy_and_deletion,
+    file_by_file,
+    follow,
+    is_same,
+    stored,
+    synced,
+    waits,
+)
+
+from .test_folder_sync import BOTH, synchronise_key
+from .test_given_up_files import content, remove_and_give_up
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def laptop(world):
+    return await world.operator(world.folder.replace(" ", ""), limited_to=[world.key("k"), world.key(OLD)])
+
+
+@pytest.fixture
+def reach(world, laptop):
+    return NodeTarget(operator_dir=str(world.place / world.folder.replace(" ", "")))
+
+
+@pytest.fixture
+def machine(world, tmp_path):
+    return Machine(world, tmp_path / "list")
+
+
+async def test_a_folder_that_was_synced_before_the_limit_keeps_its_other_files(world, laptop, folder):
+    write(folder / "old/own", "own")
+    write(folder / "other/foreign", "foreign")
+    await synchronise_key(world.client, folder, BOTH, world.key("work"), delete=True)
+    with pytest.raises(NotAllowed, match="limited to"):
+        await synchronise_key(laptop, folder, BOTH, world.key("work"), delete=True)
+    assert len(on_disk(folder)) == len(await stored(world, "work")) == 2
+
+
+@pytest.mark.parametrize(("rename", "count"), [(by_command, 1), (file_by_file, 4)])
+async def test_a_folder_that_is_renamed_waits_until_it_may_follow(world, machine, reach, folder, rename, count):
+    files = await synced(machine, folder, [str(number) for number in range(count)], reach=reach)
+    async with machine.running(is_same):
+        await rename(world, None)
+        await advance_until(machine.state, waits)
+        assert on_disk(folder) == files and "moved out of your folders" in machine.state().questions[0].text
+        with pytest.raises(InvalidInput, match="ask the cluster's owner"):
+            await follow(machine)
+
+        await world.client.add_operator_folders(world.folder.replace(" ", ""), world.key(NEW))
+        if count == 1:  # the user need not wait until the question has the new name
+            await advance_until(machine.state, lambda state: world.key(NEW) in summary(state), pause_s=10)
+        await follow(machine)
+        await advance_until(machine.state, is_same)
+    assert on_disk(folder) == await stored(world, NEW) == files and not await stored(world, OLD)
+
+
+async def test_a_folder_that_an_s3_client_renames_file_by_file_asks_too(world, machine, reach, folder):
+    files = await synced(machine, folder, ["a", "b", "c"], reach=reach)
+    async with machine.running(is_same):
+        await by_copy_and_deletion(world, None)
+        await advance_until(machine.state, waits)
+    assert on_disk(folder) == files
+
+
+async def test_a_folder_that_does_not_exist_yet_is_added_without_a_question(world, laptop, folder, tmp_path):
+    write(folder / "homework")
+    request = SyncedFolder("", str(folder), world.key("k"))
+    assert not (await examine(laptop, request, tmp_path / "list")).warning
+
+
+async def test_a_file_that_is_taken_out_does_not_come_back(world, laptop, folder):
+    """The sync looks up its last uploads in the history, where the operator may no longer read them."""
+    write(folder / "stays", "stays")
+    await synchronise_key(laptop, folder, BOTH, world.key("k"), delete=True)
+    write(folder / "leaves", "leaves")
+    with pytest.MonkeyPatch.context() as patch:  # as if it had used another node
+        patch.setattr(laptop, "sync_checkpoint", lambda *_, **__: advance(0))
+        await synchronise_key(laptop, folder, BOTH, world.key("k"), delete=True)
+    await world.client.move(world.key("k/leaves"), world.key("private/taken"))
+    await synchronise_key(laptop, folder, BOTH, world.key("k"), delete=True)
+    assert on_disk(folder) == await stored(world, "k") == {"stays": b"stays"}
+
+
+async def test_the_last_copy_of_a_given_up_file_stays(world, laptop, folder):
+    for name in ("lost", "stays"):
+        write(folder / name, content(world, name))
+    await synchronise_key(laptop, folder, BOTH, world.key("k"), delete=True)
+    await remove_and_give_up(world, "lost", (await laptop.stat(world.key("k/lost"))).entry.version)
+    await synchronise_key(laptop, folder, BOTH, world.key("k"), delete=True)
+    assert on_disk(folder)["lost"] == content(world, "lost")
+
+
+async def test_a_confirmed_deletion_needs_no_note_and_other_machines_then_ask(world, machine, reach, folder, tmp_path):
+    desk = Machine(world, tmp_path / "list of desk")
+    files = await synced(machine, folder, [str(number) for number in range(30)], reach=reach)
+    await synced(desk, tmp_path / "desk", [])
+    for name in files:
+        (folder / name).unlink()
+    async with machine.running(waits):
+        machine.wish("remove")
+        await advance_until(machine.state, is_same)
+    assert not await stored(world, OLD)
+    async with desk.running(waits):
+        assert on_disk(tmp_path / "desk") == files
