@@ -28,7 +28,7 @@ def test_the_upgrade_step_finds_the_files_of_the_practice_cluster_and_queued_one
         with (old.home / "client/queue/lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)  # nothing is sent before the end of the block
             assert old.run("put", tmp_path / "queued", "--queue").returncode == 17
-            (step,) = manual.blocks_under("upgrading.md", "An operator that has a practice cluster")
+            (step,) = manual.blocks_under("reference/older-upgrades.md", "An operator that has a practice cluster")
             done = manual.run("\n".join(step), shell, tmp_path / "work")
         assert done.returncode == 0, done.stderr
         assert done.stdout.splitlines()[-2:] == ["edited", "only hère"] and "same" not in done.stdout

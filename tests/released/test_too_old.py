@@ -54,7 +54,7 @@ async def connect(folder):
         pass
 
 
-@pytest.mark.parametrize("release", ["0.1.0", "0.15.0"])  # the two wordings of their goodbye
+@pytest.mark.parametrize("release", ["0.1.0", "0.17.0"])  # the oldest and the newest wording of their goodbye
 def test_an_old_cluster_is_not_taken_for_lost_and_its_vault_serves_a_restore(tmp_path, release):
     old, new = cli_of(tmp_path, release), Cli(tmp_path)
     full, vault, restored, sheet = (tmp_path / name for name in ("full", "vault", "restored", "sheet.txt"))

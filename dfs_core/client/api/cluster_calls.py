@@ -72,8 +72,7 @@ class ClusterCalls(RequestSender):
 
         With `addresses=False` the invitation is shorter, but works only on the same local network. For an operator,
         `can` sets the permissions: "read", "store" (the default: add versions, but not delete old ones) or "manage".
-        `folders` limits an operator with "read" or "store" to these folders. That raises Refused until all nodes are
-        upgraded.
+        `folders` limits an operator with "read" or "store" to these folders.
         """
         from dfs_core.model.members.member import invited_permission  # it would slow down every command's start
 
