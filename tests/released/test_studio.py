@@ -118,6 +118,7 @@ def test_the_killed_node_has_its_files_history_and_settings(cli, client):
     assert_has_files_and_history(client)
     assert {each.name: each.value for each in client.settings().settings}.items() >= SETTINGS.items()
     assert client.dismissed_suggestions() == [DISMISSED]
+    assert [each.author for each in client.history(REMOVED)] == ["", "desk"], "that release recorded only the node"
     config = NodeConfig.load(cli.home / "desk")
     assert (config.drive_url, config.drive_thumbnails, config.s3_stale_reads) == (f"https://{HOST}", "off", "on")
 

@@ -1,7 +1,6 @@
 """`put -r` and `store_roots` do and report the same as in the last release, on generated histories."""
 
 import asyncio
-import re
 
 import pytest
 
@@ -12,7 +11,6 @@ from .program import LAST_RELEASE, ROOT, run
 from .program import program as released
 
 SEEDS = ("2", "4")
-NEW_REPORTS = re.compile(r'; \d+ files? replaced|, "replaced": \w+')  # the last release does not count replacements
 
 
 @pytest.mark.needs("history")
@@ -26,6 +24,6 @@ def test_uploads_of_directories_are_those_of_the_release(tmp_path):
         )
     finally:
         asyncio.run(cluster.down())
-    assert NEW_REPORTS.sub("", now).splitlines() == before.splitlines()
+    assert now.splitlines() == before.splitlines()
     for expected in ("out: stored ", "out: unchanged ", "out: key ", "exit code 130", "exit code -9"):
         assert expected in now, "choose seeds that cover this"

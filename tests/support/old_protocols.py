@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from dfs_core.transport.hello import Hello
 
-TOO_OLD = (1, 18)  # as 0.15.0
+TOO_OLD = (1, 19)  # as 0.17.0
 
 
 def announce_protocols(monkeypatch):

@@ -10,12 +10,11 @@ from msgspec.structs import replace
 
 from dfs_core.client import Client, FileVersion, NotAllowed, SmallFile, transfer_folder
 from dfs_core.client.connections.acting_key import act_for
-from dfs_core.model.copies.layout import BASE_LEVEL, LEVEL_AUTHORS
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.server.log_replica import LogReplica
 from tests.support.drive import new_link, opened, visiting
 from tests.support.lost_cluster import LostCluster
-from tests.support.virtual_time import advance, advance_until
+from tests.support.virtual_time import advance
 from tests.unit.gateway.s3.test_stale_reads import gateway
 from tests.world import CHUNK
 
@@ -200,26 +199,6 @@ async def test_the_command_line_shows_a_name_that_has_outlasted_its_key_or_machi
     assert (deleted["author"], deleted["deleted_by"], deleted["last"]) == ("anna", removal["stored_by"], version)
     assert version["author"] == "laptop"
     assert [*map(json.loads, (await world.run("history", "--json"))[1].splitlines())] == [removal, version]
-
-
-async def test_versions_name_the_node_until_all_nodes_are_upgraded(own_world, monkeypatch):
-    world = own_world
-    with monkeypatch.context() as older_release:
-        await world.found_at_level(BASE_LEVEL, older_release)
-        await world.client.rename_node(str(world.node.node_id), "desk")
-        await world.client.create_access("anna", all_buckets=True)
-        laptop = await world.operator("laptop")
-        await laptop.store("file", b"x")
-        await laptop.move("file", "other")
-        await laptop.remove("other")
-    await world.client.store("wakes the leader", b"")
-    await advance_until(world.node.full.catalog.level, lambda level: level >= LEVEL_AUTHORS)
-    await laptop.store("file", b"x")
-    act_for("anna")
-    await world.client.remove("file")
-
-    assert await authors(world.client, "file") == ["desk", "", "laptop", "anna"]
-    assert await authors(world.client, "other") == ["desk", ""]
 
 
 async def test_authors_survive_a_restore_from_a_vault(tmp_path):

@@ -172,7 +172,7 @@ async def assert_clients_go_on(
     home: Home, device: Device, page: FilePage, directory: Path, failure: Callable[[], object]
 ) -> None:
     link = device.dfs("share family/letter.txt --drive")
-    presigned = device.dfs(f"share family/letter.txt {'' if home.outdated else '--s3'}")  # the default of 0.17.0
+    presigned = device.dfs("share family/letter.txt --s3")
     async with AsyncExitStack() as activities:
         await activities.enter_async_context(device.backup())
         await activities.enter_async_context(device.visits(presigned))

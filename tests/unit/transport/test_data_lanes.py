@@ -76,16 +76,6 @@ async def test_a_lane_uses_the_codec_of_its_link(codec, monkeypatch):
         assert (data, link.lanes_sent_bytes, link.lanes_received_bytes) == (content(100), SIZE, 100)
 
 
-async def test_there_are_no_lanes_with_a_peer_that_ignores_the_codec_of_the_link(monkeypatch):
-    monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 19)
-    async with meshed(ANN, BEN) as (ann, ben):
-        link = await only_link(ann, ben)
-        await store(ann, ben.id)
-        assert link.lanes_sent_bytes == 0
-        with pytest.raises(NotAllowed, match="same release"):
-            await link.call(AskLane(), timeout_s=60)
-
-
 async def test_closing_the_pool_closes_a_lane_that_is_being_opened():
     ours, silent = socket.socketpair()
 

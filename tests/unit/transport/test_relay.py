@@ -73,7 +73,7 @@ async def test_a_direct_link_replaces_the_relay():
 
 
 async def test_a_node_that_is_too_old_is_recognized_through_a_relay(monkeypatch):
-    announce_protocols(monkeypatch).update({BEN.node_id: TOO_OLD, CAT.node_id: (1, 19)})  # 0.17.0 connects to both
+    announce_protocols(monkeypatch).update({BEN.node_id: TOO_OLD, CAT.node_id: (19, 20)})  # 0.18.0 connects to both
     async with apart() as (ann, ben, _):
         await advance_until(lambda: ann.mesh.too_old() == [ben.id] and ben.mesh.too_new() == [ann.id])
         for why in (ann.mesh.why_down(ben.id), ben.mesh.why_down(ann.id)):

@@ -60,7 +60,7 @@ async def test_each_lost_file_gets_its_newest_intact_version_or_is_removed(world
     assert code == 0, output
     assert "5 files (3 in docs/, 1 in photos/, 1 elsewhere)" in output
     assert "docs/edited, docs/only, docs/renamed, photos/a, top." in output
-    assert "First sync every computer" in output and "0.16.0" in output
+    assert "First sync every computer" in output
     assert "3 files removed, 2 set back to an earlier version; 7 lost versions deleted" in output
     earlier = {"docs/edited": content("docs/edited"), "docs/renamed": content("docs/old name")}
     assert await files_of(world) == earlier | {"intact": content("intact"), "replaced": b"new"}

@@ -202,11 +202,9 @@ async def test_a_step_proposes_a_limited_number_of_versions_and_again_if_there_w
     assert [await expiring.expire() for _ in range(4)] == [3, 3, 2, 0]
 
 
-@pytest.mark.parametrize(
-    ("level", "sizes"), [(LEVEL_LONG_HISTORIES - 1, [64, 1, 64, 64, 13]), (LEVEL_LONG_HISTORIES, [100, 1, 100, 5])]
-)
-async def test_a_key_with_many_versions_is_finished_in_consecutive_steps(expiring, monkeypatch, level, sizes):
-    assert not expiring.log.apply(RaiseLevel(os.urandom(16), level, expiring.files.catalog.layout().revision)).reason
+async def test_a_key_with_many_versions_is_finished_in_consecutive_steps(expiring, monkeypatch):
+    revision = expiring.files.catalog.layout().revision
+    assert not expiring.log.apply(RaiseLevel(os.urandom(16), LEVEL_LONG_HISTORIES, revision)).reason
     monkeypatch.setattr(deletion_costs, "ENTRY_COST_MAX", 100)
     expiring.store("busy", 207)
     expiring.store("other", 3)
@@ -216,8 +214,8 @@ async def test_a_key_with_many_versions_is_finished_in_consecutive_steps(expirin
     assert (len(expiring.numbers("busy")), len(expiring.numbers("other"))) == (2, 2)
     proposed = [len(command.numbers) for command in expiring.log.commands if isinstance(command, Expire)]
     planned = [len(command.rows[0][1]) for command in expiring.log.commands if isinstance(command, ExpireJudged)]
-    assert sorted(proposed + planned) == sorted(sizes)
-    assert bool(planned) == (level >= LEVEL_LONG_HISTORIES)
+    assert sorted(proposed + planned) == [1, 5, 100, 100]
+    assert planned
 
 
 async def test_a_long_history_that_stays_is_not_examined_again_for_each_step_of_a_cursor(expiring, monkeypatch):

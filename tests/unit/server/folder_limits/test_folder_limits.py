@@ -7,12 +7,11 @@ from contextlib import aclosing
 import msgspec
 import pytest
 
-from dfs_core.client import Client, InvalidInput, KeyChanged, NotAllowed, Refused
-from dfs_core.model.copies.layout import BASE_LEVEL, FEATURE_LEVEL
+from dfs_core.client import Client, InvalidInput, KeyChanged, NotAllowed
+from dfs_core.model.copies.layout import LEVEL_OPERATOR_FOLDERS
 from dfs_core.model.ids import UPLOADS
 from dfs_core.model.members.folder_limit import FOLDERS_MAX
 from dfs_core.server.creation import cluster_join
-from dfs_core.server.status import status_source
 from tests.support.virtual_time import advance_until
 
 
@@ -71,19 +70,11 @@ async def test_a_vault_limits_the_operator_without_learning_its_folders(own_worl
             await anext(client.watch(recorded=True))
 
 
-async def test_the_invitation_waits_until_all_nodes_are_upgraded(own_world, monkeypatch):
+async def test_the_log_admits_no_limited_operator_that_ignores_limits(own_world, monkeypatch):
     world = own_world
-    with monkeypatch.context() as older_vault:
-        with monkeypatch.context() as older_leader:
-            await world.found_at_level(BASE_LEVEL, older_leader)
-            older_vault.setattr(status_source, "FEATURE_LEVEL", BASE_LEVEL)
-            await world.join("vault", name="shed")
-        with pytest.raises(Refused, match=r"once all nodes are upgraded.*upgrade dfs on shed"):
-            await world.client.invite("operator", folders="family")
-    await advance_until(world.node.full.catalog.level, lambda level: level == FEATURE_LEVEL)
     invited = await world.client.invite("operator", folders="family")
 
-    monkeypatch.setattr(cluster_join, "FEATURE_LEVEL", BASE_LEVEL)  # its commands would meet only refusals
+    monkeypatch.setattr(cluster_join, "FEATURE_LEVEL", LEVEL_OPERATOR_FOLDERS - 1)
     with pytest.raises(NotAllowed, match="too old to be limited"):
         await asyncio.to_thread(cluster_join.join, invited.line, world.place / "laptop")
     assert not await world.client.operators()
