@@ -633,10 +633,10 @@ class LaneServer:
     def offer(self, link: Link, *, chacha: bool = False) -> LaneOffered:
         """Issue a token and secret with which the link's peer can open one lane within a few seconds.
 
-        Raises NotAllowed if the link can have no lanes, or too many are already open or offered.
+        Raises NotAllowed if the link has ended, or too many lanes are already open or offered.
         """
         if link.ended:
-            raise NotAllowed("data connections need the same release of dfs on both nodes")
+            raise NotAllowed("the link has ended")
         now = asyncio.get_running_loop().time()
         self._offers = {
             token: offer for token, offer in self._offers.items() if offer.expires_at > now and not offer.link.ended

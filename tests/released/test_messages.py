@@ -27,12 +27,7 @@ from .program import LAST_RELEASE, RELEASES, ROOT, program, run
 
 # What the last release has and this one lacks. Before you add an entry, read how that release uses it: it must send
 # no such message to a newer peer, and work with the field's default. A stored structure keeps its fields.
-DELETED = {
-    *("owe_chunks", "release_chunks", "merge_choices", "choices_merged", "report_node"),
-    *("store_chunk.later", "stored.durable", "ask_chunks.settle", "append_answer.counts"),
-    *("NodeReport.durable", "NodeReport.is_rewriting"),
-}
-NEVER_NONE = {"node_status.problems"}  # the type of the last release allows None, but its nodes send a list
+DELETED = set()
 TODAY = structures()
 SHEET_REQUESTS = [kind for kind in ALL_MESSAGES if senders_of(kind) >= RECOVERY]
 SHEET_REPLIES = [Failed, *(kind.reply for kind in SHEET_REQUESTS)]
@@ -124,7 +119,7 @@ def test_each_side_of_a_rolling_upgrade_decodes_what_the_other_sends(release):
     common = [kind for kind in ALL_MESSAGES if release.knows(kind)]
     names = ["NodeReport", *map(tag_of, common)]
     assert {place for name in names for place in refusals(name, TODAY, release.structures)} == set()
-    assert {place for name in names for place in refusals(name, release.structures, TODAY)} == NEVER_NONE
+    assert {place for name in names for place in refusals(name, release.structures, TODAY)} == set()
     assert [type(release.echo(kind)) for kind in common] == common
 
 

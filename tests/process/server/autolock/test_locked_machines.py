@@ -19,7 +19,7 @@ from dfs_core.db.page_encryption import key_text
 from dfs_core.server.autolock.lock_keys import load_lock_keys
 from tests.process.helpers import content
 from tests.process.server.address_network import Machine, patiently
-from tests.released.program import LAST_RELEASE, environment_of
+from tests.released.program import environment_of
 from tests.support.autolock import reboot
 from tests.support.cli import Cli
 from tests.support.waiting import eventually_sync
@@ -170,8 +170,8 @@ def test_the_sheet_and_the_reader_on_the_disk_give_an_heir_every_file(home, tmp_
 
 
 @pytest.mark.needs("history")
-def test_the_last_release_refuses_a_locked_machine_and_changes_nothing(home, tmp_path):
-    machine, old = home.machines[2], Cli(tmp_path, environment_of(LAST_RELEASE) | {"DFS_MDNS": "off"})
+def test_a_release_without_the_lock_refuses_a_locked_machine_and_changes_nothing(home, tmp_path):
+    machine, old = home.machines[2], Cli(tmp_path, environment_of("0.17.0") | {"DFS_MDNS": "off"})
     before = files_in(machine.disk)
     for words in (("node", "--listen", "127.0.0.1:0"), ("autolock", "on", "--yes"), ("autolock", "off", "--yes")):
         done = old.run(*words, "--data-dir", machine.data_dir, given=home.sheet.text().encode())

@@ -56,8 +56,8 @@ class Cluster:
             await add_disk(machine, "b")
         await self.desk.dfs("recovery", "export", self.sheet)
         await self.desk.dfs("recovery", "confirm")
-        # In the last release, a key without options has all rights.
-        self._access_key.write_text(await self.desk.dfs("access", "create", "programs", "--json"))
+        all_rights = ("--all-buckets", "--admin")
+        self._access_key.write_text(await self.desk.dfs("access", "create", "programs", *all_rights, "--json"))
         await self.add_webhook(self.desk)
         await until_healthy(self.desk)
 
