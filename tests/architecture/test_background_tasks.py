@@ -25,7 +25,7 @@ DECISIONS = {
     """,
     "its caller gets the error": """
         BatchReplication:run ChunkCensus:run EarlierVersionSearch:run InlineRunner:run LaneServer:serve_if_lane
-        Proposals:run StatusApi:_watch
+        Proposals:run StatusApi:_watch progress:reporting_progress
     """,
     "the worker gc repeats its work": "GcService:run",
     "no_leader, lagging": "Consensus:_drive EntryForwarder:run lost_member_lists:replace_lost_member_lists",

@@ -37,4 +37,4 @@ def test_no_check_for_a_file_hides_errors():
         for node in source.nodes
         if _hides_errors(node)
     ]
-    assert sorted(found) == ALLOWED
+    assert sorted(found) == sorted(ALLOWED)

@@ -70,7 +70,7 @@ def calls(source: Source) -> list[tuple[int, str]]:
 
 def test_the_core_uses_only_injected_clocks_and_randomness():
     """Simulated code must replay from a seed, so it may use no clock but `dfs_core.clock` and no global randomness."""
-    packages = ("cli/", "local/", "client/", "gateway/", "mount/", "s3_import/", "reader/", "clock.py")
+    packages = ("cli/", "local/", "client/", "sync/", "gateway/", "mount/", "s3_import/", "reader/", "clock.py")
     shell = tuple(f"dfs_core/{each}" for each in packages)
     wrong = []
     for source in sources_with(IMPURE):
