@@ -74,7 +74,7 @@ def kept_copy_notices(excluded_paths: Iterable[str]) -> dict[str, str]:
             patterns = [one.text for one in _patterns(file.read(IGNORE_BYTES_MAX), folder) if one.excludes]
             if len(patterns) > _PATTERNS_SHOWN:
                 patterns[_PATTERNS_SHOWN:] = ["…"]
-            fact = f"earlier patterns that dfs has kept still exclude {', '.join(patterns)}"
+            fact = f"earlier patterns that dfs has kept still exclude {', '.join(patterns) or 'files'}"
             notices[path] = f"{folder}: {fact}. To store these files, delete {path}"
     return notices
 

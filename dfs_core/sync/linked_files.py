@@ -56,7 +56,7 @@ class LinkedFiles:
         self._hard_links: dict[str, tuple[_Inode, int]] = {}
         self._name_counts: dict[_Inode, int] = {}
         self._groups: list[list[str]] = []  # the names of each file that has several in the folder
-        self._targets: dict[str, list[str] | None] = {}  # `_keys_on_the_way` by symlink; None until it is needed
+        self._targets: dict[str, list[str] | None] = {}  # `keys_on_the_way` by symlink; None until it is needed
 
     def update(self, seen: SeenLinks, was_compared: Callable[[str], bool], *, follows: bool) -> bool:
         """Take over the results of a comparison. `follows` says whether the sync follows symlinks.
@@ -82,13 +82,13 @@ class LinkedFiles:
         found = {key for group in self._groups if any(map(is_changed, group)) for key in group}
         for link, keys in self._targets.items():
             if keys is None:
-                keys = self._targets[link] = list(_keys_on_the_way(root, link))  # noqa: PLW2901
+                keys = self._targets[link] = list(keys_on_the_way(root, link))  # noqa: PLW2901
             if any(key in found or is_changed(key) for key in keys):
                 found.add(link)
         return found
 
 
-def _keys_on_the_way(root: Root, link: str) -> Iterable[str]:
+def keys_on_the_way(root: Root, link: str) -> Iterable[str]:
     """Yield the keys of the further symlinks and of the file that the symlink with the key `link` leads to.
 
     Stops where the path leaves the synced folder. Does blocking I/O.

@@ -8,8 +8,8 @@ Inside a git directory, a pattern from outside applies only if it names that dir
 meant for reflogs and branches. In a work tree that lies in a git directory, all patterns apply again.
 
 `sync` makes two kinds of copies of a `.dfsignore` file, and both apply next to it: conflict copies, and "kept" copies
-of rules that no user removed (`folders.ignore_file_changes`). Kept copies are themselves always excluded. No pattern
-excludes any other ignore file, because the machines that lack it would upload the files that it names.
+of rules that no user of this machine removed (`sync.arriving_rules`). Kept copies are themselves always excluded. No
+pattern excludes any other ignore file, because the machines that lack it would upload the files that it names.
 """
 
 from __future__ import annotations
@@ -127,6 +127,7 @@ class Rules(NamedTuple):
     left_out: bool = False  # this directory is excluded, so only files that match `included` are uploaded
     top: str = ""  # the directory of the whole tree
     outside_git: Rules | None = None  # in a git directory: the rules of its parent
+    disregarded: str = ""  # the path of an ignore file that `entering` does not read
 
     @classmethod
     def of(cls, folder: str, excluded: Excluded) -> Rules:
@@ -160,6 +161,7 @@ class Rules(NamedTuple):
         if rules.left_out:
             rules = rules._replace(left_out=False)
         paths = [os.path.join(folder, name) for name in names if IGNORE_NAME in name and is_ignore_file(name)]
+        paths = [path for path in paths if path != self.disregarded]
         if not paths:
             return rules
         files = {path: _Patterns(folder, _read_patterns(path)) for path in sorted(paths)}

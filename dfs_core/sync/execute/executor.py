@@ -1,9 +1,9 @@
 """Carry out the steps of a plan, in an order that loses nothing if the pass is interrupted at any point.
 
 The order is: prerequisites, conflict copies, renames, local deletions, downloads, uploads, and removals in the cluster.
-Removals precede the uploads only for ignore files, and to make room in a quota. A step whose precondition
-fails is left to the next pass. Steps of a later `Wave` follow in the same order. The batches of
-new files (`plan.batches`) follow the downloads and the uploads of the first wave.
+Removals precede the uploads only to make room in a quota. A step whose precondition fails is left to the next pass.
+Steps of a later `Wave` follow in the same order. The batches of new files (`plan.batches`) follow the downloads and the
+uploads of the first wave.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Protocol
 
 from dfs_core.client.api.version_notes import CONFIRMED_DELETIONS
-from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.errors import InvalidInput
 from dfs_core.sync.execute.conflict_copies import resolve_name_clashes, set_conflicts_aside
@@ -140,13 +139,10 @@ class Executor:
         await in_batches(run, new.stored, lambda part, batch: Downloads(part, watcher.moved).run(batch))
         await remove_empty(run)  # directories that renames have left empty
         removals = [step for step in steps if step.action is SyncAction.REMOVE]
-        # After the uploads, a later pass would take the ignore file of a replaced directory for one deleted on purpose.
-        await remove_keys(run, [step for step in removals if is_ignore_file(step.pair.key)])
         if new.local or SyncAction.STORE in actions:
             run.on_direction("store")
         over_quota = await self._upload(run, up, last=room.expected_refusals)
         await in_batches(run, new.local, self._upload)
-        removals = [step for step in removals if not is_ignore_file(step.pair.key)]
         removals = self._allowed(room.release_removals(removals, over_quota))
         if not run.report.postpones_removals:
             await remove_keys(run, removals)

@@ -26,6 +26,7 @@ from dfs_core.client.local_files.partial_files import partial_prefix, remove_unu
 from dfs_core.client.local_files.safe_renames import move_users_file, numbered
 from dfs_core.client.local_files.sqlite_files import database_key, is_database
 from dfs_core.client.tree import is_partial
+from dfs_core.sync.arriving_rules import arrival_text
 from dfs_core.sync.comparison_policy import Direction
 from dfs_core.sync.execute.execution import Execution
 from dfs_core.sync.observe.local_tree import LocalTree
@@ -151,8 +152,7 @@ async def _review_copy(run: Execution, path: str, *, is_new: bool, is_deleted: b
         return
     if await asyncio.to_thread(LocalTree(run.seen).depends_on, path):
         if is_new:
-            text = "its ignore file was removed or replaced, but the files that it excluded stay on this machine"
-            run.report.kept(path, f"{folder}: {text}")
+            run.report.kept(path, arrival_text(path))
         return
     await asyncio.to_thread(disk.unlink, path)
     if not is_new:  # the copy may have excluded stored files

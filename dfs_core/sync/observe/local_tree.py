@@ -12,8 +12,9 @@ from pathlib import Path
 from dfs_core.client.filename_key_mapping import file_name, is_folder_key
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.symlink_following import open_followed, target_of
-from dfs_core.client.tree import Problem, Root, Walked, has_files, walk
+from dfs_core.client.tree import Problem, Root, UnreadFolder, Walked, has_files, walk
 from dfs_core.errors import FileUnusable
+from dfs_core.sync.arriving_rules import needs_copy
 from dfs_core.sync.kept_rules import LostRules, rules_to_move
 from dfs_core.sync.observe.observation import Observation
 from dfs_core.sync.observe.readers import disk
@@ -34,7 +35,7 @@ class LocalTree:
         if folder != self._seen.root.key:
             rules = self._ignored.folder(folder.rpartition("/")[0])[1]
             if rules is None:
-                yield Problem(root.path, FileUnusable(root.path, "is excluded or unreadable"), folder)
+                yield UnreadFolder(root.path, FileUnusable(root.path, "is excluded or unreadable"), folder)
                 return
         yield from walk(root, self._how._replace(passed_over=excluded.append), rules)
 
@@ -47,12 +48,17 @@ class LocalTree:
 
     def depends_on(self, ignore_file: str) -> bool:
         """Return whether a file is excluded only by the ignore file at this path. True if that is uncertain."""
-        excluded: list[str] = []
-        if any(
-            isinstance(item, Problem) for item in self.walk(self._seen.disk_key(os.path.dirname(ignore_file)), excluded)
-        ):
+        folder, excluded = self._seen.disk_key(os.path.dirname(ignore_file)), list[str]()
+        unread = [item for item in self.walk(folder, excluded) if isinstance(item, UnreadFolder)]
+        if unread and self._may_exclude_more(ignore_file):
             return True
-        return not all(self.is_excluded(path, path, without=ignore_file) for path in excluded)
+        return needs_copy(self._seen.root, self._seen.options.excluded, ignore_file, excluded)
+
+    def _may_exclude_more(self, ignore_file: str) -> bool:
+        """Return whether the ignore file at this path could exclude any file that the other rules do not."""
+        folder, rules = self._ignored.folder(self._seen.disk_key(os.path.dirname(ignore_file)))
+        has_exceptions = rules is None or any(line.startswith("!") for line in rules.lines_in(folder))
+        return has_exceptions or self.adds_patterns(ignore_file)
 
     def adds_patterns(self, ignore_file: str) -> bool:
         """Return whether the ignore file at this path has patterns that no other rules have. True if uncertain."""
@@ -64,10 +70,10 @@ class LocalTree:
         old, (path, new) = self._ignored.folder(old_key.rpartition("/")[0])[1], self._ignored.folder(key)
         return rules_to_move(old, self._seen.directory_path(old_key), new, path) if old and new else None
 
-    def is_excluded(self, source: str, path: str, *, without: str = "") -> bool:
-        """Return whether the file or directory `source` would be excluded at `path`, disregarding one ignore file."""
+    def is_excluded(self, source: str, path: str) -> bool:
+        """Return whether the file or directory `source` would be excluded at `path`."""
         rules = self._ignored.folder(self._seen.disk_key(os.path.dirname(path)))[1]
-        return rules is not None and rules.without(without).exclude(path, is_folder=disk.is_dir(source))
+        return rules is not None and rules.exclude(path, is_folder=disk.is_dir(source))
 
 
 def exists_behind(link: str, relative_key: str) -> bool:

@@ -1,16 +1,12 @@
 """Keep excluded files on their machine while a sync downloads, replaces or deletes the ignore files that exclude them.
 
-Only a user may make a file lose its exclusion:
+Only an edit on this machine may make one of its files lose its exclusion:
 
 - Nothing below an arriving ignore file is uploaded before that file is in place.
-- Before an ignore file is deleted because it is gone from the cluster, a "kept" copy of it is made, which still applies
+- Before a pass changes the rules on this disk, it makes a "kept" copy of them (`arriving_rules`), which still applies
   and is never uploaded. `execute.leftover_files` removes the copy when it no longer excludes anything.
-- An ignore file that goes back to an earlier mtime was restored, not edited. Each machine makes a kept copy of the
-  newer version. The same holds for one that is replaced or deleted in a restore that `guard` has recognized.
-  The restored machine records that in an attribute of the directory's folder entry.
-- No copy is made if a user deleted the ignore file on purpose. The listing cannot show that, because a directory that
-  is being renamed or deleted also loses its keys one by one. So the machine on which the file was deleted, and its
-  directory was not, records that in an attribute of the directory's folder entry.
+- A local ignore file that goes back to an earlier mtime was restored, not edited, so the newer version gets a kept
+  copy. The same holds for one that is replaced or deleted in a restore that `guard` has recognized.
 """
 
 from __future__ import annotations
@@ -21,32 +17,22 @@ from collections.abc import Collection, Sequence
 
 from dfs_core.client.exclusions.excludes import Rules, is_ignore_file
 from dfs_core.client.exclusions.ignore_file_syntax import parse_ignore_file
-from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below, is_folder_key
+from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.tree import Problem
-from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
+from dfs_core.sync.excluded_paths import path_of
 from dfs_core.sync.kept_rules import KeptRules, has_patterns, restore_notice, went_back, went_back_text
+from dfs_core.sync.linked_files import keys_on_the_way
 from dfs_core.sync.observe.observation import Observation
 from dfs_core.sync.observe.readers import disk
-from dfs_core.sync.plan.steps import (
-    REMOVALS,
-    HoldReason,
-    KeptCopy,
-    Plan,
-    Prerequisite,
-    Step,
-    SyncAction,
-    holding,
-)
+from dfs_core.sync.plan.steps import HoldReason, KeptCopy, Plan, Prerequisite, Step, SyncAction, holding
 from dfs_core.sync.tree_diff import is_at_or_below
 from dfs_core.util.typed_text import TypingMistake
 
-# These are stored in a folder entry, followed by the name of an ignore file. The value is the version that was deleted,
-# or that a restore from a backup replaced or deleted.
-RECORD_PREFIXES = {Prerequisite.RECORD_DELETION: "dfs-deleted:", Prerequisite.RECORD_RESTORE: "dfs-restored:"}
 _UPLOADS = (SyncAction.STORE, SyncAction.CONFLICT)
 _DOWNLOADS = (SyncAction.RETRIEVE, SyncAction.CONFLICT)
+_LOCAL_CHANGES = (*_DOWNLOADS, SyncAction.DELETE)
 
 
 async def hold_exposed(seen: Observation, plan: Plan, restored: Collection[str]) -> None:
@@ -121,6 +107,7 @@ async def protect_rules(seen: Observation, plan: Plan, restored: Collection[str]
 
     `unsettled` are the keys of ignore files that are still being saved.
     """
+    await _protect_linked_rules(seen, plan)
     steps = plan.steps
     changes = [
         step for step in steps if is_ignore_file(step.pair.key) and step.pair.key not in unsettled and not step.hold
@@ -139,76 +126,48 @@ async def protect_rules(seen: Observation, plan: Plan, restored: Collection[str]
         key, ignore_file, _ = step.pair
         if key in held_keys:
             continue
-        path = seen.disk_path(key)
+        prerequisite = step.prerequisite or await _prerequisite(seen, step, restored)
+        prepared[key] = step._replace(prerequisite=prerequisite)
         # Another pass carries out the held uploads, and finds the files that the old rules have excluded.
-        needs_another_pass = bool(held_keys) or ignore_file is not None
-        if step.action in (*_DOWNLOADS, SyncAction.DELETE) and needs_another_pass:
-            plan.changing_rules.append(path)
-        prepared[key] = step.held(HoldReason.ERROR)  # this stays if the lookup of the prerequisite fails
-        with seen.per_file_errors(path):
-            prerequisite = await _prerequisite(seen, step, steps, restored)
-            prepared[key] = step._replace(prerequisite=prerequisite)
+        if step.action in _LOCAL_CHANGES and (held_keys or ignore_file is not None or prerequisite is not None):
+            plan.changing_rules.append(seen.disk_path(key))
     prepared_steps = [prepared.get(step.pair.key, step) for step in steps]
     plan.steps = holding(prepared_steps, held_keys, HoldReason.IGNORE_FILE)
 
 
-async def _prerequisite(
-    seen: Observation, step: Step, steps: Sequence[Step], restored: Collection[str]
-) -> Prerequisite | None:
+async def _prerequisite(seen: Observation, step: Step, restored: Collection[str]) -> Prerequisite | None:
     """Return the write that must succeed before the step of an ignore file is carried out, if there is one."""
-    folder = _folder(step.pair.key)
-    is_restored = step.pair.key in restored and drops_rules(step)
-    if is_restored or step.action is SyncAction.REMOVE:
-        # The stored rules go, so the other machines need a record of the reason, unless the directory goes too.
-        if not await asyncio.to_thread(disk.is_dir, seen.disk_path(folder)):
-            return None
-        if is_restored:
-            return Prerequisite.RECORD_RESTORE
-        if await asyncio.to_thread(_was_replaced, seen, folder, steps):
-            return None
-        return Prerequisite.RECORD_DELETION
-    if step.pair.found is not None and await _loses_rules(seen, step, steps):
-        return Prerequisite.KEEP_COPY
-    return None
+    key, ignore_file, _ = step.pair
+    folder = seen.disk_path(key).rpartition("/")[0] + "/"
+    if key in restored and drops_rules(step):
+        return Prerequisite.RECORD_RESTORE if await asyncio.to_thread(disk.is_dir, folder) else None
+    if step.action not in (SyncAction.RETRIEVE, SyncAction.DELETE):  # after a conflict, both versions apply
+        return None
+    may_uncover = ignore_file is not None or any(path.startswith(folder) for path in seen.excluded_paths)
+    return Prerequisite.KEEP_COPY if may_uncover else None
 
 
-async def _loses_rules(seen: Observation, step: Step, steps: Sequence[Step]) -> bool:
-    """Return whether the step deletes or replaces a local ignore file although no user has removed its patterns."""
-    if step.action not in (SyncAction.RETRIEVE, SyncAction.DELETE):
-        return False
-    folder = _folder(step.pair.key)
-    if step.action is SyncAction.RETRIEVE:
-        if _downloads_older_rules(step):
-            return True
-        if await asyncio.to_thread(_was_replaced, seen, folder, steps):
-            return True
-    folder_entry = await seen.cluster.current(folder_key(folder))
-    if _is_recorded(Prerequisite.RECORD_RESTORE, step, folder_entry):
-        return True
-    return step.action is SyncAction.DELETE and not _is_recorded(Prerequisite.RECORD_DELETION, step, folder_entry)
+async def _protect_linked_rules(seen: Observation, plan: Plan) -> None:
+    """Make a kept copy the prerequisite of each step that changes the file to which a local ignore file points."""
+    if not any(map(is_ignore_file, seen.seen_links.symlinks)):
+        return
+    targets = await asyncio.to_thread(linked_ignore_files, seen)
+    plan.steps = [
+        step._replace(prerequisite=Prerequisite.KEEP_COPY)
+        if step.action in _LOCAL_CHANGES and step.pair.found is not None and step.pair.found.key in targets
+        else step
+        for step in plan.steps
+    ]
 
 
-def _downloads_older_rules(download: Step) -> bool:
-    """Return whether the stored ignore file has an earlier mtime than at the last sync. An mtime of 0 is unknown."""
-    entry = download.pair.entry
-    if entry is None or download.base is None:
-        return False
-    return 0 < entry.mtime_ns < download.base.last_stored_mtime_ns
-
-
-def _was_replaced(seen: Observation, folder: str, steps: Sequence[Step]) -> bool:
-    """Return whether files below `folder` are being removed and none stays as it is. Does blocking I/O.
-
-    The directory was then deleted, and another one has taken its name. Ignore files do not count.
-    """
-    contents = (step for step in steps if is_below(step.pair.key, folder) and _is_content(step.pair.key))
-    changes = {
-        step.pair.key: step.action for step in contents if step.action not in (SyncAction.AGREE, SyncAction.NONE)
-    }
-    if not any(action in REMOVALS for action in changes.values()):
-        return False
-    synced_keys = (key for key, base in seen.base.below(folder) if _is_content(key) and not base.was_excluded)
-    return all(key in changes for key in synced_keys)
+def linked_ignore_files(seen: Observation) -> dict[str, list[str]]:
+    """Return the paths of the ignore files that are symlinks, by each key that they lead through. Does blocking I/O."""
+    links: dict[str, list[str]] = {}
+    for link in filter(is_ignore_file, seen.seen_links.symlinks):
+        for key in keys_on_the_way(seen.root, link):
+            if key != link:
+                links.setdefault(key, []).append(path_of(seen.root, link))
+    return links
 
 
 async def excluded_in_cluster(seen: Observation, steps: Sequence[Step], keys: Collection[str]) -> set[str]:
@@ -229,15 +188,6 @@ async def excluded_in_cluster(seen: Observation, steps: Sequence[Step], keys: Co
                 covered = {key for key in covered if rules.leave_out_below(directory, seen.disk_path(key))}
         excluded |= covered
     return excluded
-
-
-def _is_recorded(record: Prerequisite, step: Step, folder_entry: KeyEntry | None) -> bool:
-    """Return whether the folder entry has such a record that covers the ignore file as it was last synced."""
-    if folder_entry is None or step.base is None:
-        return False
-    attribute = RECORD_PREFIXES[record] + _name(step.pair.key)
-    recorded_version = folder_entry.attributes.get(attribute, "")
-    return recorded_version.isdecimal() and 0 < step.base.version <= int(recorded_version)
 
 
 def drops_rules(step: Step) -> bool:
@@ -266,10 +216,6 @@ def _uploads_below(steps: Sequence[Step], folders: Collection[str], allowed: Col
     new_file_sizes = {step.size for step in uploads if step.pair.entry is None}
     old_names = [step for step in steps if step.action is SyncAction.REMOVE and step.size in new_file_sizes]
     return {step.pair.key for step in (*uploads, *old_names)}
-
-
-def _is_content(key: str) -> bool:
-    return not is_folder_key(key) and not is_ignore_file(_name(key))
 
 
 def _name(key: str) -> str:

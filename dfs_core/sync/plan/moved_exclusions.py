@@ -5,15 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
-from dfs_core.client.exclusions.excludes import IGNORE_NAME, is_ignore_file, is_kept_copy
-from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
+from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.local_files.found_files import Found
-from dfs_core.sync.excluded_paths import RenamedDirectories, rules_for
+from dfs_core.sync.excluded_paths import RenamedDirectories
 from dfs_core.sync.kept_rules import KeptRules, rename_notice
 from dfs_core.sync.observe.observation import Observation
-from dfs_core.sync.observe.readers import disk
-from dfs_core.sync.plan.ignore_file_changes import excluded_in_cluster
-from dfs_core.sync.plan.steps import HoldReason, KeptCopy, Plan, Step, StepTest, SyncAction, holding
+from dfs_core.sync.plan.steps import HoldReason, KeptCopy, Plan, StepTest, SyncAction, holding
 
 
 async def hold_moved_exclusions(seen: Observation, plan: Plan) -> None:
@@ -25,9 +22,6 @@ async def hold_moved_exclusions(seen: Observation, plan: Plan) -> None:
     }
     if new:
         await asyncio.to_thread(_follow_renames, seen, plan, new)
-    for step in plan.steps:
-        if step.action is SyncAction.RETRIEVE and step.pair.found is not None and is_ignore_file(step.pair.key):
-            plan.kept_copies += await _left_behind(seen, step)
 
 
 def has_moved_exclusion(seen: Observation) -> StepTest:
@@ -52,22 +46,3 @@ def _follow_renames(seen: Observation, plan: Plan, new: Mapping[str, Found]) -> 
         # A new directory may have nothing else in it. The next pass sees that, since the kept copy then exists.
         held |= new.keys() & {folder_key(folder) for key in held for folder in folders_above(key)}
     plan.steps = holding(plan.steps, held, HoldReason.EXCLUDED)
-
-
-async def _left_behind(seen: Observation, step: Step) -> list[KeptCopy]:
-    """Return rules for the files that an arriving ignore file would expose in a directory that is gone elsewhere."""
-    top, copies = step.pair.key.rpartition("/")[0], list[KeptCopy]()
-    paths = {seen.disk_key(path): path for path in seen.excluded_paths if not is_kept_copy(path)}
-    orphans = [
-        key
-        for key in paths
-        if is_below(above := key.rpartition("/")[0], top) and not seen.overlap.has_keys_below(above)
-    ]
-    probes = {key: folder_key(key) if await asyncio.to_thread(disk.is_dir, paths[key]) else key for key in orphans}
-    still = await excluded_in_cluster(seen, [step], probes.values())
-    for key in (key for key in orphans if probes[key] not in still):
-        if await seen.cluster.had_prefix(key.rpartition("/")[0] + "/"):
-            text = f"{paths[key]} has lost its pattern and its directory on another machine, so new rules exclude it"
-            beside = f"{paths[key].rpartition('/')[0]}/{IGNORE_NAME}"
-            copies.append(KeptCopy(step.pair.key, beside, rules_for(paths[key]), text))
-    return copies

@@ -16,9 +16,8 @@ from dfs_core.client.local_files.partial_files import PartialFile, partial_name
 from dfs_core.client.tree import Root
 from dfs_core.errors import Unconfirmed
 from dfs_core.sync.check import check_folder
-from dfs_core.sync.comparison_policy import Direction
+from dfs_core.sync.comparison_policy import Direction, SymlinkPolicy
 from dfs_core.sync.delete_confirmation import DeleteConfirmation
-from dfs_core.sync.execute import ignore_files
 from dfs_core.sync.plan import ignore_file_saves
 from dfs_core.sync.store import files_to_store
 from dfs_core.sync.sync import Synchroniser
@@ -229,27 +228,85 @@ async def test_an_ignore_file_stays_if_it_cannot_be_kept(world, a, b, monkeypatc
     shutil.rmtree(a / "p")
     await a.sync()
     with monkeypatch.context() as patched:
-        patched.setattr(ignore_files.os, "fsync", refusing(errno.ENOSPC))
+        patched.setattr(os, "fsync", refusing(errno.ENOSPC))
         assert "No space left" in (await b.sync()).problems[0].text
     assert (b / "p/.dfsignore").exists()
     await settle(world, b, a)
 
 
-@pytest.mark.parametrize("how", ["edited", "deleted", "moved"])
-async def test_a_pattern_that_a_user_removes_ends_on_all_machines(world, a, b, how):
+UNCOVERINGS = {
+    "edited": lambda one: write(one / "p/.dfsignore", "# nothing\n"),
+    "deleted": lambda one: (one / "p/.dfsignore").unlink(),
+    "moved": lambda one: (one / "p/.dfsignore").rename(one / "p/src/.dfsignore"),
+    "renamed": lambda one: (one / "p/.dfsignore").rename(one / "p/rules.txt"),
+    "overruled": lambda one: write(one / "p/src/.dfsignore", "!.env\n"),
+}
+ARRIVALS = {
+    "sync": Machine.sync,
+    "sync after events": lambda one: one.sync("p/.dfsignore", "p/src/.dfsignore", "p/rules.txt"),
+    "sync down": lambda one: synchronise(one.world, one.path, Direction.DOWN, delete=True),
+}
+
+
+@pytest.mark.parametrize(
+    ("how", "command"),
+    [
+        *((how, "sync after events") for how in UNCOVERINGS),
+        *((how, command) for how in ("edited", "overruled") for command in ARRIVALS if "events" not in command),
+    ],
+)
+async def test_a_pattern_that_is_removed_elsewhere_applies_until_the_user_lifts_it(world, a, b, how, command):
     await share_project(a, b)
-    if how == "edited":
-        write(a / "p/.dfsignore", "# nothing\n")
-    elif how == "deleted":
-        (a / "p/.dfsignore").unlink()
-    else:
-        (a / "p/.dfsignore").rename(a / "p/src/.dfsignore")
-    for machine in (a, b):
-        await machine.sync("p/.dfsignore", "p/src/.dfsignore")
-    assert (await in_store(world))["p/.env"] == b"secret"
-    assert (await b.sync()).acts == []
+    write(b / "p/src/.env", "secret")
+    write(a / "p/src/deep/.env", "mine")
+    UNCOVERINGS[how](a)
     await a.sync()
-    assert on_disk(a.path) == on_disk(b.path)
+    assert (b"mine" in (await in_store(world)).values()) == (how != "moved")
+    (notice,) = (await ARRIVALS[command](b)).notes
+    (copy,) = b.path.rglob(".dfsignore.kept-*")
+    assert notice.endswith(f"To sync the excluded files, delete {copy}")
+    b.restart()
+    await settle(world, b, a)
+    copy.unlink()
+    await b.sync()
+    assert b"secret" in (await in_store(world)).values()
+
+
+@pytest.mark.parametrize("command", ARRIVALS)
+async def test_an_arriving_ignore_file_that_uncovers_no_local_file_leaves_no_copy(world, a, b, command):
+    await share_project(a, b, patterns=".env\nmodules/\n*.log\n")
+    write(b / "p/src/.env", "secret")
+    os.mkfifo(b / "p/pipe")
+    write(a / "p/.dfsignore", "modules/\n.env\n*.bak\n")
+    write(a / "p/src/.dfsignore", "!wanted.bak\n")
+    fill(a.path, "p/build.log", "p/src/wanted.bak")
+    await a.sync()
+    assert not (await ARRIVALS[command](b)).problems
+    assert b.files() - a.files() <= {"p/.env", "p/src/.env", "p/modules/m", "p/private/.env", "p/pipe"}
+    assert a.files() <= b.files()
+
+
+async def test_a_removed_pattern_applies_beside_an_include_option(world, a, b):
+    await share_project(a, b, patterns=".env\nmodules/\n")
+    write(a / "p/.dfsignore", ".env\n")
+    await a.sync()
+    b.synchroniser.options = b.synchroniser.options._replace(excluded=Excluded(includes=("*.txt",)))
+    await settle(world, b)
+
+
+async def test_a_pattern_stays_if_the_file_behind_a_linked_ignore_file_loses_it(world, a, b):
+    for machine in (a, b):
+        options = machine.synchroniser.options
+        machine.synchroniser.options = options._replace(policy=options.policy._replace(links=SymlinkPolicy.KEEP))
+    write(a / "p/.gitignore", ".env\n")
+    (a / "p/.dfsignore").symlink_to(".gitignore")
+    await settle(world, a, b)
+    write(b / "p/.env", "secret")
+    write(a / "p/.gitignore", "*.tmp\n")
+    await a.sync()
+    await b.sync("p/.gitignore")
+    assert (b / "p/.dfsignore").read_text() == "*.tmp\n"
+    await settle(world, b)
 
 
 @pytest.mark.parametrize("events", [(), ("p/.env",)])
