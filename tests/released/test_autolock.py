@@ -83,7 +83,7 @@ def test_keepers_unlock_a_node_at_each_stage_of_an_upgrade(tmp_path):
             assert Cli(tmp_path).ok("cat", "file", *on_n2) == b"content"
 
 
-def test_the_last_release_refuses_a_directory_under_the_cluster_lock_and_changes_nothing(tmp_path):
+def test_a_release_without_the_cluster_lock_refuses_a_locked_directory_and_changes_nothing(tmp_path):
     path, key = tmp_path / "node", os.urandom(32)
     Cli(tmp_path, memory()).ok("init", "--data-dir", path, "--listen", "127.0.0.1:0")
     with DataDir.open(path) as directory:
@@ -93,6 +93,6 @@ def test_the_last_release_refuses_a_directory_under_the_cluster_lock_and_changes
             directory.record_disks(directory.marker.capacity, are_added=are_added)
         assert marker_of(path).has_cluster_lock and marker_of(path).has_added_disks == are_added
         before = {each: each.read_bytes() for each in path.rglob("*") if each.is_file()}
-        done = Cli(tmp_path, memory() | environment_of(LAST_RELEASE)).run("node", "--data-dir", path)
+        done = Cli(tmp_path, memory() | environment_of("0.17.0")).run("node", "--data-dir", path)
         assert done.returncode and b"written by a newer dfs" in done.stderr
         assert {each: each.read_bytes() for each in path.rglob("*") if each.is_file()} == before

@@ -9,20 +9,21 @@ import pytest
 from tests.support import manual
 from tests.support.cli import Cli
 
-from .old_programs import cli_of, local_cluster
+from .old_programs import cli_of, local_cluster, upgrade_at_once
 
 
 @pytest.mark.needs("history")
 def test_the_upgrade_step_finds_the_files_of_the_practice_cluster_and_queued_ones_still_go_there(tmp_path):
     old, new = cli_of("0.17.0", tmp_path / "home"), Cli(tmp_path / "home")
-    nas = Cli(tmp_path / "nas")
-    with local_cluster(nas, 1), local_cluster(old, 1), manual.shell_environment(tmp_path) as shell:
+    nas = cli_of("0.17.0", tmp_path / "nas")
+    with local_cluster(nas, 1) as joined, local_cluster(old, 1), manual.shell_environment(tmp_path) as shell:
         old.ok("join", json.loads(nas.ok("invite", "--role", "operator", "--can", "store", "--json"))["line"])
         for key, in_practice, in_real in (("same", b"1", b"1"), ("edited", b"2", b"1"), ("only hère", b"1", None)):
             old.ok("put", "-", "--key", key, given=in_practice)
             if in_real:
                 nas.ok("put", "-", "--key", key, given=in_real)
         old.ok("local", "down")
+        upgrade_at_once(joined)
         (tmp_path / "queued").write_text("for the practice cluster")
         (old.home / "client/queue").mkdir(parents=True)
         with (old.home / "client/queue/lock").open("w") as lock:

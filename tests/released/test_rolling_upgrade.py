@@ -78,7 +78,7 @@ def python_client(old, data_dir):
 @contextmanager
 def s3_client(old, data_dir):
     """Run a gateway and write through it. Yield a function that returns the acknowledged keys."""
-    access = create_access(old, "tests", "--data-dir", data_dir)
+    access = create_access(old, "tests", "--all-buckets", "--data-dir", data_dir)
     gateway, url = start_endpoint(old, "--data-dir", data_dir)
     acknowledged = []
 

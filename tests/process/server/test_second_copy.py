@@ -15,7 +15,7 @@ def test_join_and_local_add_are_refused_without_a_trace_and_a_larger_node_gets_t
         joining = ("join", invitation, "--data-dir", vault, "--listen", "127.0.0.1:0")
         nas.ok("put", "-", "--key", "film", given=os.urandom(2 << 20))
         for refused in (nas.run(*joining, "--capacity", "9M"), nas.run("local", "add", "--capacity", "9M")):
-            assert refused.returncode and b"give the node --capacity" in refused.stderr, refused.stderr
+            assert refused.returncode and b"must hold a second copy" in refused.stderr, refused.stderr
         assert not vault.exists() and not (cluster.root / "n2").exists()
         nas.ok(*joining)
         assert json.loads(nas.ok("layout", "--json"))["copies"] == 2
