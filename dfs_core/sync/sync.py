@@ -105,6 +105,7 @@ class Synchroniser:
         self.on_batch: Callable[[Sequence[Step]], None] = lambda steps: None  # the same for those of `plan.batches`
         # Called with the draft of each pass. It may wait, or end the run with an error.
         self.before_plan: Callable[[Observation, Sequence[Step], SyncBase], Awaitable[None]] | None = None
+        self.after_plan: Callable[[list[Step]], list[Step]] = lambda steps: steps  # it may hold planned steps
         self.is_stored = False  # whether the cluster had any key below the prefix when the last run began
         self.on_transfers: TransfersHook = lambda in_pass, later, new_files: None
         self.on_direction: Callable[[str], None] = lambda direction: None  # see `Execution`
@@ -305,6 +306,7 @@ class Synchroniser:
         self._update_left_out(seen, plan)
         kept = (step for step in plan.steps if step.action is SyncAction.KEEP and not step.is_folder)
         self.kept_count = len(seen.kept) + sum(1 for _ in kept)
+        plan.steps = self.after_plan(plan.steps)
         self.on_plan(plan.steps)
         if self.options.dry_run:
             await report_plan(seen, plan, report)

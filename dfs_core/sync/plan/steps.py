@@ -62,6 +62,7 @@ class HoldReason(Enum):
     IN_USE = auto()  # a program has the file open
     CHANGING = auto()  # a program is still writing the file
     IN_FLIGHT = auto()  # a transfer of an earlier pass concerns the file
+    LEAVING = auto()  # its key has left the folder, which may be in the middle of a rename
     OUTDATED = auto()  # the file has changed since the comparison
     ERROR = auto()
 

@@ -27,7 +27,7 @@ from dfs_core.client.connections.paged_listing import pages, pages_after
 from dfs_core.client.filename_key_mapping import is_below, is_folder_key
 from dfs_core.client.operations.restore import removed_below
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.errors import KeyNotFound
+from dfs_core.errors import KeyNotFound, NotAllowed
 from dfs_core.model.folder_records import DAY_MS
 from dfs_core.model.ids import to_nfc
 from dfs_core.model.members.folder_limit import ELSEWHERE, OTHER_FOLDER
@@ -35,6 +35,8 @@ from dfs_core.sync.delete_confirmation import keys_digest
 from dfs_core.sync.name_mapping import find_folder
 from dfs_core.sync.state.sync_base import SyncBase
 
+QUIET_S = 10.0  # a move of one file after the other has ended if the folder loses none for this long
+_SERIES_GAP_MS = 2 * QUIET_S * 1000  # a sync looks for quiet only every QUIET_S
 _PRESENT_MAX = 500  # with more synced files under the old name, the listing ends: the folder is still there
 _LEFTOVER_SHARE = 0.1  # a move may leave files behind, such as those that the moving machine excludes
 _FEW_FILES = 2  # if so few leave a folder that keeps its folder entry, they were merely taken out of it
@@ -82,24 +84,31 @@ class RenameSearch:
         synced = await asyncio.to_thread(self._synced, sync_base)
         files = {key for key in synced if not is_folder_key(key)} or set(synced)
         gone = {key: synced[key] for key in sorted(files - present.keys())}
-        if 2 * len(gone) <= len(files):
+        if not _may_be_most(gone, [synced[key].version for key in files - gone.keys()]):
             return None
         removed = {one.key: one async for one in removed_below(self._client, self._key, renamed=True)}
         tombstones = [removed[key] for key in gone if key in removed]
-        # What was stored under the old name after the move is no sign that the folder is still there.
-        moved_at = statistics.median_low(one.version for one in tombstones) if tombstones else 0
-        older = {key for key, version in present.items() if version < moved_at}
+        # What was stored under the old name during or after the move is no sign that the folder is still there.
+        series = _main_series(tombstones)
+        synced_meanwhile = sum(synced[key].version in series for key in files - gone.keys())
+        if 2 * len(gone) <= len(files) - synced_meanwhile:
+            return None
+        older = {key for key, version in present.items() if version < series.start}
         unchanged = {key for key, version in present.items() if key in synced and version == synced[key].version}
         if self._has_stayed(older if tombstones else unchanged, gone):
             return None
-        unmoved = older | unchanged
+        moved_at = statistics.median_low(one.version for one in tombstones) if tombstones else 0
+        unmoved = unchanged.union(key for key, version in present.items() if version < moved_at)
         if (left_at := _left_own_folders(tombstones, len(gone))) is not None:
             return Rename(OTHER_FOLDER, f"{left_at} {OTHER_FOLDER}", list(gone), sorted(unmoved))
-        target, began = await self._moved_to(tombstones, len(gone))
-        if not target and not await self._were_deleted(gone):
-            target, began = await self._copied_to(gone)
-            unmoved.update(key for key, one in gone.items() if one.version > began)  # the copy may lack these
-        if not target or await self._had_other_files(target, began, synced.keys() | removed.keys()):
+        try:
+            target, began = await self._moved_to(tombstones, len(gone))
+            if not target and not await self._were_deleted(gone):
+                target, began = await self._copied_to(gone)
+                unmoved.update(key for key, one in gone.items() if one.version > began)  # the copy may lack these
+            if not target or await self._had_other_files(target, began, synced.keys() | removed.keys()):
+                return None
+        except NotAllowed:  # the files are in one of the operator's folders, but their new folder is above that one
             return None
         oldest = min((one.version for one in (await self._client.page_keys(f"{target}/")).entries), default=0)
         return Rename(target, f"{oldest} {target}", list(gone), sorted(unmoved))
@@ -121,8 +130,8 @@ class RenameSearch:
         return any([await self._arrival(history, key) for key in copies[:_CANDIDATES_MAX]])
 
     async def history(self, key: str) -> list[KeyEntry]:
-        """Return the newest versions and removals of `key`, newest first."""
-        with contextlib.suppress(KeyNotFound):
+        """Return the newest versions and removals of `key`, newest first. A limit to folders may hide them all."""
+        with contextlib.suppress(KeyNotFound, NotAllowed):
             page = await self._client.page_history(key, limit=_VERSIONS_COMPARED, hashes=True, latest_keys=True)
             return page.entries
         return []
@@ -221,6 +230,30 @@ class RenameSearch:
             return 0
         later = [one for one in await self.history(key) if one.version > last.version and one.stored_ms >= earliest_ms]
         return next((one.version for one in later if one.hash == last.hash), 0)
+
+
+def _may_be_most(gone: dict[str, _Synced], staying: Collection[int]) -> bool:
+    """Return whether more files may be `gone` than have stayed, without those that were synced during their move.
+
+    `staying` has the synced versions of the other files. This test saves listing the removed keys.
+    """
+    if len(gone) <= _FEW_FILES:
+        return len(gone) > len(staying)
+    typical = statistics.median_low(one.version for one in gone.values())
+    return len(gone) > sum(version < typical for version in staying)
+
+
+def _main_series(tombstones: Collection[KeyEntry]) -> range:
+    """Return the version numbers from the first to the last removal that no pause separates from the middle one."""
+    if not tombstones:
+        return range(0)
+    ordered = sorted(tombstones, key=lambda one: one.version)
+    first = last = (len(ordered) - 1) // 2
+    while first > 0 and ordered[first].stored_ms - ordered[first - 1].stored_ms <= _SERIES_GAP_MS:
+        first -= 1
+    while last + 1 < len(ordered) and ordered[last + 1].stored_ms - ordered[last].stored_ms <= _SERIES_GAP_MS:
+        last += 1
+    return range(ordered[first].version, ordered[last].version + 1)
 
 
 def _left_own_folders(tombstones: Sequence[KeyEntry], count: int) -> int | None:

@@ -9,13 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Sequence
-from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from dfs_core.client.api.client import Client
-from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.connections.read_scope import confirmed_reads
 from dfs_core.client.filename_key_mapping import is_below, is_folder_key, to_nfc
 from dfs_core.encoding.control_messages import NodeStatus, UnfinishedMove
@@ -29,6 +27,7 @@ from dfs_core.sync.plan.steps import Step
 from dfs_core.sync.record.sync_checkpoint import advance_checkpoint
 from dfs_core.sync.service.config import FolderRequest, SyncedFolder, edit_folders, find
 from dfs_core.sync.service.connections import connect
+from dfs_core.sync.service.leaving_files import LeavingFiles
 from dfs_core.sync.service.rename_search import Rename, RenameSearch
 from dfs_core.sync.service.state import Question
 from dfs_core.sync.service.status_text import deletes_here
@@ -36,7 +35,6 @@ from dfs_core.sync.state.sync_base import SyncBase
 from dfs_core.sync.sync import Synchroniser
 from dfs_core.util.format import shell_line
 
-QUIET_S = 10.0  # a move of one file after the other has ended if the folder loses none for this long
 _FILES_EXAMINED = 3
 # The search for a copy reads all names. In a large cluster, it does not follow each ordinary deletion.
 _SMALL_CLUSTER_KEYS = 100_000
@@ -60,28 +58,30 @@ class RenameGuard:
     def __init__(self, sync: Synchroniser, folder: SyncedFolder) -> None:
         self._sync, self._client, self._folder = sync, sync.client, folder
         self._search = RenameSearch(sync.client, folder.key)
-        self._waited_for = 0  # the newest removal after which the folder was quiet
 
-    async def check_pass(self, seen: Observation, draft: Sequence[Step], sync_base: SyncBase) -> None:
-        """Raise FolderRenamed or MoveUnfinished unless the pass may go on. Waits while files are leaving the folder."""
-        lost = [one.pair.key for one in draft if one.pair.entry is None and one.base and one.base.version > 0]
-        if seen.summary.stale or not (lost or seen.kept or not self._sync.is_stored):
+    async def check_pass(
+        self, leaving: LeavingFiles, seen: Observation, draft: Sequence[Step], sync_base: SyncBase
+    ) -> None:
+        """Raise FolderRenamed or MoveUnfinished unless the pass may go on. `leaving` holds what may be a rename."""
+        if seen.summary.stale:
+            return
+        lost = {one.pair.key for one in draft if one.pair.entry is None and one.base and one.base.version > 0}
+        departed = leaving.add(seen, lost)
+        if not (lost or leaving.is_waiting or seen.kept or not self._sync.is_stored):
             return
         status = await self._client.status()
+        is_moving = self._unfinished_move(status) is not None
         may_search = status.keys <= _SMALL_CLUSTER_KEYS or len(lost) >= MASS_DELETION_MIN
-        was_emptied = False
-        if self._unfinished_move(status) or await self._may_be_leaving(lost, may_search=may_search):
-            was_emptied = await self._wait_until_quiet()
-            status = await self._client.status()
-        if move := self._unfinished_move(status):
+        if not leaving.is_waiting and (is_moving or await self._may_be_leaving(departed, may_search=may_search)):
+            await leaving.begin(departed)
+        may_hold = self._sync.scheduler is not None and self._sync.scheduler.may_delay
+        is_quiet = await leaving.settle(seen, is_moving=is_moving, may_hold=may_hold)
+        if is_moving and (move := self._unfinished_move(await self._client.status())):
             raise self._unfinished_error(move)
-        if question := await self.question(sync_base):
+        if is_quiet and (question := await self.question(sync_base)):
             if seen.checkpoint.is_verified:  # later, the versions could not be looked up under their new keys
                 await advance_checkpoint(self._client, await asyncio.to_thread(sync_base.base_id))
             raise FolderRenamed(question)
-        if was_emptied and self._client.is_limited:
-            # The files may have been copied to where it cannot look. The next pass sees the whole deletion, and asks.
-            raise MoveUnfinished(self._folder.path, "is compared again, because most files have left it in the cluster")
 
     async def question(self, sync_base: SyncBase) -> Question | None:
         """Return the question about a rename that the user has not declined, or None."""
@@ -115,24 +115,10 @@ class RenameGuard:
         files = [key for key in lost if not is_folder_key(key)]
         for key in files[:: len(files) // _FILES_EXAMINED + 1]:
             history = await self._search.history(key)
-            is_new = bool(history) and history[0].removed and history[0].version > self._waited_for
-            if is_new and await self._search.has_left_for_other_folder(history, may_search=may_search):
-                self._waited_for = history[0].version
+            is_removed = bool(history) and history[0].removed
+            if is_removed and await self._search.has_left_for_other_folder(history, may_search=may_search):
                 return True
         return False
-
-    async def _wait_until_quiet(self) -> bool:
-        """Wait until the folder loses no more files. Return whether it has lost most of them meanwhile."""
-        first = count = await self._file_count()
-        before = None
-        while count and (before is None or count < before):
-            await asyncio.sleep(QUIET_S)
-            before, count = count, await self._file_count()
-        return 2 * count < first
-
-    async def _file_count(self) -> int:
-        listing = pages_after(partial(self._client.page_names, f"{self._folder.key}/"))
-        return sum([len(page.names) async for page in listing])
 
 
 async def follow(folder: SyncedFolder, target: str, config_dir: Path | None = None) -> str:

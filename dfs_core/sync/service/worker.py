@@ -50,6 +50,7 @@ from dfs_core.sync.service.config import FolderRequest, SyncedFolder, now_ms
 from dfs_core.sync.service.conflicts import is_side_file
 from dfs_core.sync.service.connections import Connections
 from dfs_core.sync.service.file_tally import FileTally
+from dfs_core.sync.service.leaving_files import LeavingFiles
 from dfs_core.sync.service.pass_results import (
     DIRECTORY_MISSING,
     RENAMED,
@@ -165,7 +166,6 @@ class FolderWorker:
         self._root_paths = {"", self._folder.path, await asyncio.to_thread(os.path.realpath, path)}
         self._set(notes=())
         renames = RenameGuard(sync, self._folder)
-        sync.before_plan = renames.check_pass
         await self._wait_while_renamed(renames, connection.client)
         sync.on_plan, sync.on_batch = partial(self._on_plan, sync), self._tally.batch_begins
         watched_folder = WatchedFolder(self._folder.path, sync.root.key, self._folder.direction, now_ms())
@@ -174,6 +174,8 @@ class FolderWorker:
         try:
             async with watch_changes(sync, connection.changes) as self._changes:
                 tasks.append(asyncio.create_task(self._check_leader(connection.client, self._changes)))
+                leaving = LeavingFiles(connection.client, self._folder.key, self._changes)
+                sync.before_plan, sync.after_plan = partial(renames.check_pass, leaving), leaving.held
                 self._sync, self._loop = sync, SyncLoop(sync, self._changes, self)
                 self._changes.on_change = self._on_change
                 await self._loop.run()

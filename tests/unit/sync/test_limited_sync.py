@@ -120,3 +120,67 @@ async def test_a_confirmed_deletion_needs_no_note_and_other_machines_then_ask(wo
     assert not await stored(world, OLD)
     async with desk.running(waits):
         assert on_disk(tmp_path / "desk") == files
+
+
+@pytest.mark.slow
+async def test_deletions_wait_for_quiet_while_other_files_go_on(world, machine, reach, folder):
+    files = await synced(machine, folder, [f"photos/{number}" for number in range(12)], reach=reach)
+    async with machine.running(is_same):
+        await world.client.remove(world.key(f"{OLD}/photos/0"))
+        await advance(5)
+        write(folder / "letter", "homework")
+        await world.client.store(world.key(f"{OLD}/list"), b"milk")
+        await world.client.move(world.key(f"{OLD}/photos/11"), world.key(f"{OLD}/best"))
+        for number in range(1, 4):
+            await world.client.remove(world.key(f"{OLD}/photos/{number}"))
+            await advance(5)
+        files |= {"letter": b"homework", "list": b"milk", "best": files.pop("photos/11")}
+        assert on_disk(folder) == files and "letter" in await stored(world, OLD) and not is_same(machine.state())
+        await advance_until(machine.state, is_same)
+    assert on_disk(folder) == await stored(world, OLD) and len(on_disk(folder)) == 10
+
+
+@pytest.mark.slow
+async def test_files_that_come_and_go_do_not_keep_a_deletion_waiting(world, machine, reach, folder):
+    await synced(machine, folder, ["a", "b", "c"], reach=reach)
+    async with machine.running(is_same):
+        await world.client.remove(world.key(f"{OLD}/a"))
+        for number in range(4):
+            await advance(2)
+            await world.client.store(world.key(f"{OLD}/{number}"), b"temporary")
+            await advance(2)
+            await world.client.remove(world.key(f"{OLD}/{number}"))
+        assert "a" not in on_disk(folder)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_limited", [True, False])
+async def test_files_that_are_synced_during_a_rename_do_not_hide_it(world, machine, reach, folder, is_limited):
+    """Those that this machine excludes leave unseen, and must not look like the end of the rename either."""
+    options = {"excludes": ("*.tmp",)} | ({"reach": reach} if is_limited else {})
+    files = await synced(machine, folder, ["a", "b", "c", "d"], **options)
+    await world.put(*(f"{OLD}/{number}.tmp" for number in range(3)))
+    new_files = {f"new {number}": b"new" for number in range(5)}
+    async with machine.running(is_same):
+        for name in ("a", "0.tmp", "1.tmp", "b", "2.tmp", "c", "d"):
+            await world.client.move(world.key(f"{OLD}/{name}"), world.key(f"{NEW}/{name}"))
+            await advance(2)
+            for new in new_files if name == "a" else ():
+                write(folder / new, "new")
+            await advance(3)
+        await advance_until(machine.state, waits)
+        assert on_disk(folder) == files | new_files and await stored(world, OLD) == new_files
+        if is_limited:
+            await world.client.add_operator_folders(world.folder.replace(" ", ""), world.key(NEW))
+        await follow(machine)
+        await advance_until(machine.state, is_same)
+    assert on_disk(folder) == files | new_files
+
+
+async def test_files_that_move_to_a_subfolder_of_a_foreign_folder_only_ask(world, machine, reach, folder):
+    """Their paths suggest a rename to that foreign folder, which the operator may not list."""
+    await world.client.add_operator_folders(world.folder.replace(" ", ""), world.key("archive/2020"))
+    await synced(machine, folder, ["2020/a", "2020/b", "2020/c"], reach=reach)
+    await by_command(world, None, f"{OLD}/2020", "archive/2020")
+    async with machine.running(lambda state: waits(state) or state.problem) as state:
+        assert not state.problem and state.questions[0].deletes
