@@ -62,7 +62,7 @@ class PlannedRemoval(msgspec.Struct, frozen=True):
 
 
 class SwapFile(msgspec.Struct, frozen=True):
-    """An editor's swap or auto-save file with the text of the purged file `document`.
+    """An editor's swap or auto-save file, or a conflict copy, with the text of the purged file `document`.
 
     The purge takes it, unless it `is_current`. If it also has versions of other documents, only `only_versions` go.
     """
@@ -71,6 +71,7 @@ class SwapFile(msgspec.Struct, frozen=True):
     document: str
     is_current: bool = False
     only_versions: dict[str, list[int]] = {}  # by the name under which each was stored
+    is_conflict_copy: bool = False
 
 
 class RemovalPage(Message, frozen=True, tag="removal_page"):

@@ -65,8 +65,8 @@ class Selection(NamedTuple):
     "--purge",
     is_flag=True,
     help=(
-        "Also delete all old versions permanently, including those from before a rename, and editors' deleted swap"
-        " files. The key may already be removed."
+        "Also delete all old versions permanently, including those from before a rename, and deleted swap files"
+        " and conflict copies. The key may already be removed."
     ),
 )
 @click.option("--dry-run", is_flag=True, help="Only list what would be removed; with --purge, every version.")
@@ -176,15 +176,16 @@ async def _preview(client: Client, plan: RemovalPlan, options: RemoveOptions) ->
 def _name_swap_files(swap_files: Sequence[SwapFile], more: int = 0) -> None:
     for each in swap_files:
         key, document = printable(each.key), printable(each.document)
+        kind = "conflict copy" if each.is_conflict_copy else "swap file"
         if each.is_current:
             command = printable(command_line(["rm", "--purge"], each.key))
-            say(f"a swap file of {document} is not deleted, and stays; to purge it too: {command}")
+            say(f"a {kind} of {document} is not deleted, and stays; to purge it too: {command}")
         elif each.only_versions:
             say(f"this also purges the text of {document} from the deleted swap file {key}")
         else:
-            say(f"this also purges {key}, a deleted swap file of {document}")
+            say(f"this also purges {key}, a deleted {kind} of {document}")
     if more:
-        say(f"--dry-run names {counted(more, 'more swap file')}")
+        say(f"--dry-run names {counted(more, 'more such file')}")
 
 
 def _question(selection: Selection, options: RemoveOptions) -> str:

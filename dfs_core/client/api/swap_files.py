@@ -1,15 +1,19 @@
-"""Find the editors' swap and auto-save files that a purge takes together with their documents.
+"""Find the swap files and conflict copies that a purge takes together with their documents.
 
-A synced folder or the drive stores such a file while its document is open, and it then stays among the deleted files
-with the document's text. A purge must take neither a current file nor another document's text. A name can pass from one
-document to another, and two names can have the same swap file, so each version is judged separately.
+A synced folder or the drive stores an editor's swap or auto-save file while its document is open, and makes a conflict
+copy if two people change the document. Both then stay among the deleted files with the document's text, and both count
+as a `SwapFile`. A purge must take neither a current file nor another document's text. A name can pass from one document
+to another, and two names can have the same swap file, so each version of a swap file is judged separately.
 """
 
 from __future__ import annotations
 
+import os
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
+from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -21,8 +25,8 @@ from dfs_core.client.connections.read_scope import confirmed_if
 from dfs_core.encoding.trash_messages import PlannedRemoval, RemovalPage, SwapFile
 from dfs_core.errors import NotFound, VersionChanged
 from dfs_core.limits import LIST_PAGE_MAX, METADATA_OPS_IN_FLIGHT
-from dfs_core.model.conflict_mark import original_name
-from dfs_core.model.ids import is_hidden, to_nfc
+from dfs_core.model.conflict_mark import CONFLICT_MARK, original_name
+from dfs_core.model.ids import is_hidden, normal_forms, to_nfc
 from dfs_core.model.swap_file_names import (
     FIRST_CHARACTERS,
     VIM_HEADER_BYTES,
@@ -93,19 +97,57 @@ class _Search:
         self._client = client
         self._purged = {entry.key for entry in purged}
         self._names = {to_nfc(form) for name in names for form in (name, shortened_by_vim(name))}
-        self._folders = {_folder_of(name) for name in names}
+        self._copy_prefixes: defaultdict[str, set[str]] = defaultdict(set)  # by folder
+        for name in names:
+            folder = _folder_of(name)
+            stems = normal_forms(PurePosixPath(name).stem)
+            self._copy_prefixes[folder].update(folder + stem + CONFLICT_MARK for stem in stems)
         self._histories: dict[str, list[KeyEntry]] = {}
-        self._found: list[SwapFile] = []
+        self._found: dict[str, SwapFile] = {}
 
     async def run(self) -> list[SwapFile]:
         listings = [
             partial(self._search, folder + first, removed=removed)
-            for folder in self._folders
+            for folder in self._copy_prefixes
             for first in FIRST_CHARACTERS
             for removed in (True, False)
         ]
+        listings += [
+            partial(self._search_copies, sorted(prefixes), removed=removed)
+            for prefixes in self._copy_prefixes.values()
+            for removed in (True, False)
+        ]
         await run_concurrently(as_async(listings), lambda search: search(), METADATA_OPS_IN_FLIGHT)
-        return sorted(self._found, key=lambda swap_file: swap_file.key)
+        return [swap_file for _, swap_file in sorted(self._found.items())]
+
+    async def _search_copies(self, prefixes: Sequence[str], *, removed: bool) -> None:
+        """Examine the conflict copies whose keys begin with one of the sorted `prefixes`, which are in one folder."""
+        page = await self._client.list_level(os.path.commonprefix(prefixes), "/", removed=removed)  # noqa: RUF071
+        if page.after and len(prefixes) > 1:  # the folder may be far larger than the purge
+            half = len(prefixes) // 2
+            await self._search_copies(prefixes[:half], removed=removed)
+            await self._search_copies(prefixes[half:], removed=removed)
+            return
+        entries = list(page.entries)
+        if page.after:
+            fetch = partial(self._client.list_level, prefixes[0], "/", removed=removed)
+            entries += [entry async for later in pages_after(fetch, page.after) for entry in later.entries]
+        for entry in entries:
+            is_named_so = not self._names.isdisjoint(map(to_nfc, _originals_of(entry.key)))
+            if is_named_so and not entry.renamed_to and entry.key not in self._purged:
+                await self._examine_copy(entry, is_current=not removed)
+
+    async def _examine_copy(self, entry: KeyEntry, *, is_current: bool) -> None:
+        """Judge a conflict copy by the time at which it was made, since its name never passes to another file."""
+        rows = [row async for row in history_rows(self._client, entry.key, follow=True)]  # newest first
+        first = next((row for row in reversed(rows) if not row.removed and _originals_of(row.key)), None)
+        if first is None:
+            return
+        is_current = is_current or rows[0].version > entry.version  # it has just been restored
+        for name in _originals_of(first.key):
+            if (document := await self._file_at(name, first.version)) in self._purged:
+                self._found[entry.key] = SwapFile(entry.key, document, is_current, is_conflict_copy=True)
+                return
 
     async def _search(self, prefix: str, *, removed: bool) -> None:
         async for page in pages_after(partial(self._client.list_level, prefix, "/", removed=removed)):
@@ -116,7 +158,7 @@ class _Search:
 
     async def _examine_current(self, entry: KeyEntry) -> None:
         if entry.size and (document := await self._purged_document(entry)):
-            self._found.append(SwapFile(entry.key, document, is_current=True))
+            self._found[entry.key] = SwapFile(entry.key, document, is_current=True)
 
     async def _examine_deleted(self, tombstone: KeyEntry) -> None:
         document, is_shared = "", False
@@ -132,7 +174,7 @@ class _Search:
             elif row.size:
                 is_shared = True
         if document:
-            self._found.append(SwapFile(tombstone.key, document, only_versions=versions if is_shared else {}))
+            self._found[tombstone.key] = SwapFile(tombstone.key, document, only_versions=versions if is_shared else {})
 
     async def _purged_document(self, version: KeyEntry) -> str:
         """Return the key of the purged file whose text is in this version, or "" if it may be another file's."""
@@ -170,6 +212,12 @@ def _documents_of(key: str, *, is_of_vim: bool) -> list[str]:
     original = original_name(key.rpartition("/")[2])
     keys = [key, _folder_of(key) + original] if original else [key]
     return [document for each in keys for document in documents_of(each, is_of_vim=is_of_vim)]
+
+
+def _originals_of(key: str) -> list[str]:
+    """Return the key of which `key` is a conflict copy, then the key of which that is one, and so on."""
+    original = original_name(key.rpartition("/")[2])
+    return [(key := _folder_of(key) + original), *_originals_of(key)] if original else []
 
 
 def _folder_of(key: str) -> str:

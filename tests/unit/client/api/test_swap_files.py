@@ -1,16 +1,19 @@
-"""A purge takes its document's deleted swap and auto-save files. `test_purged_swap_files.py` has the real vim."""
+"""A purge takes its document's deleted swap files and conflict copies. `test_purged_swap_files.py` has the real vim."""
 
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from unicodedata import normalize
 
 import pytest
 
-from dfs_core.client import Refused
+from dfs_core.client import Refused, SwapFile
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import plan_removal
 from dfs_core.encoding.control_messages import KeysRemoved
+from dfs_core.limits import KEY_BYTES_MAX
 
 LONG = "x" * 250
+MARK = ".conflict-20270104-120000-desk"
 
 
 def of_vim(path, text=b"text"):
@@ -66,8 +69,14 @@ def purge(request, world):
         ),
         (".a", ".a.swp ..a.kate-swp #.a#", "..a.swp .a.kate-swp #a# .a.sql"),
         ("é", normalize("NFD", ".é.swp"), ".e.swp"),
+        (
+            "a.txt",
+            f"a{MARK}.txt a{MARK}-2.txt a{MARK}{MARK}.txt",
+            f"a{MARK}.pdf a{MARK} ab{MARK}.txt a.conflict-notes.txt sub/a{MARK}.txt a.txt~",
+        ),
+        (".é", normalize("NFD", f".é{MARK}"), f".é{MARK}.txt"),
     ],
-    ids=["plain", "hidden", "accent"],
+    ids=["plain", "hidden", "accent", "conflict copies", "hidden conflict copy"],
 )
 async def test_a_purge_takes_the_deleted_files_that_editors_name_after_the_document(
     world, purge, document, taken, spared
@@ -76,6 +85,46 @@ async def test_a_purge_takes_the_deleted_files_that_editors_name_after_the_docum
     await delete(world, *taken.split(), *spared.split())
     await purge(document)
     assert await deleted(world) == set(spared.split())
+
+
+async def test_a_conflict_copy_belongs_to_the_file_that_had_the_name_when_it_was_made(world, purge):
+    first, second, kept = (f"a{MARK}-{number}.txt" for number in (2, 3, 4))
+    await world.put("a.txt", first, kept)
+    await world.client.move(world.key("a.txt"), world.key("b.txt"))
+    await world.client.move(world.key(kept), world.key("rescued"))
+    await delete(world, first, data=b"edited after the rename")
+    await world.put("a.txt")
+    await delete(world, second)
+    await purge("b.txt")
+    assert await deleted(world) == {second}
+    assert await world.names() == ["a.txt", "rescued"]
+
+
+async def test_a_purge_names_a_conflict_copy_that_is_not_deleted_and_spares_it(world):
+    await world.put("a.txt", "z.txt", f"a{MARK}.txt")
+    await delete(world, f"z{MARK}.txt")
+    plan = await plan_removal(world.client, [world.key("a.txt"), world.key("z.txt")], purge=True)
+    assert plan.swap_files == [
+        SwapFile(world.key(f"{stem}{MARK}.txt"), world.key(f"{stem}.txt"), stem == "a", is_conflict_copy=True)
+        for stem in "az"
+    ]
+    await execute(world, plan)
+    assert (await world.names(), await deleted(world)) == ([f"a{MARK}.txt"], set())
+
+
+async def test_conflict_copies_are_found_beyond_one_page_of_a_folder(world, monkeypatch):
+    await world.put("a", "z")
+    await delete(world, f"a{MARK}", f"a{MARK}-2", f"a{MARK}-3", "m", f"z{MARK}")
+    monkeypatch.setattr(world.client, "list_level", partial(world.client.list_level, limit=2))
+    await world.client.remove([world.key("a"), world.key("z")], purge=True)
+    assert await deleted(world) == {"m"}
+
+
+async def test_a_file_with_the_longest_key_can_be_purged(world, purge):
+    name = "x" * (KEY_BYTES_MAX - len(world.key()))
+    await delete(world, name)
+    await purge(name)
+    assert await deleted(world) == set()
 
 
 async def test_the_header_of_vim_decides_where_the_name_does_not(world, purge):
