@@ -40,6 +40,13 @@ from dfs_core.client.local_files import sqlite_files as sqlite
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.symlink_following import open_followed
 from dfs_core.client.local_files.upload_sources import FileSource, translate_read_errors
+from dfs_core.client.transfers.stored_symlinks import (
+    as_stored,
+    how_to_store_target,
+    may_replace_symlink,
+    refuse_directory_behind,
+    stored_symlink,
+)
 from dfs_core.client.tree import Problem, Root, Walked, confined_to_roots, needs_entry, walk
 from dfs_core.client.units.sqlite.sources import open_or_snapshot_blocking
 from dfs_core.encoding.control_messages import KeyEntry
@@ -78,9 +85,10 @@ async def store_roots(
     """Upload every file of `roots`, several at a time.
 
     Unchanged files inside directories are skipped; a root that is itself a file is always uploaded. With `keep_links`,
-    symlinks are stored as symlinks instead of being followed. `excluded` selects files inside directories to skip, in
-    addition to those that a `.dfsignore` file names. Databases and git directories are stored as units, which removes
-    the keys of the journals and git files that are gone (`unit_uploads`).
+    symlinks are stored as symlinks instead of being followed; one whose key is a symlink already is never followed.
+    `excluded` selects files inside directories to skip, in addition to those that a `.dfsignore` file names. Databases
+    and git directories are stored as units, which removes the keys of the journals and git files that are gone
+    (`unit_uploads`).
 
     Each file is reported to `watcher` as stored, unchanged or failed. If you cancel the call, the files that were
     reported as stored stay in the cluster, and no other file is stored. Raises errors that affect all files, such as
@@ -346,17 +354,25 @@ def _recording_single_files(
 
 
 class _UploadScan(FolderScan[Pair]):
-    """A `FolderScan` (which pairs local files with stored versions) with two additions for an upload.
+    """A `FolderScan` (which pairs local files with stored versions) with three additions for an upload.
 
+    - A symlink that the walk has followed is passed to `as_stored`.
     - A file counts as not stored if its page of the listing was not confirmed by a leader, and so may be outdated.
     - `on_stored_journal` is called with a local file such as `a.db` if the cluster has a key such as `a.db-wal`.
     """
 
     def __init__(
-        self, client: Client, prefix: str, files: _Walk, on_stored_journal: Callable[[Found], object], *, hashes: bool
+        self,
+        client: Client,
+        prefix: str,
+        files: _Walk,
+        on_stored_journal: Callable[[Found], object],
+        as_stored: Callable[[Pair], Pair],
+        *,
+        hashes: bool,
     ) -> None:
         super().__init__(client, prefix, files, classify=self._without_unconfirmed_entry, hashes=hashes)
-        self._on_stored_journal = on_stored_journal
+        self._on_stored_journal, self._as_stored = on_stored_journal, as_stored
         self._possible_databases: list[Found] = []  # local files whose journals may still follow in the listing
 
     def _without_unconfirmed_entry(self, pair: Pair) -> Pair:
@@ -366,6 +382,7 @@ class _UploadScan(FolderScan[Pair]):
         """`FolderScan` calls this for each local or stored key, in order. It returns None if there is no local file."""
         self._notice_journal(key, is_stored=entry is not None)
         pair = super()._pair(key, entry)
+        pair = pair and self._as_stored(pair)
         if pair is not None and pair.found is not None and sqlite.has_database_size(pair.found.facts.st_size):
             self._possible_databases.append(pair.found)
         return pair
@@ -391,6 +408,7 @@ class ChangeScanner:
         self._stat_cache = stat_cache
         self._whole_entries = whole_entries  # see `store_chosen`
         self.databases: dict[str, Found] = {}  # by key: the SQLite databases that may have journals in the cluster
+        self._unfollowed: set[str] = set()  # the paths of the symlinks that a walk has followed in vain
         self._cached_names_with_journals = lru_cache(maxsize=64)(_names_with_journals)
 
     async def scan_roots(
@@ -418,11 +436,30 @@ class ChangeScanner:
 
     async def _examine_file_roots(self, roots: Sequence[Root], walk_options: Walked) -> list[Found]:
         """Return the files that `roots` name, with their attributes. Report those that cannot be stored."""
-        items = await asyncio.to_thread(lambda: [item for root in roots for item in walk(root, walk_options)])
+        followed: list[str] = []
+        how = walk_options._replace(followed=followed.append)
+        items = await asyncio.to_thread(lambda: [item for root in roots for item in walk(root, how)])
+        files, links = list[Found](), set(followed)
         for item in items:
             if isinstance(item, Problem):
                 self._watcher.failed(item)
-        return [item for item in items if isinstance(item, Found)]
+            elif item.path not in links:
+                files.append(item)
+            elif link := await stored_symlink(self._client, item.path, item.key):
+                files.append(item._replace(facts=link.facts))
+                text = f"{item.path} is stored as a symlink, and stays one. {how_to_store_target(item.key)}"
+                self._watcher.noted(item.path, text)
+            else:
+                files.append(item)
+                walk_options.followed(item.path)
+        return files
+
+    def _as_stored(self, pair: Pair) -> Pair:
+        """Return `pair` with the symlink instead of its target, if the cluster has a symlink. Does blocking I/O."""
+        if pair.found is None or (found := as_stored(pair.found, pair.entry)) is pair.found:
+            return pair
+        self._unfollowed.add(found.path)
+        return pair._replace(found=found)
 
     def _report_own_paths(self, own_paths: Iterable[str], root: Root) -> None:
         """Report the paths that a walk has skipped because they hold the data of dfs itself.
@@ -453,17 +490,25 @@ class ChangeScanner:
         from dfs_core.sync.recorded_hashes import recorded_hashes  # other calls need no SQLite
         from dfs_core.sync.upload_exclusions import UploadExclusions
 
-        def on_followed_link(path: str) -> None:
-            followed_links.add(path)
-            walk_options.followed(path)
+        def report_followed(paths: Iterable[str]) -> None:
+            for path in paths:
+                if path not in self._unfollowed:
+                    followed_links.add(path)
+                    walk_options.followed(path)
 
         # The cluster may spell a name in another Unicode form. A stale read would lead to a second spelling.
         with confirmed_reads():
             root, is_stored = await resolve_root(self._client, root, all_roots)
+            try:
+                if not is_stored:
+                    await refuse_directory_behind(self._client, root.path, root.key)
+            except FileUnusable as error:
+                self._watcher.failed(Problem(root.path, error))
+                return
         name_mapper = NameMapper(root, partial(fetch_listing, self._client)) if is_stored else None
 
-        own_paths: list[str] = []
-        reporting_options = walk_options._replace(left_out=own_paths.append, followed=on_followed_link)
+        own_paths, followed = list[str](), list[str]()
+        reporting_options = walk_options._replace(left_out=own_paths.append, followed=followed.append)
         exclusions = await UploadExclusions.load(self._client, root, reporting_options)
         files = exclusions.filter(walk(root, exclusions.walk_options), writes=not dry_run)
 
@@ -472,6 +517,8 @@ class ChangeScanner:
         async with earlier_hashes as recorded:
             async for candidate in self.compare_below(f"{root.key}/", files, name_mapper, recorded):
                 yield candidate
+        if followed:
+            await asyncio.to_thread(report_followed, followed)
         for path, text in exclusions.notices.items():
             self._watcher.noted(path, text)
         self._report_own_paths(own_paths, root)
@@ -499,11 +546,15 @@ class ChangeScanner:
         Without it, the node must list the keys with their hashes, which is slower.
         """
         unreadable_keys = await unreadable_below(self._client, prefix)  # keys whose chunks are missing
-        scan = _UploadScan(self._client, prefix, files, self._record_if_database, hashes=recorded is None)
+        scan = _UploadScan(
+            self._client, prefix, files, self._record_if_database, self._as_stored, hashes=recorded is None
+        )
         async for batch in scan:
             self._report_problems(scan)
             await self._watcher.catch_up()
             pairs = batch if name_mapper is None else await _under_stored_names(batch, name_mapper)
+            if any(found is not None and may_replace_symlink(found, entry) for _, found, entry in pairs):
+                pairs = await asyncio.to_thread(list, map(self._as_stored, pairs))  # under another spelling
             cached = await asyncio.to_thread(self._lookup_in_stat_cache, pairs)
             if recorded is not None:
                 pairs = await recorded.added_to(pairs, cached)

@@ -6,6 +6,7 @@ anything unreadable. In particular, a key below an unreadable directory must not
 
 from __future__ import annotations
 
+import asyncio
 import os
 import stat
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -21,6 +22,7 @@ from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.own_mounts import is_own_mount
 from dfs_core.client.local_files.substitute_names import BAD_NAME_ERRNOS
+from dfs_core.client.transfers.stored_symlinks import as_stored, may_replace_symlink
 from dfs_core.client.tree import Problem, Root, Walked, belongs_to_dfs, stat_path, walk
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileUnusable
@@ -216,7 +218,10 @@ async def merge_remapped(
             match = stored.get(key, Pair(key, None, None))
             if match.found is not None or key in joined:  # another file has this key
                 match = Pair(pair.key, None, None)
-            joined[match.key] = match._replace(found=pair.found)
+            local_file = pair.found
+            if local_file is not None and may_replace_symlink(local_file, match.entry):
+                local_file = await asyncio.to_thread(as_stored, local_file, match.entry)
+            joined[match.key] = match._replace(found=local_file)
     found = (
         pair for pair in (stored | joined).values() if pair.found is not None or not is_at_or_below(pair.key, hidden)
     )

@@ -5,10 +5,11 @@ import os
 import shutil
 import stat
 from pathlib import Path
+from unicodedata import normalize
 
 import pytest
 
-from dfs_core.client import IfExists, Root, retrieve_folder, store_roots
+from dfs_core.client import IfExists, Root, retrieve_folder, root_of, store_roots
 from dfs_core.sync.comparison_policy import Direction, sync_policy
 from dfs_core.sync.observe import observation
 from dfs_core.sync.service.add import new_synced_folder
@@ -53,6 +54,42 @@ async def stored(world):
 
 def links(folder):
     return {str(path.relative_to(folder)): str(path.readlink()) for path in folder.rglob("*") if path.is_symlink()}
+
+
+async def store(world, path, key):
+    await store_roots(world.client, root_of(path, key=world.key(key), recursive=True), watcher := Watcher())
+    return watcher
+
+
+UPLOADS_OF_A_LINK = {
+    "put": lambda world, link: store(world, link, "k/é"),
+    "put -r": lambda world, link: store(world, link.parent, "k"),
+    "sync": lambda world, link: sync(world, link.parent, Direction.UP),
+}
+
+
+@pytest.mark.parametrize("form", ["NFC", "NFD"])
+@pytest.mark.parametrize("command", UPLOADS_OF_A_LINK)
+async def test_no_upload_puts_the_target_in_the_place_of_a_stored_symlink(world, folder, outside, command, form):
+    link = folder / normalize(form, "é")
+    link.symlink_to(outside / "deep/diary")
+    await put(world, "é", link.readlink())
+    watcher = await UPLOADS_OF_A_LINK[command](world, link)
+    assert await stored(world) == {"é": os.fsencode(link.readlink())}
+    assert stat.S_ISLNK((await world.client.stat(world.key("k/é"))).entry.mode)
+    if command == "put -r":
+        assert (watcher.notes, watcher.problems) == ([], []), "it does not call the symlink a copy of its file"
+
+
+@pytest.mark.parametrize("slash", ["", "/"])
+async def test_no_upload_puts_a_directory_in_the_place_of_a_stored_symlink(world, folder, outside, slash):
+    (folder / "link").symlink_to(outside)
+    await put(world, "link", outside)
+    (problem,) = (await store(world, f"{folder}/link{slash}", "k/link")).problems
+    assert "is stored as a symlink" in problem.text
+    assert set(await stored(world)) == {"link"}
+    await store(world, f"{folder}/link{slash}", "k/other")
+    assert set(await stored(world)) == {"link", "other/deep/diary"}
 
 
 @pytest.mark.parametrize("keep_links", [False, True])
