@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import stat
 import sys
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
@@ -290,6 +291,21 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
             self._with_failover(lambda client: client.store(path, bytes(value), expects=expects))
         except VersionChanged:
             raise FileExistsError(path) from None
+
+    def put_file(self, lpath: Any, rpath: str, *arguments: Any, **options: Any) -> None:
+        key = self._strip_protocol(rpath)
+        is_link = isinstance(lpath, str | Path) and Path(lpath).is_symlink()
+        if is_link and stat.S_ISLNK(self._mode_of(key)):  # fsspec would store the target in place of the symlink
+            self._with_failover(lambda client: client.store_path(lpath, key))
+        else:
+            super().put_file(lpath, rpath, *arguments, **options)
+
+    def _mode_of(self, key: str) -> int:
+        """Return the mode of the stored file, or 0 if there is none."""
+        try:
+            return self._entry(key).mode
+        except OSError:
+            return 0
 
     def get_file(self, rpath: str, lpath: Any, **options: Any) -> None:
         if isinstance(lpath, str) and not self.isdir(rpath):

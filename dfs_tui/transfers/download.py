@@ -187,25 +187,28 @@ class DownloadRunner:
     async def _write_file(self, request: DownloadRequest) -> _Written:
         job = self._own_job.job
         key, path, if_exists = request.key, request.path, request.if_exists
-        progress = job.file_progress()
+        progress, notes = job.file_progress(), list[str]()
 
         async def download(client: Client) -> Retrieved:
             from dfs_core.client.transfers.download_target import replacing_unless  # imported here for a faster start
+            from dfs_core.sync.downloaded_rules import DownloadedRules
 
             client.jobs.add(job, SOURCE)
             job.started(key)
             place = Place(Path(path), if_exists)
             if if_exists is IfExists.REPLACE:  # but not a file that has changed since the user agreed
                 place = await asyncio.to_thread(replacing_unless, request.has_changed, place.path)
-            return await client.retrieve_path(
-                key,
-                path,
-                version=request.version,
-                progress=progress,
-                if_exists=place.if_exists,
-                follow=False,
-                replaces=place.replaces,
-            )
+            async with DownloadedRules(if_exists, lambda _, text: notes.append(text)) as rules:
+                await rules.protect(place.path)
+                return await client.retrieve_path(
+                    key,
+                    path,
+                    version=request.version,
+                    progress=progress,
+                    if_exists=place.if_exists,
+                    follow=False,
+                    replaces=place.replaces,
+                )
 
         try:
             replaces = if_exists is IfExists.REPLACE and bool(await local_fs.existing_paths([path]))
@@ -213,6 +216,8 @@ class DownloadRunner:
         except SourceError as error:
             job.file_failed(key, str(error))
             raise
+        for text in notes:
+            self._bridge.note(Level.INFO, text)
         progress(request.size_bytes)
         job.file_done(key, request.size_bytes, unchanged=done.skipped)
         # `done.path` has its symlinks resolved, so it is shown only if the client may have added a number to the name.

@@ -14,6 +14,7 @@ import functools
 import os
 import sys
 from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -296,6 +297,21 @@ async def _bounds(client: Client, name: str, version: int, part: ByteRange | Non
         return max(0, file.entry.size - part.last), -1
 
 
+@asynccontextmanager
+async def _keeping_exclusions(target: Place) -> AsyncIterator[None]:
+    """Keep the local files excluded that a download to `target` would uncover."""
+    from dfs_core.client.exclusions.excludes import is_ignore_file  # `cat` starts faster without these imports
+
+    if not is_ignore_file(target.path.name):
+        yield
+        return
+    from dfs_core.sync.downloaded_rules import DownloadedRules
+
+    async with DownloadedRules(target.if_exists, lambda _, text: say(text)) as rules:
+        await rules.protect(target.path)
+        yield
+
+
 async def _retrieve_file(
     client: Client, job: RunningJob, name: str, target: Place, version: int, at: datetime | None, part: ByteRange | None
 ) -> int:
@@ -307,16 +323,17 @@ async def _retrieve_file(
     try:
         # Pass `at`, and not `chosen_version`, which may come from a stale read. `retrieve_path` trusts a version
         # number, whereas it has a leader confirm `at` before it replaces a file.
-        result = await client.retrieve_path(
-            name,
-            target.path,
-            version=version,
-            at=at,
-            start=start,
-            end=end,
-            progress=progress,
-            if_exists=target.if_exists,
-        )
+        async with _keeping_exclusions(target):
+            result = await client.retrieve_path(
+                name,
+                target.path,
+                version=version,
+                at=at,
+                start=start,
+                end=end,
+                progress=progress,
+                if_exists=target.if_exists,
+            )
     except FileThere as error:
         job.file_failed(name, error)
         say(f"{error}; {IF_EXISTS_HINT}")

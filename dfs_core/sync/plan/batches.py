@@ -133,10 +133,8 @@ def _kept_step(pair: Pair, base: SyncBaseEntry | None) -> Step:
 def _with_concerned_kept_files(seen: Observation, draft: list[Step], folders: Collection[str]) -> list[Step]:
     """Move to `draft` the kept files below `folders`, and the others that a rule may look at. Does blocking I/O."""
     changes = [step for step in draft if step.action not in (SyncAction.AGREE, SyncAction.KEEP)]
-    arriving = (step.pair.key for step in changes if step.action is SyncAction.RETRIEVE)
     tests = [
         _below(folders),
-        _below({_folder(key) for key in arriving if is_ignore_file(key)}),  # for `ignore_file_changes`
         has_lookalike_among(chain(changes, map(_step_of, chain(*seen.new_files)))),
         may_join_unit(seen, draft),
     ]
