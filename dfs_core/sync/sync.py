@@ -25,6 +25,7 @@ from dfs_core.client.connections.read_scope import confirmed_reads, track_reads
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.routine_notes import Routine, Skipped
+from dfs_core.client.transfers.stored_symlinks import refuse_directory_behind
 from dfs_core.client.tree import Problem, Root, identity_of, is_partial, root_of
 from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import FileUnusable, KeyNotFound
@@ -362,7 +363,8 @@ class Synchroniser:
     async def _find_key(self) -> NodeStatus:
         """Change `root.key` to its spelling (Unicode normal form) in the cluster, and return the node's status.
 
-        Raises KeyNotFound if a download-only sync has no such prefix.
+        Raises KeyNotFound if a download-only sync has no such prefix, and FileUnusable if an upload would create it in
+        the place of the stored symlink that leads to the directory.
         """
         status = await self.client.status()
         with track_reads() as reads:
@@ -370,5 +372,7 @@ class Synchroniser:
         policy = self.options.policy
         if not self.is_stored and policy.direction is Direction.DOWN and not policy.shared_only:
             raise KeyNotFound(f"{key}/").set_stale(reads.stale)
+        if not self.is_stored and policy.direction is not Direction.DOWN:
+            await refuse_directory_behind(self.client, self.root.path, key)
         self.root = self.root._replace(key=key)
         return status

@@ -10,6 +10,7 @@ from unicodedata import normalize
 import pytest
 
 from dfs_core.client import IfExists, Root, retrieve_folder, root_of, store_roots
+from dfs_core.errors import FileUnusable
 from dfs_core.sync.comparison_policy import Direction, sync_policy
 from dfs_core.sync.observe import observation
 from dfs_core.sync.service.add import new_synced_folder
@@ -87,6 +88,9 @@ async def test_no_upload_puts_a_directory_in_the_place_of_a_stored_symlink(world
     await put(world, "link", outside)
     (problem,) = (await store(world, f"{folder}/link{slash}", "k/link")).problems
     assert "is stored as a symlink" in problem.text
+    options = SyncOptions(sync_policy(Direction.BOTH))
+    with pytest.raises(FileUnusable, match="is stored as a symlink"):
+        await Synchroniser(world.client, folder / "link", world.key("k/link"), options, Watcher()).run()
     assert set(await stored(world)) == {"link"}
     await store(world, f"{folder}/link{slash}", "k/other")
     assert set(await stored(world)) == {"link", "other/deep/diary"}
