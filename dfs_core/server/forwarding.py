@@ -24,6 +24,7 @@ from dfs_core.encoding.control_messages import (
     StatKey,
 )
 from dfs_core.encoding.folder_move_messages import CopyKeys, KeysCopied
+from dfs_core.encoding.md5_messages import GetMd5
 from dfs_core.encoding.message_base import Message, RequestFor
 from dfs_core.encoding.space_messages import AnswerForClient, FreeSpace, MeasureSpace
 from dfs_core.encoding.trash_messages import ListDeleted, PlanRemoval
@@ -43,6 +44,7 @@ FORWARDED = (
     FindFiles,
     FindAccess,
     FindLock,
+    GetMd5,
     PlanRemoval,
     RemoveKeys,
     CopyKey,

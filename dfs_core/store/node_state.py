@@ -358,10 +358,11 @@ class NodeState:
 #     life             one row: the incarnation and the total running time
 #     invitation       this node's open invitations, by hash
 #     address_record   the newest signed addresses of each node
+#     md5              the MD5s that rclone has asked for; `server/md5s/table.py` creates it
 #     resync           unused; releases up to 0.10 need it for their queue of missing copies
 #
-# Every change is one fsynced transaction (WAL, `synchronous=FULL`). One connection is enough: nothing here is large or
-# used often.
+# Every change is one fsynced transaction (WAL, `synchronous=FULL`). One connection is enough: every transaction is
+# short.
 MARKER = int.from_bytes(b"dfsN", "big")
 SCHEMA_VERSION = 1
 _SEAL = "CREATE TABLE IF NOT EXISTS seal (name TEXT PRIMARY KEY, hash BLOB NOT NULL) STRICT, WITHOUT ROWID"

@@ -27,6 +27,7 @@ DECISIONS = {
         BatchReplication:run ChunkCensus:run EarlierVersionSearch:run InlineRunner:run LaneServer:serve_if_lane
         Proposals:run StatusApi:_watch progress:reporting_progress
     """,
+    "a failure only costs another read of a file": "Md5Service:run",
     "the worker gc repeats its work": "GcService:run",
     "no_leader, lagging": "Consensus:_drive EntryForwarder:run lost_member_lists:replace_lost_member_lists",
     "unreachable, link_broken": "Acceptor:_accept Heartbeat:run Introducer:run Mesh:_dial_loop",

@@ -27,7 +27,6 @@ from dfs_core.gateway.s3.objects import Objects
 from dfs_core.gateway.s3.operation_table import ACTIONS, BUCKET, OBJECT, SETTABLE
 from dfs_core.gateway.s3.public_access import PublicAccess
 from dfs_core.gateway.s3.quotas import EarlyQuotaCheck, disclose
-from dfs_core.gateway.s3.rclone_md5 import RcloneMd5s
 from dfs_core.gateway.s3.request import Operation, S3Request, S3Response, access_denied
 from dfs_core.gateway.s3.request_object_scope import Scope, scope_of, scoped_client, set_scope
 
@@ -39,15 +38,21 @@ _METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE")
 class S3Dispatcher:
     """Routes each S3 request to the handler of its operation, after authorizing it."""
 
-    def __init__(self, client: Client, md5s: RcloneMd5s | None = None) -> None:
-        """Only with `md5s` does rclone get the MD5s that ETags lack. Over WebDAV, it would not use them."""
+    def __init__(self, client: Client, *, sends_md5s: bool = False) -> None:
+        """Only with `sends_md5s` does rclone get the MD5s that ETags lack. Over WebDAV, it would not use them."""
         buckets = self.buckets = Buckets(client)
         self.lifecycle = Lifecycle(client, buckets, Listings(client, buckets))
         scoped = scoped_client(client)
         self._listings = Listings(scoped, buckets)
         self._public_access = PublicAccess(client, buckets)
         self.objects = Objects(
-            scoped, buckets, self._listings, self._public_access, NullMarkers(client), EarlyQuotaCheck(client), md5s
+            scoped,
+            buckets,
+            self._listings,
+            self._public_access,
+            NullMarkers(client),
+            EarlyQuotaCheck(client),
+            sends_md5s,
         )
         self.uploads = MultipartUploads(scoped, buckets, self.objects)
         self._authorizer = Authorizer(buckets, self._public_access, self.objects.find, self.uploads.initial_headers)

@@ -35,7 +35,7 @@ from dfs_core.gateway.s3.object_lock import ObjectLocks, may_bypass, permitted_l
 from dfs_core.gateway.s3.pinned_content import check_pinned_content
 from dfs_core.gateway.s3.public_access import PublicAccess
 from dfs_core.gateway.s3.quotas import EarlyQuotaCheck
-from dfs_core.gateway.s3.rclone_md5 import MD5_HEADER, Content, RcloneMd5s, is_rclone, without_md5
+from dfs_core.gateway.s3.rclone_md5 import MD5_HEADER, is_rclone, md5_headers, without_md5
 from dfs_core.gateway.s3.request import S3Request, S3Response, access_denied, s3_error
 from dfs_core.gateway.s3.request_object_scope import extend_scope, without_taken_away
 from dfs_core.gateway.s3.s3_xml import Value
@@ -64,13 +64,13 @@ class Objects:
         public_access: PublicAccess,
         markers: NullMarkers,
         quotas: EarlyQuotaCheck,
-        md5s: RcloneMd5s | None,
+        sends_md5s: bool,
     ) -> None:
         self._client, self._buckets, self._listings = client, buckets, listings
         self._public_access, self._markers = public_access, markers
         self.locks = ObjectLocks(client, buckets, self.find)
         self._replay_buffer = ReplayBuffer()
-        self._quotas, self._md5s = quotas, md5s
+        self._quotas, self._sends_md5s = quotas, sends_md5s
 
     # -- resolving versions
 
@@ -151,8 +151,7 @@ class Objects:
             entry, content = await self.find(bucket, key, version_id), b""
         else:  # one request to the node returns the entry and, if it is small, the content
             is_whole = request.method == "GET" and "range" not in request.headers and "partNumber" not in request.query
-            is_kept = self._md5s is not None and self._md5s.has_content(dfs_key(bucket.name, key))
-            entry, content = await self._find_current(bucket, key, small=is_whole and not is_kept)
+            entry, content = await self._find_current(bucket, key, small=is_whole)
         async with AsyncExitStack() as opened:
             return await self._respond(request, bucket, entry, opened, content)
 
@@ -200,16 +199,12 @@ class Objects:
                 else {}
             )
             headers = {name: value for name, value in headers.items() if name not in checksums.HEADERS} | part_checksum
-        md5s = self._md5s if is_rclone(request.headers) else None
-        if md5s is not None:
-            headers |= await md5s.headers_of(self._client, entry, content)
+        if self._sends_md5s and is_rclone(request.headers):
+            headers |= await md5_headers(self._client, entry, content)
         response = S3Response(206 if span is not None else 200, headers, size=end - start)
         if request.method == "GET" and end > start:
             if content:
                 response.body = content[start:end]
-                return response
-            if md5s is not None and (kept := md5s.take_content(entry)):
-                response.stream = _range_of(kept, start, end)
                 return response
             reading = self._client.retrieve_stream(entry.key, version=entry.version, start=start, end=end)
             retrieval = await opened.enter_async_context(reading)
@@ -702,11 +697,6 @@ class Objects:
             await asyncio.gather(*(one(*each) for each in wanted))
         quiet = document.get("Quiet").lower() == "true"
         return S3Response.document("DeleteResult", {"Deleted": [] if quiet else deleted, "Error": errors})
-
-
-async def _range_of(content: Content, start: int, end: int) -> AsyncIterator[memoryview]:
-    """Yield a range of `content` as a stream, which holds `content` until the range is sent."""
-    yield memoryview(content)[start:end]
 
 
 @contextmanager

@@ -1,11 +1,11 @@
-"""Give rclone the MD5 of each object of up to MD5_BYTES_MAX, also if its ETag is not one.
+"""Give rclone the MD5 of an object whose ETag is not one.
 
 Without an MD5, rclone takes any two files of one size for equal. It prefers its own metadata header to the ETag, so the
-gateway computes that header from the content when rclone asks for an object. No other client gets it, or waits for it.
-If the content cannot be read, the request fails: a response without the header would make the file equal to others.
+gateway sends that header when rclone asks for an object. No other client gets it, or waits for it. If the content
+cannot be read, the request fails: a response without the header would make the file equal to others.
 
-Nothing here is found by name alone. The caller passes a version that the request may read, and gets only what belongs
-to the content of that version.
+The node computes and keeps the MD5s (`server/md5s`). rclone asks for an object even to learn its date, so an object
+above MD5_BYTES_MAX gets an MD5 only if it was edited. Otherwise a listing would read every film.
 """
 
 from __future__ import annotations
@@ -13,26 +13,15 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import re
-import weakref
 from collections.abc import Mapping
-from contextlib import suppress
 
-from blake3 import blake3
-
-from dfs_core.client import Client, KeyEntry, KeyNotFound
-from dfs_core.client.transfers.batch import FIND_CONTENT_BYTES_MAX
-from dfs_core.client.transfers.download import check_received
+from dfs_core.client import Client, KeyEntry, Refused
 from dfs_core.gateway.s3.checksums import encoded
-from dfs_core.gateway.s3.md5_memory import Md5Memory
 from dfs_core.gateway.s3.metadata import MD5_BYTES_MAX, META
 
 MD5_HEADER = f"{META}md5chksum"  # in Base64; rclone also stores it with its multipart uploads
-KEPT_BYTES_MAX = 32 * 1024 * 1024
-_KEPT_S = 2.0
+EDITED_BYTES_MAX = 1024 * 1024 * 1024
 _MD5_ETAG = re.compile(r"[0-9a-f]{32}")
-_READS_MAX = 8  # as many as rclone compares at once; each has a whole object in memory
-
-Content = bytes | memoryview
 
 
 def is_rclone(headers: Mapping[str, str]) -> bool:
@@ -48,82 +37,34 @@ def without_md5(headers: Mapping[str, str]) -> dict[str, str]:
     return {name: text for name, text in headers.items() if name != MD5_HEADER}
 
 
-class RcloneMd5s:
-    """The MD5s of one gateway.
+async def md5_headers(client: Client, entry: KeyEntry, content: bytes) -> dict[str, str]:
+    """Return the header that rclone needs to get a version's MD5. `content` is empty unless it is at hand.
 
-    A download needs the MD5 before its first byte, and a newer rclone asks for it with a HEAD just before. So a content
-    that was read for its MD5 is kept for a moment, and the download does not read it again.
+    Nothing has verified an MD5 in the version's own metadata, so it stays only if the gateway gets no other.
     """
-
-    def __init__(self) -> None:
-        self._memory = Md5Memory()
-        self._reads = asyncio.Semaphore(_READS_MAX)
-        self._kept: dict[str, tuple[str, memoryview]] = {}  # hash and content, by dfs key
-        self._kept_bytes = 0  # also counts the contents that downloads are still sending
-
-    async def headers_of(self, client: Client, entry: KeyEntry, content: bytes) -> dict[str, str]:
-        """Return the header that rclone needs to get a version's MD5. `content` is empty unless it is at hand.
-
-        Nothing has verified an MD5 in the version's own metadata, so it stays only if the gateway knows no other.
-        """
-        if _MD5_ETAG.fullmatch(etag := entry.attributes.get("etag", "")):
-            return {MD5_HEADER: encoded(bytes.fromhex(etag))} if MD5_HEADER in entry.attributes else {}
-        if entry.size > MD5_BYTES_MAX:
-            return {}
-        md5 = self._memory.get(entry.hash)
-        if md5 is None:
-            md5 = _md5(content) if len(content) == entry.size else await self._compute(client, entry)
-            self._memory.add(entry.hash, md5)
-        return {MD5_HEADER: encoded(md5)}
-
-    def has_content(self, key: str) -> bool:
-        """Return whether `take_content` will probably return the content of a dfs key."""
-        return key in self._kept
-
-    def take_content(self, entry: KeyEntry) -> Content:
-        """Return the content of a version if it is kept, or b"". Hold this very object while the content is in use."""
-        content_hash, content = self._kept.pop(entry.key, ("", b""))
-        return content if content_hash == entry.hash else b""
-
-    async def _compute(self, client: Client, entry: KeyEntry) -> bytes:
-        async with self._reads:
-            content = await _small_content(client, entry)
-            if content:
-                md5 = _md5(content)
-            else:
-                content = await _unverified_content(client, entry)
-                md5 = await asyncio.to_thread(_verified_md5, entry, content)
-        if self._kept_bytes + entry.size <= KEPT_BYTES_MAX:
-            self._kept_bytes += entry.size
-            weakref.finalize(content, self._release, entry.size)
-            self._kept[entry.key] = entry.hash, content
-            asyncio.get_running_loop().call_later(_KEPT_S, self._kept.pop, entry.key, None)
-        return md5
-
-    def _release(self, size: int) -> None:
-        self._kept_bytes -= size
+    if _MD5_ETAG.fullmatch(etag := entry.attributes.get("etag", "")):
+        return {MD5_HEADER: encoded(bytes.fromhex(etag))} if MD5_HEADER in entry.attributes else {}
+    md5 = await _md5(client, entry, content)
+    return {MD5_HEADER: encoded(md5)} if md5 else {}
 
 
-async def _small_content(client: Client, entry: KeyEntry) -> memoryview:
-    """Return the content of a small current version, or else nothing. This costs half as much as a stream."""
-    if entry.size <= FIND_CONTENT_BYTES_MAX:
-        with suppress(KeyNotFound):
-            current, content = await client.find(entry.key, small=True)
-            if current.hash == entry.hash:
-                return memoryview(content)
-    return memoryview(b"")
+async def _md5(client: Client, entry: KeyEntry, content: bytes) -> bytes | None:
+    if len(content) == entry.size:
+        return hashlib.md5(content, usedforsecurity=False).digest()
+    if entry.size > EDITED_BYTES_MAX:
+        return None
+    is_large = entry.size > MD5_BYTES_MAX
+    try:
+        return await client.md5(entry.key, entry.version, if_edited=is_large)
+    except Refused as error:
+        if error.reason != "version":
+            raise
+    return None if is_large else await _md5_of_download(client, entry)  # a node of 0.18.0 computes no MD5s
 
 
-async def _unverified_content(client: Client, entry: KeyEntry) -> memoryview:
-    buffer = memoryview(bytearray(entry.size))
+async def _md5_of_download(client: Client, entry: KeyEntry) -> bytes:
+    md5 = hashlib.md5(usedforsecurity=False)
     async with client.retrieve_stream(entry.key, version=entry.version) as retrieval:
-        return buffer[: await retrieval.read_into(buffer)]
-
-
-def _verified_md5(entry: KeyEntry, content: Content) -> bytes:
-    check_received(entry, blake3(content).hexdigest())
-    return _md5(content)
-
-
-def _md5(content: Content) -> bytes:
-    return hashlib.md5(content, usedforsecurity=False).digest()
+        async for block in retrieval:
+            await asyncio.to_thread(md5.update, block)
+    return md5.digest()

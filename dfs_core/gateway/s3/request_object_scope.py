@@ -107,6 +107,7 @@ _KEY_ARGUMENTS: dict[str, tuple[tuple[int, bool], ...]] = {
     "list_level": ((0, _READ),),
     "lock": ((0, _WRITTEN),),
     "mark_removed": ((0, _WRITTEN),),
+    "md5": ((0, _READ),),
     "move": ((0, _WRITTEN), (1, _WRITTEN)),
     "page_history": ((0, _READ),),
     "remove": ((0, _WRITTEN),),

@@ -36,7 +36,6 @@ from dfs_core.gateway.s3.http_sender import headers_of, sender_of
 from dfs_core.gateway.s3.key_mapping import SIGNER
 from dfs_core.gateway.s3.metadata import hoisted_headers
 from dfs_core.gateway.s3.post_object import read_form
-from dfs_core.gateway.s3.rclone_md5 import RcloneMd5s
 from dfs_core.gateway.s3.request import (
     Access,
     GrantedAccess,
@@ -152,8 +151,7 @@ class S3Gateway:
         With `allow_stale_reads`, a GET or HEAD that no majority confirms is answered from the node's own catalog.
         """
         self._allow_stale_reads = allow_stale_reads
-        md5s = RcloneMd5s()
-        self._confirmed, self._unconfirmed = _Responder(client, domains, md5s), _Responder(client, domains, md5s)
+        self._confirmed, self._unconfirmed = _Responder(client, domains), _Responder(client, domains)
         self._in_flight = 0
         self._client, self._cluster_mark = client, ""
         self.lifecycle = self._confirmed.dispatcher.lifecycle
@@ -281,10 +279,10 @@ class S3Gateway:
 class _Responder:
     """Parses, authenticates and executes HTTP requests. It caches access keys and buckets for up to a second."""
 
-    def __init__(self, client: Client, domains: Sequence[str], md5s: RcloneMd5s) -> None:
+    def __init__(self, client: Client, domains: Sequence[str]) -> None:
         self._client, self._domains = client, domains
         self._access_keys = AccessCache(client)
-        self.dispatcher = S3Dispatcher(client, md5s)
+        self.dispatcher = S3Dispatcher(client, sends_md5s=True)
         self._buckets = self.dispatcher.buckets
 
     async def respond(self, request: BaseRequest, content: RequestContent, common: dict[str, str]) -> S3Response:

@@ -47,6 +47,7 @@ from dfs_core.server.databases.db_repair import LOG_NAME, quarantined_databases
 from dfs_core.server.dispatch import answers
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.purge_record import PurgeRecord
+from dfs_core.server.md5s.table import Md5Table
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
@@ -87,6 +88,7 @@ class Eraser:
         state: NodeState,
         chunks: ChunkManager,
         reader: FileReader,
+        md5s: Md5Table,
         snapshots: SnapshotWorker,
         forbidden: Callable[[], str],
     ) -> None:
@@ -94,7 +96,7 @@ class Eraser:
         self._replica, self._context, self._applier = replica, replica.context, replica.applier
         self._catalog, self._clock = replica.catalog, replica.context.clock
         self._data_dir, self._state, self._chunks, self._reader = data_dir, state, chunks, reader
-        self._workers = workers
+        self._workers, self._md5s = workers, md5s
         self.stats = WorkerStats()
         self._snapshots, self._forbidden = snapshots, forbidden
         self._wake = asyncio.Event()
@@ -314,6 +316,7 @@ class Eraser:
         await self._replica.compact_log(index)
         await asyncio.to_thread(self._applier.forget_refused_keys, index)
         await asyncio.to_thread(forget_purged_keys, self._state, self._reader)
+        await self._delete_unused_md5s()
         await self._rewrite_databases(purge)
         await self._replica.delete_snapshot_files()
         for path in (await asyncio.to_thread(self._quarantined)).unneeded:
@@ -329,6 +332,12 @@ class Eraser:
         self.stats.done += 1
         self.stats.detail = ""
         _log.info("erased the files that were purged up to log index %d", purge.entry)
+
+    async def _delete_unused_md5s(self) -> None:
+        after = b""
+        while last := await asyncio.to_thread(self._md5s.delete_unused, after):
+            after = last
+            self._note_progress()
 
     async def _rewrite_databases(self, purge: LogMoment) -> None:
         log = self._replica.log

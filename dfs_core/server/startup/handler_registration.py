@@ -130,6 +130,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     )
     return [
         folder_moves,
+        full.md5s,
         QuotasApi(context, writer, full.quota_check, full.refused_uploads),
         SyncCheckpointsApi(context.catalog, parts.local.state),
         BasesApi(lookup, reader, parts.network.transfers.places),

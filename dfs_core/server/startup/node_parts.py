@@ -384,6 +384,7 @@ async def _build_role_parts(
     )
     network.after_mesh.push_async_callback(full.eraser.purges.save)
     stack.push_async_callback(full.writer.close)
+    stack.push_async_callback(full.md5s.close)
     stack.push_async_callback(full.moves.close)
     stack.push_async_callback(full.paused_links.close)
     stack.push_async_callback(full.follow_up.close)

@@ -55,7 +55,7 @@ def test_control_requests_are_for_clients_and_not_for_nodes():
     secrets = alerts | {"find_access", "find_held", "rotate_secret", "confirm_recovery", "unlock"}
     secrets |= {"preview_autolock", "switch_autolock", "create_link", "find_link", "find_links"}
     secrets |= {"advance_lock", "prove_sheet", "prepare_lock", "convert_to_lock", "end_cluster_lock"}
-    gateways = {"report_gateway", "get_shared_certificates"}
+    gateways = {"report_gateway", "get_shared_certificates", "get_md5"}
     assert sent_by("local") - sent_by("operator") == secrets | disks | gateways, "these are for the node's own machine"
 
 

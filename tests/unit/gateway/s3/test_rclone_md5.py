@@ -12,18 +12,18 @@ from aiohttp.test_utils import RawTestServer
 from blake3 import blake3
 
 from dfs_core.client import Client, IntegrityError
-from dfs_core.encoding.batch_lookup_messages import FindFiles
-from dfs_core.encoding.control_messages import RetrieveFile
+from dfs_core.encoding.md5_messages import GetMd5
 from dfs_core.gateway.s3 import rclone_md5
-from dfs_core.gateway.s3.md5_memory import Md5Memory
 from dfs_core.gateway.s3.server import S3Gateway
 from dfs_core.limits import MIB
+from dfs_core.transport.hello import PROTOCOL_MAX
+from tests.support.file_reads import record_reads
 from tests.support.rights_model import signed
-from tests.support.virtual_time import advance
 from tests.unit.gateway.conftest import policy
 
 HEADER = "x-amz-meta-md5chksum"
 VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+NEW_METADATA = {"x-amz-metadata-directive": "REPLACE"}
 SMALL, STREAMED = 50_000, 200_000
 
 
@@ -55,9 +55,16 @@ async def send(own_world):
         yield send
 
 
-def reads(world):
-    """Return how many requests have asked the node for more content than the catalog has."""
-    return sum(1 for request in world.asked(FindFiles) if request.size_max) + len(world.asked(RetrieveFile))
+@pytest.fixture
+def reads(monkeypatch):
+    return record_reads(monkeypatch)
+
+
+@pytest.fixture
+def low_limits(monkeypatch):
+    """Make files of `STREAMED` bytes large, and any larger ones too large."""
+    monkeypatch.setattr(rclone_md5, "MD5_BYTES_MAX", SMALL)
+    monkeypatch.setattr(rclone_md5, "EDITED_BYTES_MAX", STREAMED)
 
 
 @pytest.mark.parametrize("size", [0, 8, SMALL, STREAMED])
@@ -80,54 +87,73 @@ async def test_every_response_has_the_md5_of_its_own_version(own_world, send, si
 
 
 @pytest.mark.parametrize("size", [SMALL, STREAMED])
-async def test_a_content_is_read_once_for_its_md5_and_its_download_and_never_for_other_clients(own_world, send, size):
+async def test_a_content_is_read_once_for_its_md5_and_never_for_other_clients(own_world, send, reads, size):
     await own_world.client.store("box/a", content := content_of(size))
     assert HEADER not in (await send("HEAD", "/box/a", agent="Boto3/1.35")).headers
-    assert reads(own_world) == 0
+    assert not reads
 
     await send("HEAD", "/box/a")
-    assert (await send("GET", "/box/a")).body == content
     await own_world.client.move("box/a", "box/b")
-    await advance(5)
     assert (await send("HEAD", "/box/b")).headers[HEADER] == md5(content)
-    assert reads(own_world) == 1
+    assert reads == ["box/a"]
     assert HEADER not in (await send("GET", "/box/b", agent="Boto3/1.35")).headers
 
 
-async def test_a_download_gets_no_kept_content_of_a_purged_file(own_world, send):
-    await own_world.client.store("box/known", known := content_of(STREAMED))
-    await own_world.client.store("box/a", content_of(STREAMED, seed=1))
-    for name in ("known", "a"):
-        await send("HEAD", f"/box/{name}")
-    await own_world.client.remove("box/a", purge=True)
-    assert (await send("GET", "/box/a")).status == 404
-    await own_world.client.copy("box/known", "box/a")
-    assert (await send("GET", "/box/a")).body == known
+@pytest.mark.slow
+async def test_a_large_file_has_an_md5_only_if_it_was_edited(own_world, send, reads, low_limits):
+    client, content = own_world.client, content_of(STREAMED)
+    edited = ("in-place", "renamed-since", "replaced-by-a-move", "stored-after-a-backup", "stored-after-a-removal")
+    for name in ("in-place", "draft", *edited[2:], "too-large"):
+        await client.store(f"box/{name}", content_of(STREAMED, seed=1))
+    await client.move("box/stored-after-a-backup", "box/backup")
+    await client.remove("box/stored-after-a-removal")
+    await client.store("box/filled", b"")
+    films = ("film", "filled", "new-date", "restored", "renamed-film")
+    for name in ("in-place", "draft", "temporary", *edited[3:], *films[:-1], "unnamed-film"):
+        await client.store(f"box/{name}", content)
+    await client.move("box/draft", "box/renamed-since")
+    await client.move("box/temporary", "box/replaced-by-a-move")
+    await client.move("box/unnamed-film", "box/renamed-film")
+    await send("PUT", "/box/new-date", headers=NEW_METADATA | {"x-amz-copy-source": "box/new-date"})
+    removed, _ = await client.find("box/restored")
+    await client.remove("box/restored")
+    await client.copy("box/restored", "box/restored", removed.version)
+    await client.store("box/too-large", content + b"!")
+    reads.clear()
+
+    async def md5s(*names):
+        responses = [await send("HEAD", f"/box/{name}") for name in names]
+        assert {response.status for response in responses} == {200}
+        return [response.headers.get(HEADER) for response in responses]
+
+    assert not any(await md5s(*films, "too-large")) and not reads
+    assert await md5s(*edited) == [md5(content)] * len(edited) and reads == ["box/in-place"]
+    assert not any(await md5s(*films)), "an MD5 would reveal that another file has this content"
 
 
-async def test_kept_contents_are_limited_and_make_room_again(own_world, send, monkeypatch):
-    monkeypatch.setattr(rclone_md5, "KEPT_BYTES_MAX", STREAMED)
-    for seed, name in enumerate("abc"):
-        await own_world.client.store(f"box/{name}", content_of(STREAMED, seed))
-    for method, name in (("HEAD", "a"), ("HEAD", "b"), ("GET", "b")):
-        await send(method, f"/box/{name}")
-    assert len(own_world.asked(RetrieveFile)) == 3
-    await advance(5)
-    await send("GET", "/box/c")
-    assert len(own_world.asked(RetrieveFile)) == 4
+async def test_a_node_of_the_last_release_still_gives_the_md5s_of_small_files(own_world, send, low_limits, monkeypatch):
+    for seed in range(2):
+        await own_world.client.store("box/large", content_of(STREAMED, seed))
+    await own_world.client.store("box/small", content := content_of(SMALL))
+    monkeypatch.setattr(GetMd5, "protocol", PROTOCOL_MAX + 1)
+    assert (await send("HEAD", "/box/small")).headers[HEADER] == md5(content)
+    large = await send("HEAD", "/box/large")
+    assert large.status == 200 and HEADER not in large.headers
 
 
 @pytest.mark.slow
-async def test_only_an_object_above_8_mib_keeps_the_md5_of_its_metadata(own_world, send):
+async def test_only_an_unedited_object_above_8_mib_keeps_the_md5_of_its_metadata(own_world, send):
     await own_world.use_large_chunks()
     claimed = {HEADER: md5(b"other")}
-    for size, served in ((8 * MIB, md5(bytes(8 * MIB))), (8 * MIB + 1, claimed[HEADER])):
-        await own_world.client.store("box/a", bytes(size), attributes=claimed)
-        assert (await send("HEAD", "/box/a")).headers[HEADER] == served
-    assert reads(own_world) == 1
+    for name, size, served in (
+        ("edited", 8 * MIB, md5(bytes(8 * MIB))),
+        ("edited", 8 * MIB + 1, md5(bytes(8 * MIB + 1))),
+        ("a", 8 * MIB + 1, claimed[HEADER]),
+    ):
+        await own_world.client.store(f"box/{name}", bytes(size), attributes=claimed)
+        assert (await send("HEAD", f"/box/{name}")).headers[HEADER] == served
 
-    replace = {"x-amz-copy-source": "box/a", "x-amz-metadata-directive": "REPLACE"}
-    await send("PUT", "/box/a", headers=replace | {HEADER: md5(b"earlier")})
+    await send("PUT", "/box/a", headers=NEW_METADATA | {"x-amz-copy-source": "box/a", HEADER: md5(b"earlier")})
     assert (await send("HEAD", "/box/a")).headers[HEADER] == claimed[HEADER]
 
     await send("PUT", "/box/b", b"text", claimed)
@@ -142,7 +168,7 @@ async def test_a_new_date_does_not_store_the_md5_of_a_content_that_was_replaced(
     await own_world.client.store("box/a", b"rent 300")
     source = {"x-amz-copy-source": "box/a"}
     if source_range is None:
-        await send("PUT", "/box/a", headers=metadata | source | {"x-amz-metadata-directive": "REPLACE"})
+        await send("PUT", "/box/a", headers=metadata | source | NEW_METADATA)
     else:
         upload = re.search(rb"<UploadId>(\w+)", (await send("POST", "/box/a?uploads", headers=metadata)).body)[1]
         target = f"/box/a?uploadId={upload.decode()}"
@@ -168,23 +194,7 @@ async def test_a_request_that_may_not_read_the_content_gets_no_md5(own_world, se
 
 async def test_an_unreadable_object_is_an_error_and_not_one_without_md5(own_world, send):
     await own_world.client.store("box/a", content := content_of(STREAMED))
-    own_world.refuse(RetrieveFile, IntegrityError("damaged"))
+    own_world.refuse(GetMd5, IntegrityError("damaged"))
     assert (await send("HEAD", "/box/a")).status == 500
     own_world.calm()
     assert (await send("HEAD", "/box/a")).headers[HEADER] == md5(content)
-
-
-@pytest.mark.slow
-def test_a_full_memory_stays_bounded_and_still_serves_a_sync_of_more_files():
-    capacity = 2**15
-    memory = Md5Memory(capacity)
-    hashes = [blake3(b"%d" % number).digest() for number in range(capacity * 5 // 4)]
-    for _ in range(2):
-        known = 0
-        for each in hashes:
-            if (found := memory.get(each.hex())) is None:
-                memory.add(each.hex(), each[16:])
-            else:
-                known += 1
-                assert found == each[16:]
-    assert capacity / 2 < known <= capacity
